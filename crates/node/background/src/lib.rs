@@ -33,14 +33,14 @@ use tokio::task::JoinHandle;
 const DUE_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause between two trims of history.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause between rounds of the tasks that requests wait for.
+/// The pause between two rounds of a background task whose results requests wait for.
 const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One round of a background task.
-type Round = for<'a> fn(&'a Observer, &'a Task) -> BoxFuture<'a, Result<(), Failure>>;
+/// The function that runs one round (iteration) of a background task.
+type RoundFn = for<'a> fn(&'a Observer, &'a Task) -> BoxFuture<'a, Result<(), Failure>>;
 /// A background task: its name in status and metrics, the nodes that run it, the pause after a
 /// round, the lane of its steps, and the round.
-type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Lane, Round);
+type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Lane, RoundFn);
 
 #[rustfmt::skip]
 const TASKS: &[TaskSpec] = &[
@@ -111,7 +111,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     }
     spawn("the number of voters", standbys::maintain(calls.clone()).boxed());
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
-    spawn("the budget", steer_budget(shard.clone()).boxed());
+    spawn("the budget", adjust_budget(shard.clone()).boxed());
     spawn(
         "the cache of lookups",
         lookup_cache::clear_periodically(shard.clone()).boxed(),
@@ -165,8 +165,8 @@ async fn await_recovery(shard: Arc<Shard>) {
     }
 }
 
-/// Adjusts the budget for bulk work once per period.
-async fn steer_budget(shard: Arc<Shard>) {
+/// Adjusts the concurrency limit for bulk work once per controller period.
+async fn adjust_budget(shard: Arc<Shard>) {
     let mut steering = Controller::default();
     loop {
         let applied = shard.group.applied_index();

@@ -265,7 +265,7 @@ mod tests {
         let first = admission.admit(Work::Write, 100).unwrap();
         let _second = admission.admit(Work::Write, 100).unwrap();
         assert_eq!(admission.admit(Work::Write, 100).unwrap_err(), Overloaded);
-        // Reads have their own count.
+        // Reads have their own permits, so writes cannot use them up.
         assert!(admission.admit(Work::Read, 100).is_ok());
         assert_eq!(admission.in_flight(&limits)[1], ("write", 2, 2));
         drop(first);

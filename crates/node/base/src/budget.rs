@@ -53,9 +53,9 @@ pub fn is_urgent() -> bool {
 /// The scheduling class of a computation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Priority {
-    /// Low thread priority, throttled in the lane of exports.
+    /// Low thread priority, and throttled together with all exports.
     Lowest,
-    /// Low thread priority, throttled in the lane of scheduled backups.
+    /// Low thread priority, and throttled together with scheduled backups.
     Scheduled,
     /// Low thread priority, not throttled here: the computation needs no [`Turn`], or its caller
     /// already has one.
@@ -68,7 +68,7 @@ pub enum Priority {
 pub struct Budget {
     /// The current width (the allowed concurrency of bulk steps), as the bits of an `f64`.
     width: AtomicU64,
-    /// The time spent in the steps of all lanes.
+    /// The time spent in all steps of bulk work.
     used: Mutex<BusyTime>,
     latencies: Latencies,
     cores: usize,

@@ -93,7 +93,7 @@ impl ClockGuard {
 
     /// Whether this node may timestamp a log entry at `now` when the log clock shows `log_clock`.
     pub fn may_stamp(&self, now: Millis, log_clock: Millis) -> bool {
-        let believed = match self.confirmation() {
+        let believed = match self.last_confirmation() {
             None => now <= log_clock.plus(STEP_MS_MAX),
             Some((then, at)) => {
                 let elapsed = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -115,7 +115,7 @@ impl ClockGuard {
             return Millis(now.0.saturating_add_signed(-self.offset_ms()));
         }
         let steady = self
-            .confirmation()
+            .last_confirmation()
             .map(|(then, at)| then.plus(at.elapsed().as_millis() as u64));
         now.max(steady.unwrap_or(now))
     }
@@ -140,10 +140,10 @@ impl ClockGuard {
 
     /// Whether a quorum has agreed with this clock since the start.
     pub fn confirmed(&self) -> bool {
-        self.confirmation().is_some()
+        self.last_confirmation().is_some()
     }
 
-    fn confirmation(&self) -> Option<(Millis, Instant)> {
+    fn last_confirmation(&self) -> Option<(Millis, Instant)> {
         *self.confirmed.lock()
     }
 
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     /// A wall-clock reading of `wall`, paired with the current monotonic time.
-    fn reading_of(wall: Millis) -> (Millis, Instant) {
+    fn clock_reading(wall: Millis) -> (Millis, Instant) {
         (wall, Instant::now())
     }
 
@@ -177,7 +177,7 @@ mod tests {
             (&[10, -20], -10, true),
             // One peer is wrong, but the other agrees with this node.
             (&[9_000, 5], -5, true),
-            // Both agree that this clock is behind.
+            // Both peers agree that this node's clock is behind.
             (&[9_000, 8_000], -8_000, false),
             // The previous offset stays until a peer agrees with this clock.
             (&[], -8_000, false),
@@ -189,7 +189,7 @@ mod tests {
             (&[-700, -900, -600, 4], 600, false),
         ];
         for (ahead, offset, trusted) in table {
-            guard.record_round(reading_of(Millis(0)), ahead.to_vec(), 3);
+            guard.record_round(clock_reading(Millis(0)), ahead.to_vec(), 3);
             assert_eq!(
                 (guard.offset_ms(), guard.trusted()),
                 (offset, trusted),
@@ -202,11 +202,11 @@ mod tests {
     fn the_estimate_corrects_a_wrong_clock() {
         let (guard, now) = (ClockGuard::new(500), Millis(1_000_000));
         assert_eq!(guard.estimate(now), now);
-        guard.record_round(reading_of(now), vec![20, -3], 3);
+        guard.record_round(clock_reading(now), vec![20, -3], 3);
         assert!(guard.estimate(now.minus(60_000)) >= now, "it was set back");
-        guard.record_round(reading_of(now), vec![9_000, 9_000], 3);
+        guard.record_round(clock_reading(now), vec![9_000, 9_000], 3);
         assert_eq!(guard.estimate(now), now.plus(9_000));
-        guard.record_round(reading_of(now), vec![-9_000, -9_000], 3);
+        guard.record_round(clock_reading(now), vec![-9_000, -9_000], 3);
         assert_eq!(guard.estimate(now), now.minus(9_000));
     }
 
@@ -217,7 +217,7 @@ mod tests {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, || {
             // This clock is a quarter of a second ahead of the others.
-            ClockGuard::new(500).record_round(reading_of(Millis(0)), vec![-250, -250], 3);
+            ClockGuard::new(500).record_round(clock_reading(Millis(0)), vec![-250, -250], 3);
         });
         let metrics = recorder.handle().render();
         for line in [
@@ -234,15 +234,15 @@ mod tests {
         let (log_clock, years_later) = (Millis(1_000_000), Millis(100_000_000_000));
         assert!(guard.may_stamp(log_clock.plus(1_000), log_clock));
         assert!(!guard.may_stamp(years_later, log_clock));
-        guard.record_round(reading_of(years_later), vec![9_000], 3);
+        guard.record_round(clock_reading(years_later), vec![9_000], 3);
         assert!(
             !guard.may_stamp(years_later, log_clock),
             "the one peer that answered does not agree"
         );
-        guard.record_round(reading_of(years_later), vec![20], 3);
+        guard.record_round(clock_reading(years_later), vec![20], 3);
         assert!(guard.may_stamp(years_later, log_clock));
         let alone = ClockGuard::new(500);
-        alone.record_round(reading_of(years_later), vec![], 1);
+        alone.record_round(clock_reading(years_later), vec![], 1);
         assert!(
             alone.may_stamp(years_later, log_clock),
             "a cluster of one has no peers to ask"
@@ -253,13 +253,13 @@ mod tests {
     fn a_clock_that_jumped_is_not_trusted_until_a_quorum_agrees_again() {
         let guard = ClockGuard::new(500);
         let (log_clock, now) = (Millis(1_000_000), Millis(1_000_100));
-        guard.record_round(reading_of(now), vec![20, -3], 3);
+        guard.record_round(clock_reading(now), vec![20, -3], 3);
         assert!(guard.may_stamp(now.plus(200), log_clock));
         assert!(!guard.may_stamp(now.plus(15 * 60_000), log_clock));
         assert!(!guard.may_stamp(now.plus(2_000), log_clock));
         assert!(!guard.may_stamp(now.minus(2_000), log_clock));
         // The clock was corrected, and the peers agree with it.
-        guard.record_round(reading_of(now.plus(2_000)), vec![20, -3], 3);
+        guard.record_round(clock_reading(now.plus(2_000)), vec![20, -3], 3);
         assert!(guard.may_stamp(now.plus(2_100), log_clock));
     }
 
@@ -267,7 +267,7 @@ mod tests {
     fn a_clock_that_jumps_during_a_comparison_is_not_trusted() {
         let guard = ClockGuard::new(500);
         let (log_clock, now) = (Millis(1_000_000), Millis(1_000_100));
-        let began = reading_of(now);
+        let began = clock_reading(now);
         // All peers were asked before the jump, but the round ends after it.
         let jumped = now.plus(18 * 60_000);
         guard.record_round(began, vec![20, -3, 5, 1], 5);

@@ -79,7 +79,8 @@ impl Lifecycle {
     /// that have connected since are told, too.
     pub async fn clients_should_leave(&self, again: Duration) {
         if self.phase() == Phase::Draining {
-            // Clients should leave in both cases: after the pause, and when the node stops.
+            // Clients should disconnect whether the timeout expires or the node stops, so ignore
+            // the result.
             drop(tokio::time::timeout(again, self.reached(Phase::Stopping)).await);
         } else {
             self.reached(Phase::Draining).await;

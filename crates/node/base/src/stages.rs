@@ -24,7 +24,7 @@ pub enum Stage {
     Leader,
     /// Forwarded to the leader, which executes the request.
     Forward,
-    /// Queued for evaluation, or to be proposed after earlier writes.
+    /// Queued for evaluation, or waiting to be proposed after earlier writes.
     Latch,
     /// Evaluation against the current state.
     Evaluate,
@@ -39,7 +39,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// All stages, by discriminant.
+    /// All stages, in the order of their discriminants.
     pub const ALL: [Stage; 9] = [
         Stage::Prepare,
         Stage::Leader,
@@ -105,7 +105,7 @@ impl StageSpans {
         stage_spans
     }
 
-    fn end_current(&mut self, now: Instant) {
+    fn end_current_span(&mut self, now: Instant) {
         if let Some(step) = self.current.take() {
             let ended = now.duration_since(self.since);
             self.ended.push(StageSpan { ended, ..step });
@@ -114,7 +114,7 @@ impl StageSpans {
 
     /// Begins the next span, and returns its ID. `None`: there are too many.
     fn begin_span(&mut self, stage: Stage, now: Instant) -> Option<u64> {
-        self.end_current(now);
+        self.end_current_span(now);
         if self.ended.len() >= SPANS_MAX {
             self.left_out += 1;
             return None;
@@ -138,7 +138,7 @@ pub struct Timeline(Arc<Mutex<StageTimes>>);
 struct StageTimes {
     stage: Stage,
     since: Instant,
-    /// The time in earlier stages, by discriminant.
+    /// The time spent in earlier stages, indexed by `Stage as usize`.
     spent: [Duration; Stage::ALL.len()],
     /// The stage spans. `None`: the request is not exported.
     stage_spans: Option<StageSpans>,
@@ -209,7 +209,7 @@ impl Timeline {
     pub fn take_stage_spans(&self) -> Option<StageSpans> {
         let mut times = self.0.lock();
         let mut stage_spans = times.stage_spans.take()?;
-        stage_spans.end_current(Instant::now());
+        stage_spans.end_current_span(Instant::now());
         Some(stage_spans)
     }
 
@@ -219,7 +219,7 @@ impl Timeline {
         self.0.lock().staleness
     }
 
-    /// The time in each stage until now, by discriminant.
+    /// The time spent in each stage so far, indexed by `Stage as usize`.
     pub fn spent(&self) -> [Duration; Stage::ALL.len()] {
         let times = self.0.lock();
         let mut spent = times.spent;

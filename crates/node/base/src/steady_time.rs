@@ -26,7 +26,7 @@ const SLEW_DIVISOR: u64 = 100;
 /// One reading of the steady time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
-    /// The steady time.
+    /// The wall-clock time with large jumps filtered out.
     pub time: Millis,
     /// How far the wall clocks are ahead of `time` after an ignored jump. Negative: behind.
     pub apart_ms: i64,
@@ -52,17 +52,17 @@ impl Reading {
     }
 }
 
-/// Tracks the steady time. See the [module](self).
+/// Tracks the cluster's wall-clock time with large jumps filtered out. See the [module](self).
 #[derive(Debug, Default)]
 pub struct SteadyTime(Mutex<Option<TimeAnchor>>);
 
 #[derive(Debug, Clone, Copy)]
 struct TimeAnchor {
-    /// The steady time at `at`, in the era of the log clock.
+    /// The steady time at the instant `at`, as a timestamp in the log clock's current era.
     stamp: Stamp,
     at: Instant,
     is_witnessed: bool,
-    /// The sum of the recent forward steps.
+    /// The sum of the recent forward adjustments of the time, in milliseconds.
     stepped_ms: u64,
     /// When the wall clocks began to be ignored, on the monotonic clock and the log clock.
     apart_since: Option<(Instant, Stamp)>,
@@ -71,7 +71,7 @@ struct TimeAnchor {
 impl TimeAnchor {
     /// Returns `known` if it is from the current era of the log clock, or else a new anchor at the
     /// log clock.
-    fn of(known: Option<TimeAnchor>, log: Stamp) -> Self {
+    fn reuse_or_new(known: Option<TimeAnchor>, log: Stamp) -> Self {
         let is_current = |anchor: &TimeAnchor| anchor.stamp.era() == log.era();
         known.filter(is_current).unwrap_or_else(|| TimeAnchor {
             stamp: log,
@@ -120,19 +120,19 @@ impl SteadyTime {
     /// The steady time now. `wall` is this node's clock if it is trusted, and `log` is the log
     /// clock.
     pub fn read(&self, wall: Option<Millis>, log: Stamp) -> Reading {
-        TimeAnchor::of(*self.0.lock(), log).read(wall, log)
+        TimeAnchor::reuse_or_new(*self.0.lock(), log).read(wall, log)
     }
 
     /// Advances the steady time. `wall` is the time on which a quorum has just agreed, if any.
     pub fn advance(&self, wall: Option<Millis>, log: Stamp) {
         let mut known = self.0.lock();
-        let mut anchor = TimeAnchor::of(*known, log);
+        let mut anchor = TimeAnchor::reuse_or_new(*known, log);
         let (reading, elapsed_ms) = (anchor.read(wall, log), anchor.elapsed_ms());
         if wall.is_some() && reading.apart_ms == 0 {
             let step_ms = reading.time.0.saturating_sub(anchor.extrapolate(log).0);
             let stepped_ms = anchor.stepped_ms + if anchor.is_witnessed { step_ms } else { 0 };
             anchor.stepped_ms = stepped_ms.saturating_sub(elapsed_ms / SLEW_DIVISOR);
-            // Before the first entry, this node may not even know the cluster.
+            // Before its first log entry, this node may not even know its cluster.
             (anchor.is_witnessed, anchor.apart_since) = (log != Stamp(0), None);
         } else if wall.is_some() {
             reached!("clock.leap-not-followed");
@@ -149,7 +149,7 @@ impl SteadyTime {
     /// time, not only a lower bound.
     pub fn learn(&self, passed: Stamp, is_now: bool, log: Stamp) {
         let mut known = self.0.lock();
-        let mut anchor = TimeAnchor::of(*known, log);
+        let mut anchor = TimeAnchor::reuse_or_new(*known, log);
         if anchor.is_witnessed || passed.era() != log.era() || log == Stamp(0) {
             return;
         }
@@ -162,7 +162,7 @@ impl SteadyTime {
 
     /// How long the wall clocks have been ignored, and the log clock when that began.
     pub fn apart_since(&self, log: Stamp) -> (Duration, Stamp) {
-        let since = TimeAnchor::of(*self.0.lock(), log).apart_since;
+        let since = TimeAnchor::reuse_or_new(*self.0.lock(), log).apart_since;
         since.map_or((Duration::ZERO, log), |(at, stamp)| (at.elapsed(), stamp))
     }
 }
@@ -176,7 +176,7 @@ mod tests {
 
     /// Advances the steady time every two seconds, with these errors of the wall clocks. Returns
     /// the error of the steady time, and its distance from the wall clocks.
-    async fn simulate(errors_ms: impl IntoIterator<Item = i64>) -> (i64, i64) {
+    async fn simulate_skew(errors_ms: impl IntoIterator<Item = i64>) -> (i64, i64) {
         let (steady, log, mut now) = (SteadyTime::default(), Stamp::first_of(START), START);
         steady.advance(Some(now), log);
         let mut wall = now;
@@ -195,17 +195,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_small_steps_are_followed() {
-        assert_eq!(simulate([5_000]).await, (5_000, 0));
-        assert_eq!(simulate([40 * DAY_MS; 4]).await, (0, 40 * DAY_MS));
-        assert_eq!(simulate([40 * DAY_MS, 0]).await, (0, 0));
-        assert_eq!(simulate([-40 * DAY_MS; 4]).await, (0, -40 * DAY_MS));
-        assert_eq!(simulate([50_000, 100_000, 150_000]).await, (50_000, 100_000));
+        assert_eq!(simulate_skew([5_000]).await, (5_000, 0));
+        assert_eq!(simulate_skew([40 * DAY_MS; 4]).await, (0, 40 * DAY_MS));
+        assert_eq!(simulate_skew([40 * DAY_MS, 0]).await, (0, 0));
+        assert_eq!(simulate_skew([-40 * DAY_MS; 4]).await, (0, -40 * DAY_MS));
+        assert_eq!(simulate_skew([50_000, 100_000, 150_000]).await, (50_000, 100_000));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_small_step_back_is_made_up_slowly() {
-        assert_eq!(simulate([-10_000; 5]).await, (-100, 0));
-        assert_eq!(simulate([-10_000; 600]).await, (-10_000, 0));
+        assert_eq!(simulate_skew([-10_000; 5]).await, (-100, 0));
+        assert_eq!(simulate_skew([-10_000; 600]).await, (-10_000, 0));
     }
 
     #[tokio::test(start_paused = true)]

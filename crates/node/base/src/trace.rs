@@ -61,7 +61,7 @@ impl TraceContext {
 
     /// Like [`Self::of_call`], from the values of `traceparent` and `tracestate`.
     pub fn of(parent: Option<&str>, state: Option<&str>, sampling_ratio: Option<f64>) -> Self {
-        let given = parent.and_then(Self::parse);
+        let given = parent.and_then(Self::parse_traceparent);
         let is_decided = sampling_ratio.is_some() && state != Some(SAMPLING_UNDECIDED);
         match (given, sampling_ratio) {
             (Some((trace, parent)), _) if is_decided => trace.with_span(Some(parent)),
@@ -80,14 +80,14 @@ impl TraceContext {
     /// The trace of a request that another node forwards. `exports`: whether this node exports
     /// traces.
     pub fn of_forwarded(header: &str, exports: bool) -> Self {
-        match Self::parse(header) {
+        match Self::parse_traceparent(header) {
             Some((trace, parent)) if exports => trace.with_span(Some(parent)),
             Some((trace, _)) => trace,
             None => Self::fresh(),
         }
     }
 
-    /// A new trace, which is not exported.
+    /// Creates a trace with a new ID. It is not exported.
     pub fn fresh() -> Self {
         TraceContext {
             trace_id: Uuid::now_v7().simple().to_string(),
@@ -108,7 +108,7 @@ impl TraceContext {
 
     /// Parses version 00, or the part of a later version that version 00 defines. Also returns the
     /// caller's span ID.
-    fn parse(text: &str) -> Option<(Self, u64)> {
+    fn parse_traceparent(text: &str) -> Option<(Self, u64)> {
         let (known, rest) = text.split_at_checked(TRACEPARENT_SHAPE.len())?;
         // Branch-free, so that the compiler vectorizes it. This runs for every call.
         let fits = |(byte, shape): (&u8, &u8)| {
@@ -218,13 +218,13 @@ mod tests {
             "00-4bf92f3577b34da6a3ce929d0e0e473-600f067aa0ba902b7-01",
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-0é",
         ] {
-            assert_eq!(TraceContext::parse(bad), None, "{bad:?}");
+            assert_eq!(TraceContext::parse_traceparent(bad), None, "{bad:?}");
             assert_eq!(TraceContext::of_forwarded(bad, true).trace_id.len(), 32);
         }
     }
 
     /// The metadata of a call with this `traceparent` and `tracestate`. Empty values are omitted.
-    fn headers(traceparent: &str, tracestate: &str) -> MetadataMap {
+    fn trace_metadata(traceparent: &str, tracestate: &str) -> MetadataMap {
         let mut metadata = MetadataMap::new();
         for (key, value) in [(TRACEPARENT, traceparent), (TRACESTATE, tracestate)] {
             if !value.is_empty() {
@@ -238,15 +238,15 @@ mod tests {
     fn a_caller_that_traces_its_requests_decides_which_are_exported() {
         let unsampled = HEADER.replace("-01", "-00");
         for ratio in [0.0, 1.0] {
-            let sampled = TraceContext::of_call(&headers(HEADER, "other=1"), Some(ratio));
+            let sampled = TraceContext::of_call(&trace_metadata(HEADER, "other=1"), Some(ratio));
             assert_eq!(sampled.span.unwrap().parent, Some(CALLER_SPAN_ID));
             assert_eq!(
-                TraceContext::of_call(&headers(&unsampled, ""), Some(ratio)).span,
+                TraceContext::of_call(&trace_metadata(&unsampled, ""), Some(ratio)).span,
                 None
             );
         }
         assert_eq!(
-            TraceContext::of_call(&headers(HEADER, ""), None).span,
+            TraceContext::of_call(&trace_metadata(HEADER, ""), None).span,
             None,
             "off"
         );
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn the_first_node_decides_for_other_callers() {
         for (traceparent, tracestate) in [("", ""), (HEADER, SAMPLING_UNDECIDED)] {
-            let call = headers(traceparent, tracestate);
+            let call = trace_metadata(traceparent, tracestate);
             let exported = TraceContext::of_call(&call, Some(1.0));
             assert_eq!(exported.span.unwrap().parent, None, "the trace begins here");
             assert!(exported.to_header().ends_with("-01"));
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn the_next_node_continues_the_span_of_the_forwarding() {
-        let trace = TraceContext::of_call(&headers(HEADER, ""), Some(1.0));
+        let trace = TraceContext::of_call(&trace_metadata(HEADER, ""), Some(1.0));
         let next = TraceContext::of_forwarded(&trace.to_next_node(Some(7)), true);
         assert_eq!(next.trace_id, trace.trace_id);
         assert_eq!(next.span.unwrap().parent, Some(7));

@@ -38,7 +38,7 @@ use crate::call::{self, Call};
 use crate::{Calls, audit};
 
 /// The timeout of the read barrier that confirms a refusal. Longer than an election.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the caller of a stream is checked.
 const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -50,7 +50,7 @@ pub fn check_identity(shard: &Shard, call: &Call) -> Result<(), Failure> {
 
 /// Refuses a caller without a valid identity or a role for this method, by the rules that this
 /// node has applied.
-pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
+pub(crate) fn authorize_locally(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
     check_identity(shard, call)?;
     match callers {
         Callers::All => Ok(()),
@@ -82,7 +82,7 @@ pub fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Stat
         address: transport::caller_address(extensions),
         ..Call::internal(method.deadline)
     };
-    check(&calls.shard, method.callers, &call).map_err(|refusal| {
+    authorize_locally(&calls.shard, method.callers, &call).map_err(|refusal| {
         audit::record_refusal(calls, &call, method, refusal.reason());
         refusal.for_node()
     })
@@ -91,11 +91,11 @@ pub fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Stat
 /// Refuses a call whose caller has no role for this method, after confirming that with a read
 /// barrier. If the barrier fails, its failure is returned instead.
 pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
-    match check(shard, callers, call) {
+    match authorize_locally(shard, callers, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
-            Box::pin(reads::read_barrier(shard, call.deadline.at_most(CONFIRM_TIMEOUT))).await?;
-            check(shard, callers, call)
+            Box::pin(reads::read_barrier(shard, call.deadline.at_most(BARRIER_TIMEOUT))).await?;
+            authorize_locally(shard, callers, call)
         }
         checked => checked,
     }
@@ -135,7 +135,7 @@ pub async fn while_allowed(
     };
     let first = number()?;
     let allowed = || {
-        check(shard, callers, call)?;
+        authorize_locally(shard, callers, call)?;
         if number()? != first {
             let why = "the realm was purged, and a new one has its name";
             return Err(Failure::new(Reason::RealmNotFound, why));

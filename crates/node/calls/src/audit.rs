@@ -43,7 +43,7 @@ use crate::access::disclosure::Allowances;
 use crate::call::Call;
 use crate::{Calls, router};
 
-/// How often a node batches its new records.
+/// How often a node collects its new audit records into a batch to store.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for storing one batch, after which it is retried.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,13 +53,13 @@ const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 const PENDING_BATCHES_MAX: usize = 64;
 /// Maximum length of a request in a record, bytes.
 const REQUEST_BYTES_MAX: usize = 2_000;
-/// Maximum length of an actor or a reason, bytes. A longer one is refused, but the refused call is
-/// recorded.
+/// Maximum length of an actor or a reason in an audit record, in bytes. A call with a longer one is
+/// refused, but is still audited.
 const REASON_BYTES_MAX: usize = 1_024;
 /// The `tracing` target of the audit log lines.
 const LOG_TARGET: &str = "audit";
 
-/// The records of this node that are not stored yet.
+/// The audit records of this node that are not stored yet.
 #[derive(Default)]
 pub(crate) struct Audit {
     collected: Mutex<RecordBuffer>,
@@ -71,7 +71,7 @@ pub(crate) struct Audit {
     pub(crate) allowances: Allowances,
 }
 
-/// The batches that are not stored yet.
+/// The batches of audit records that are not stored yet.
 #[derive(Default)]
 struct PendingBatches {
     /// The timestamp of the newest batch. Timestamps must be unique, because they are part of row
@@ -113,7 +113,7 @@ impl PendingRecord {
     pub async fn ended(self, calls: &Arc<Calls>, error: Option<Reason>, deadline: Deadline) {
         if let Some(reason) = error.filter(|reason| is_refusal(*reason)) {
             record_refusal(calls, &self.call, self.method, reason);
-        } else if self.record(calls, error) {
+        } else if self.record_request(calls, error) {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
             Box::pin(flush_before_answer(calls, deadline)).await;
         }
@@ -121,7 +121,7 @@ impl PendingRecord {
 
     /// Records the call with its request, if every call of the method is audited. Returns whether
     /// it did.
-    fn record(&self, calls: &Calls, error: Option<Reason>) -> bool {
+    fn record_request(&self, calls: &Calls, error: Option<Reason>) -> bool {
         let Some(request) = &self.request else {
             return false;
         };
@@ -174,7 +174,7 @@ impl<'a> CancelGuard<'a> {
 impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         if let Some(begun) = self.begun {
-            begun.record(self.calls, Some(Reason::OutcomeUnknown));
+            begun.record_request(self.calls, Some(Reason::OutcomeUnknown));
         }
     }
 }
@@ -325,7 +325,7 @@ pub async fn flush_periodically(calls: Arc<Calls>) {
     }
 }
 
-/// Stores all records, if the cluster can store them now.
+/// Stores all buffered audit records, if the cluster accepts writes now.
 pub async fn flush(calls: &Calls) {
     let mut waiting = calls.audit.waiting.lock().await;
     waiting.batch_new_records(calls);
@@ -352,7 +352,7 @@ pub fn is_stored(shard: &Shard) -> bool {
     feature_level::is_available(shard, Feature::AuditLog)
 }
 
-/// The feature with which all members can read the records of a kind.
+/// The feature that the cluster needs before all members can read audit records of this kind.
 fn feature_of(kind: AuditKind) -> Feature {
     match kind {
         AuditKind::Act | AuditKind::Export | AuditKind::CredentialRead | AuditKind::Refusal => {

@@ -31,7 +31,7 @@ pub trait Forwardable: Message + Default + Clone + Sync + 'static {
 
 /// A type-erased request to the leader, so that the forwarding code is compiled only once.
 pub trait ErasedRequest: Send {
-    /// Its [`Forwardable::NAME`].
+    /// The request's [`Forwardable::NAME`].
     fn name(&self) -> &'static str;
     /// The encoded request.
     fn encoded(&self) -> Vec<u8>;
@@ -102,7 +102,8 @@ macro_rules! for_each_step {
         |extended| Some(&extended.step.as_ref()?.parent) }
         $each! { ImportSteps -> v1::ImportResultBatch, IMPORT_ACCOUNTS.callers, Some(Work::Item),
         |steps| Some(&steps.options.as_ref()?.parent) }
-        // The next steps need no permit, because a stream or a node sends one at a time.
+        // The following requests need no admission permit, because a stream or a node sends only
+        // one at a time.
         $each! { ImportCheckpoint -> internal::ImportState, IMPORT_ACCOUNTS.callers, None,
         |checkpoint| Some(&checkpoint.parent) }
         $each! { BackupStep -> v1::RecordBackupResponse, Callers::All, None, |_| None }

@@ -24,8 +24,8 @@ const HISTORY_SAMPLES: usize = 3_600 / WINDOW_SECONDS;
 /// The number of latency buckets. Durations are counted in buckets, four for each power of two. The
 /// first has everything below 64 microseconds. The last begins above an hour, which is the longest
 /// that a unary call may take.
-const BUCKETS: usize = 1 + 4 * OCTAVES;
-const OCTAVES: usize = 27;
+const LATENCY_BUCKETS: usize = 1 + 4 * LATENCY_OCTAVES;
+const LATENCY_OCTAVES: usize = 27;
 /// The binary logarithm of the first bucket's end, microseconds.
 const FIRST_BUCKET_LOG2: u32 = 6;
 
@@ -40,7 +40,7 @@ pub struct Load {
 
 #[derive(Debug)]
 struct LoadHistory {
-    /// Oldest first.
+    /// The load samples of the last hour, oldest first.
     samples: VecDeque<v1::LoadSample>,
     /// When the last sample ended, and the totals of reads and writes at that time.
     before: (Instant, [MethodCounts; 2]),
@@ -49,7 +49,7 @@ struct LoadHistory {
 #[derive(Debug)]
 struct MethodCounters {
     failures: AtomicU64,
-    calls: [AtomicU64; BUCKETS],
+    calls: [AtomicU64; LATENCY_BUCKETS],
 }
 
 #[derive(Debug)]
@@ -62,7 +62,7 @@ struct CounterSnapshot {
 #[derive(Debug, Clone)]
 struct MethodCounts {
     failures: u64,
-    calls: [u64; BUCKETS],
+    calls: [u64; LATENCY_BUCKETS],
 }
 
 impl Load {
@@ -96,7 +96,7 @@ impl Load {
     pub fn take_snapshot(&self) {
         let snapshot = CounterSnapshot {
             at: Instant::now(),
-            methods: self.methods.iter().map(MethodCounters::read).collect(),
+            methods: self.methods.iter().map(MethodCounters::counts).collect(),
         };
         let mut snapshots = self.snapshots.lock();
         snapshots.push_back(snapshot);
@@ -115,7 +115,7 @@ impl Load {
         let mut totals = [MethodCounts::NONE; 2];
         for (method, counters) in methods::ALL.iter().zip(&self.methods) {
             if method.is_on_client_port() {
-                totals[usize::from(!method.reads())].add(&counters.read());
+                totals[usize::from(!method.reads())].add(&counters.counts());
             }
         }
         let [reads, writes] = [0, 1].map(|kind| totals[kind].since(&history.before.1[kind]));
@@ -148,7 +148,7 @@ impl Load {
         let window = oldest.at.elapsed();
         let counted = methods::ALL.iter().zip(&self.methods).zip(&oldest.methods);
         let mut recent: Vec<v1::MethodLoad> = counted
-            .filter_map(|((method, now), before)| now.read().since(before).message(method.name, window))
+            .filter_map(|((method, now), before)| now.counts().since(before).to_message(method.name, window))
             .collect();
         recent.sort_by(|a, b| a.method.cmp(&b.method));
         (window, recent)
@@ -156,7 +156,7 @@ impl Load {
 }
 
 impl MethodCounters {
-    fn read(&self) -> MethodCounts {
+    fn counts(&self) -> MethodCounts {
         MethodCounts {
             failures: self.failures.load(Ordering::Relaxed),
             calls: std::array::from_fn(|bucket| self.calls[bucket].load(Ordering::Relaxed)),
@@ -167,7 +167,7 @@ impl MethodCounters {
 impl MethodCounts {
     const NONE: MethodCounts = MethodCounts {
         failures: 0,
-        calls: [0; BUCKETS],
+        calls: [0; LATENCY_BUCKETS],
     };
 
     fn add(&mut self, other: &MethodCounts) {
@@ -185,7 +185,7 @@ impl MethodCounts {
     /// The 99th percentile of the latency. `None`: there were no calls.
     fn p99(&self) -> Option<Duration> {
         let calls = self.total();
-        (calls > 0).then(|| self.quantile(calls - calls / 100))
+        (calls > 0).then(|| self.latency_quantile(calls - calls / 100))
     }
 
     fn since(&self, before: &MethodCounts) -> MethodCounts {
@@ -196,7 +196,7 @@ impl MethodCounts {
     }
 
     /// The rates and latencies over `window`. `None`: there were no calls.
-    fn message(&self, method: &str, window: Duration) -> Option<v1::MethodLoad> {
+    fn to_message(&self, method: &str, window: Duration) -> Option<v1::MethodLoad> {
         let calls = self.total();
         let seconds = window.as_secs_f64();
         if calls == 0 || seconds == 0.0 {
@@ -206,19 +206,20 @@ impl MethodCounts {
             method: method.to_owned(),
             calls_per_second: calls as f64 / seconds,
             failures_per_second: self.failures as f64 / seconds,
-            median_duration: Some(time::duration(self.quantile(calls.div_ceil(2)))),
+            median_duration: Some(time::duration(self.latency_quantile(calls.div_ceil(2)))),
             p99_duration: self.p99().map(time::duration),
         })
     }
 
-    /// The time within which this many of the calls ended, rounded up to the end of a bucket.
-    fn quantile(&self, calls: u64) -> Duration {
+    /// The latency below which this many of the calls finished, rounded up to a histogram bucket's
+    /// bound.
+    fn latency_quantile(&self, calls: u64) -> Duration {
         let mut counted = 0;
         let found = self.calls.iter().position(|in_bucket| {
             counted += in_bucket;
             counted >= calls
         });
-        bucket_end(found.unwrap_or(BUCKETS - 1))
+        bucket_end(found.unwrap_or(LATENCY_BUCKETS - 1))
     }
 }
 
@@ -244,7 +245,7 @@ fn bucket_of(took: Duration) -> usize {
     let octave = micros.ilog2();
     let quarter = (micros >> (octave - 2)) & 3;
     let bucket = 1 + (octave - FIRST_BUCKET_LOG2) as usize * 4 + quarter as usize;
-    bucket.min(BUCKETS - 1)
+    bucket.min(LATENCY_BUCKETS - 1)
 }
 
 /// The upper bound of a bucket.
@@ -268,7 +269,7 @@ mod tests {
             assert!(bucket_end(bucket) > took, "{micros}");
             assert!(bucket == 0 || bucket_end(bucket - 1) <= took, "{micros}");
         }
-        assert_eq!(bucket_of(Duration::MAX), BUCKETS - 1);
+        assert_eq!(bucket_of(Duration::MAX), LATENCY_BUCKETS - 1);
     }
 
     #[tokio::test]

@@ -44,7 +44,7 @@ pub fn execute<'a>(
         let done = write::run(&calls.writer, request, call.deadline, permit).await;
         calls
             .writers
-            .count(call.caller.as_str(), &actor, std::slice::from_ref(&done));
+            .count_writes(call.caller.as_str(), &actor, std::slice::from_ref(&done));
         Ok(audit_restored_holds(calls, call, is_undo, (name, done?)))
     })
 }
@@ -66,7 +66,7 @@ fn audit_restored_holds(calls: &Calls, call: &Call, is_undo: bool, changed: Exec
     changed
 }
 
-/// Prepares many mutations for [`execute_all`].
+/// Converts mutations into the requests that [`execute_all`] takes.
 pub async fn requests_of(
     writer: &Writer,
     mutations: Vec<Result<mutations::WriteRequest, Rejection>>,
@@ -111,7 +111,7 @@ pub fn execute_all<'a>(
         } else {
             write::run_all(&calls.writer, requests, call.deadline, permit, turn).await?
         };
-        calls.writers.count(call.caller.as_str(), &actor, &answers);
+        calls.writers.count_writes(call.caller.as_str(), &actor, &answers);
         let mut answers = answers.into_iter();
         let answered = realms.into_iter().map(|realm| {
             let realm = realm?;

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use crate::call::Call;
 
 /// The burst size, as time at the full rate.
-const BURST: Duration = Duration::from_secs(1);
+const BURST_WINDOW: Duration = Duration::from_secs(1);
 /// How many refusals per second are sent without delay. Callers that obey the retry hint rarely get
 /// more.
 const UNDELAYED_PER_SECOND: u32 = 200;
@@ -114,8 +114,8 @@ impl RateLimiter {
                 .until
                 .get(key)
                 .map_or(Duration::ZERO, |until| until.saturating_duration_since(now));
-            if ahead >= BURST {
-                return Err(limit_exceeded(key.1.is_some(), *limit, ahead - BURST));
+            if ahead >= BURST_WINDOW {
+                return Err(limit_exceeded(key.1.is_some(), *limit, ahead - BURST_WINDOW));
             }
         }
         arrivals.charge(limits.to_vec(), weight, now);
@@ -126,7 +126,7 @@ impl RateLimiter {
 impl ArrivalTimes {
     fn may_refuse_at_once(&mut self, now: Instant) -> bool {
         let until = self.refusals_until.map_or(now, |until| until.max(now));
-        let may = until < now + BURST;
+        let may = until < now + BURST_WINDOW;
         if may {
             self.refusals_until = Some(until + Duration::from_secs(1) / UNDELAYED_PER_SECOND);
         }
@@ -192,7 +192,7 @@ mod tests {
 
     use super::*;
 
-    fn realm(whole: u32, each: u32) -> Realm {
+    fn limited_realm(whole: u32, each: u32) -> Realm {
         let share = |requests_per_second_max| Share {
             requests_per_second_max,
             stored_bytes_max: 0,
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_flood_gets_its_share_and_leaves_the_rest_to_others() {
-        let (rates, realm, start) = (RateLimiter::default(), realm(150, 100), Instant::now());
+        let (rates, realm, start) = (RateLimiter::default(), limited_realm(150, 100), Instant::now());
         let (mut flood, mut calm) = (0, 0);
         for ms in 0..10_000 {
             let now = start + Duration::from_millis(ms);
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_batch_counts_in_full_and_the_hint_is_long_enough() {
-        let (rates, realm, now) = (RateLimiter::default(), realm(0, 10), Instant::now());
+        let (rates, realm, now) = (RateLimiter::default(), limited_realm(0, 10), Instant::now());
         rates.try_charge(&limits(&realm, "shop"), 100, now).unwrap();
         let wait = rates
             .try_charge(&limits(&realm, "shop"), 1, now)
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn callers_of_the_past_take_no_memory() {
-        let (rates, realm, start) = (RateLimiter::default(), realm(0, 10), Instant::now());
+        let (rates, realm, start) = (RateLimiter::default(), limited_realm(0, 10), Instant::now());
         for second in 0..10_000 {
             rates
                 .try_charge(

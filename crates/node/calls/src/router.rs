@@ -175,8 +175,9 @@ async fn run_with_retries(
             Some(leader) if leader != calls.node.id() => {
                 tokio::select! {
                     biased;
-                    // Boxed. Otherwise the leader would reserve memory for it in each write.
-                    result = Box::pin(forward(&calls.shard, leader, mutation, call)) => result,
+                    // Boxed, so that writes on the leader do not reserve memory for the forwarding
+                    // future.
+                    result = Box::pin(forward_mutation(&calls.shard, leader, mutation, call)) => result,
                     // The leader may be frozen or partitioned. An idempotent mutation can be
                     // retried on its successor.
                     () = leader_changed(&calls.shard, leader), if rules.is_idempotent => {
@@ -238,13 +239,13 @@ async fn leader_changed(shard: &Shard, leader: NodeId) {
         .await
         .is_err();
     if ended {
-        // The group has stopped, which other code reports to the caller.
+        // The Raft group has stopped. Other code reports that to the caller.
         std::future::pending().await
     }
 }
 
 /// Forwards a mutation to the leader.
-async fn forward(
+async fn forward_mutation(
     shard: &Shard,
     leader: NodeId,
     mutation: &mut dyn ErasedMutation,

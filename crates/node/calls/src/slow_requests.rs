@@ -25,7 +25,7 @@ const LINES_PER_SECOND: u64 = 10;
 /// The log of slow requests.
 #[derive(Debug)]
 pub struct SlowRequests {
-    /// Requests that take at least this long are slow. `None`: none is.
+    /// Requests that take at least this long count as slow. `None`: the slow-request log is off.
     limit: Option<Duration>,
     state: Mutex<RecentRequests>,
 }
@@ -81,7 +81,7 @@ impl SlowRequests {
         true
     }
 
-    /// Begins another second, and logs how many requests were not logged in the last one.
+    /// Resets the per-second limit of log lines, and logs how many slow requests it suppressed.
     pub fn next_second(&self) {
         let ended = {
             let mut state = self.state.lock();
@@ -151,7 +151,7 @@ fn log_slow_request(request: &FinishedRequest<'_>, spent: &[Duration]) {
 mod tests {
     use super::*;
 
-    fn request(duration_ms: u64) -> FinishedRequest<'static> {
+    fn finished_request(duration_ms: u64) -> FinishedRequest<'static> {
         FinishedRequest {
             method: "holdfast.v1.AccountService/GetAccount",
             trace_id: "4bf92f3577b34da6a3ce929d0e0e4736",
@@ -165,14 +165,14 @@ mod tests {
     fn only_slow_requests_are_kept_and_the_newest_come_first() {
         let slow = SlowRequests::new(100);
         let timeline = Timeline::begin();
-        assert!(!slow.record_if_slow(|| Millis(1), &request(99), &timeline));
+        assert!(!slow.record_if_slow(|| Millis(1), &finished_request(99), &timeline));
         let stream = FinishedRequest {
             method: "holdfast.v1.AccountService/ExportAccounts",
-            ..request(60_000)
+            ..finished_request(60_000)
         };
         assert!(!slow.record_if_slow(|| Millis(1), &stream, &timeline));
         for at in 1..=60 {
-            assert!(slow.record_if_slow(|| Millis(at * 1_000), &request(100), &timeline));
+            assert!(slow.record_if_slow(|| Millis(at * 1_000), &finished_request(100), &timeline));
         }
         let latest = slow.latest();
         let seconds = |timing: &v1::RequestTiming| timing.end_time.unwrap().seconds;
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn with_a_limit_of_zero_no_request_is_slow() {
         let slow = SlowRequests::new(0);
-        assert!(!slow.record_if_slow(|| Millis(1), &request(60_000), &Timeline::begin()));
+        assert!(!slow.record_if_slow(|| Millis(1), &finished_request(60_000), &Timeline::begin()));
         assert!(slow.latest().is_empty());
     }
 }

@@ -28,11 +28,11 @@ use crate::slow_requests::FinishedRequest;
 /// How a call arrived at its handler: alone or in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
-    /// As a call of its own.
+    /// The call arrived alone, not in a batch.
     Alone,
-    /// In a batch, without waiting for a read barrier.
+    /// The call arrived in a batch, and did not wait for a read barrier.
     Batched,
-    /// In a batch, after waiting for the batch's read barrier since this time.
+    /// The call arrived in a batch, and has waited for the batch's read barrier since this time.
     Confirmed(Instant),
 }
 
@@ -115,8 +115,8 @@ impl MethodMetrics {
     /// The cached metric handles of a method. A registry lookup costs as much as reading an
     /// account.
     fn of(method: &Method) -> &'static MethodMetrics {
-        static ALL: [OnceLock<MethodMetrics>; methods::ALL.len()] = [const { OnceLock::new() }; _];
-        ALL[method.number].get_or_init(|| MethodMetrics {
+        static METHOD_METRICS: [OnceLock<MethodMetrics>; methods::ALL.len()] = [const { OnceLock::new() }; _];
+        METHOD_METRICS[method.number].get_or_init(|| MethodMetrics {
             in_flight: metrics::gauge!(RPC_IN_FLIGHT, "method" => method.name),
             duration: metrics::histogram!(RPC_DURATION_SECONDS, "method" => method.name),
             ok: request_counter(method, Code::Ok),

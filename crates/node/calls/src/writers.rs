@@ -39,8 +39,8 @@ impl Writers {
         Writers(Mutex::new((BTreeMap::new(), now)))
     }
 
-    /// Counts the writes that had these answers. `actor` may be empty.
-    pub(crate) fn count<T, E>(&self, caller: &str, actor: &str, answers: &[Result<T, E>]) {
+    /// Counts a caller's successful and failed writes from their `answers`. `actor` may be empty.
+    pub(crate) fn count_writes<T, E>(&self, caller: &str, actor: &str, answers: &[Result<T, E>]) {
         let done = answers.iter().filter(|answer| answer.is_ok()).count();
         let (callers, now) = &mut *self.0.lock();
         let counts = match callers.get_mut(caller) {
@@ -112,10 +112,10 @@ mod tests {
     fn refused_writes_do_not_look_like_a_failed_stop() {
         let writers = Writers::new(Millis(1_000));
         for actor in ["a", "b", "c", "b"] {
-            writers.count("job", actor, &[Ok::<(), ()>(())]);
+            writers.count_writes("job", actor, &[Ok::<(), ()>(())]);
         }
         writers.next_second(Millis(9_000));
-        writers.count("job", "d", &[Err::<(), ()>(())]);
+        writers.count_writes("job", "d", &[Err::<(), ()>(())]);
         let job = writers.recent(Duration::ZERO).remove(0);
         let seconds = [job.last_success_time, job.last_time].map(|time| time.unwrap().seconds);
         assert_eq!((seconds, job.actors.join(" ")), ([1, 9], "d b c".into()));
@@ -125,9 +125,9 @@ mod tests {
     fn many_names_do_not_displace_a_busy_caller_and_all_are_forgotten() {
         let writers = Writers::new(Millis(0));
         let recent = || writers.recent(Duration::from_secs(2));
-        writers.count("job", "", &[Ok(()), Ok(()), Err(())]);
+        writers.count_writes("job", "", &[Ok(()), Ok(()), Err(())]);
         for name in 0..1_000 {
-            writers.count(&format!("other-{name}"), "", &[Ok::<(), ()>(())]);
+            writers.count_writes(&format!("other-{name}"), "", &[Ok::<(), ()>(())]);
         }
         assert_eq!(recent().len(), CALLERS_MAX);
         let job = || {

@@ -224,7 +224,7 @@ pub struct InitialMember {
 }
 
 impl InitialMember {
-    /// Its addresses, without a data directory.
+    /// The member's addresses, without the ID of a data directory.
     pub fn addresses(&self) -> PeerAddresses {
         PeerAddresses {
             peer: self.peer.clone(),
@@ -691,7 +691,7 @@ impl Config {
         ClusterId(self.cluster.id)
     }
 
-    /// Where this node runs.
+    /// The zone and region in which this node runs.
     pub fn location(&self) -> Location {
         Location {
             zone: self.node.zone.clone().unwrap_or_default(),
@@ -760,25 +760,25 @@ impl Config {
 
     /// Address of AccountService.
     pub fn listen_client(&self) -> SocketAddr {
-        self.listen.client.unwrap_or_else(|| self.loopback(7100))
+        self.listen.client.unwrap_or_else(|| self.loopback_address(7100))
     }
 
     /// Address of ClusterService, RealmService and AccessService.
     pub fn listen_admin(&self) -> SocketAddr {
-        self.listen.admin.unwrap_or_else(|| self.loopback(7200))
+        self.listen.admin.unwrap_or_else(|| self.loopback_address(7200))
     }
 
     /// Address for the other nodes.
     pub fn listen_peer(&self) -> SocketAddr {
-        self.listen.peer.unwrap_or_else(|| self.loopback(7300))
+        self.listen.peer.unwrap_or_else(|| self.loopback_address(7300))
     }
 
     /// Address of the metrics endpoint.
     pub fn listen_metrics(&self) -> SocketAddr {
-        self.listen.metrics.unwrap_or_else(|| self.loopback(7400))
+        self.listen.metrics.unwrap_or_else(|| self.loopback_address(7400))
     }
 
-    fn loopback(&self, base: u16) -> SocketAddr {
+    fn loopback_address(&self, base: u16) -> SocketAddr {
         // Validation refuses a default port for IDs above 99, so no two nodes have the same
         // default.
         SocketAddr::new(

@@ -112,12 +112,12 @@ pub struct IssuerSection {
 }
 
 impl IssuerSection {
-    /// All values of `iss` in its tokens.
+    /// All values that the `iss` claim may have in this issuer's tokens.
     pub fn spellings(&self) -> impl Iterator<Item = &String> {
         [&self.issuer].into_iter().chain(&self.other_spellings)
     }
 
-    /// Whether its callers are named by their email address.
+    /// Whether this issuer's callers are named by their email address.
     pub fn names_by_email(&self) -> bool {
         self.claim == "email"
     }
@@ -128,7 +128,7 @@ fn default_claim() -> String {
 }
 
 impl TlsSection {
-    /// These files, and the defaults of all other settings.
+    /// TLS settings with these files, and with defaults for everything else.
     pub fn new(cert: PathBuf, key: PathBuf, ca: Option<PathBuf>) -> Self {
         TlsSection {
             cert,

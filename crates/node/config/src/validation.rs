@@ -8,17 +8,20 @@ use tokio::sync::Semaphore;
 
 use super::{Config, ConfigProblem};
 
-/// The highest value of a setting in MiB: 16 TiB. It catches sizes in bytes.
+/// The highest value of a setting in MiB: 16 TiB. It catches sizes that were given in bytes by
+/// mistake.
 const MIB_MAX: u64 = 16 * 1024 * 1024;
 
 /// This limit catches typing errors. More threads than cores are of no use, and few machines have
 /// more cores than this.
 const WORKER_THREADS_MAX: usize = 1_024;
 
-/// The highest value of a time in `[automation]`: a year. It catches times in milliseconds.
+/// The highest value of a time in `[automation]`: a year. It catches times that were given in
+/// milliseconds by mistake.
 const AUTOMATION_S_MAX: u64 = 366 * 86_400;
 
-/// The longest time for which audit records are kept: a hundred years. It catches times in seconds.
+/// The longest retention of audit records: a hundred years. It catches times that were given in
+/// seconds by mistake.
 const AUDIT_DAYS_MAX: u64 = 36_500;
 
 /// The lowest `replace_after_s`. A voter that merely restarts must not be replaced.
@@ -433,7 +436,7 @@ mod tests {
         assert_eq!(fields, ["node.id", "cluster.id"]);
     }
 
-    type Invalidate = fn(&mut Config);
+    type BreakConfig = fn(&mut Config);
 
     fn tls_without_ca() -> TlsSection {
         TlsSection {
@@ -444,7 +447,7 @@ mod tests {
 
     #[test]
     fn each_mistake_is_named() {
-        let table: &[(&str, Invalidate)] = &[
+        let table: &[(&str, BreakConfig)] = &[
             ("node.id", |c| {
                 c.cluster.initial_members.clear();
                 c.node.id = 0;
@@ -476,7 +479,7 @@ mod tests {
                 c.raft.election_timeout_ms_max = 350
             }),
             ("limits.memory_budget_mib", |c| c.limits.memory_budget_mib = 1),
-            // 512 MiB in bytes.
+            // The mistake of giving 512 MiB in bytes.
             ("limits.memory_budget_mib", |c| {
                 c.limits.memory_budget_mib = 536_870_912
             }),
@@ -493,7 +496,7 @@ mod tests {
             ("log.level", |c| c.log.level = " ".into()),
             ("automation.voters", |c| c.automation.voters = 4),
             ("automation.replace_after_s", |c| c.automation.replace_after_s = 1),
-            // A week in milliseconds.
+            // The mistake of giving a week in milliseconds.
             ("automation.scrub_interval_s", |c| {
                 c.automation.scrub_interval_s = 604_800_000
             }),

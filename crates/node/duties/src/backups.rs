@@ -39,12 +39,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 pub use self::alarm::condition;
+pub(crate) use self::archiver::archive_final_log;
 pub use self::archiver::archive_log;
-pub(crate) use self::archiver::finish_log;
 pub use self::full::make_full_backups;
 pub use self::record::backup_message;
 
-/// Maximum number of remembered digests. There is one per second.
+/// The most state digests that are kept for log archiving. One is recorded per second.
 const DIGESTS_MAX: usize = 100_000;
 
 /// What this node knows about the backups of its cluster.
@@ -120,9 +120,9 @@ struct ArchiveState {
     newest: Option<LogFile>,
     /// When this node first saw `newest`.
     newest_since: Option<Instant>,
-    /// Since when the archive has been late without a break.
+    /// Since when the log archive has continuously been behind its schedule.
     late_since: Option<Instant>,
-    /// Since when no full backup has led to the newest archived entries.
+    /// Since when the newest archived entries have lacked a full backup to be restored from.
     unrestorable_since: Option<Instant>,
     /// Why this node's last attempt to check or continue the archive failed.
     log_problem: Option<Problem>,
@@ -130,7 +130,7 @@ struct ArchiveState {
     has_other_key: bool,
     /// Why this node could not make a full backup the last time.
     full_problem: Option<String>,
-    /// Why expired backups are still there.
+    /// Why expired backups could not be deleted.
     deletion_problem: Option<String>,
 }
 
@@ -234,7 +234,7 @@ impl ArchiveStatus {
     /// Records the result of the last check of the archive. Logs the first error of a series.
     fn note_log_problem(&self, problem: Option<Problem>) {
         let mut state = self.lock();
-        // `Purged` is usual for a while after a snapshot.
+        // `Purged` is not logged: after a snapshot, the log normally lacks old entries for a while.
         if let (None, Some(problem @ (Problem::Backup(_) | Problem::NoKey))) = (&state.log_problem, &problem)
         {
             tracing::warn!(%problem, "this node cannot archive the log, and keeps trying");
@@ -264,7 +264,7 @@ impl ArchiveStatus {
     }
 
     /// Notes the file with the newest entry in the archive.
-    fn note_newest(&self, file: Option<&LogFile>) {
+    fn note_newest_file(&self, file: Option<&LogFile>) {
         let mut state = self.lock();
         if state.newest.as_ref() != file {
             (state.newest, state.newest_since) = (file.cloned(), Some(Instant::now()));
@@ -273,7 +273,7 @@ impl ArchiveStatus {
 
     /// Notes how far the log is archived, and forgets the digests up to there.
     fn note_archived(&self, end: &LogFile, is_archiver: bool) {
-        self.note_newest(Some(end));
+        self.note_newest_file(Some(end));
         let mut state = self.lock();
         state.digests.retain(|(noted, _)| *noted > end.last);
         state.end = Some(end.clone());

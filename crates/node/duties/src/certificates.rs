@@ -22,7 +22,7 @@ use holdfast_wire::v1;
 
 /// How often the files are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How often revocations are passed on to the connections with other nodes.
+/// How often the list of revoked certificates is applied to the connections with other nodes.
 const REVOCATION_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of clients that an alarm names.
 const CLIENTS_NAMED_MAX: usize = 5;
@@ -69,11 +69,11 @@ fn expiry_warnings(tls: &Tls, now: Millis) -> Vec<String> {
 /// the start: others may accept it, for example if this node's clock is wrong.
 pub fn load(config: &Config) -> Result<Option<Tls>, TransportError> {
     let tls = Tls::load(config)?;
-    tls.iter().for_each(log_objections);
+    tls.iter().for_each(log_certificate_errors);
     Ok(tls)
 }
 
-fn log_objections(tls: &Tls) {
+fn log_certificate_errors(tls: &Tls) {
     for objection in tls.certificate_errors() {
         tracing::error!(
             objection,
@@ -88,27 +88,27 @@ pub async fn keep_up_to_date(shard: Arc<Shard>) {
     tokio::select! {
         biased;
         () = async { tls.refresh_issuers().await; std::future::pending().await } => {}
-        () = follow_revocations(&shard, tls) => {}
-        () = follow_files(&shard, tls) => {}
+        () = poll_revocations(&shard, tls) => {}
+        () = poll_files(&shard, tls) => {}
     }
 }
 
 /// Opens new connections for the next messages to other nodes, with new handshakes.
-fn reconnect(shard: &Shard, tls: &Tls) {
+fn reconnect_peers(shard: &Shard, tls: &Tls) {
     if let Some(certificates) = tls.for_peers() {
         shard.group.replace_tls(certificates);
     }
     shard.node.peers.reconnect();
 }
 
-async fn follow_revocations(shard: &Shard, tls: &Tls) {
+async fn poll_revocations(shard: &Shard, tls: &Tls) {
     let mut revision = 0;
     // A read error has already stopped the node, and ends this loop.
     while let Ok(rules) = rules::enforced(shard) {
         if let Some(rules) = rules.filter(|rules| rules.value.revision != revision) {
             revision = rules.value.revision;
             if tls.revoke(rules.value.revoked.keys().cloned().collect()) {
-                reconnect(shard, tls);
+                reconnect_peers(shard, tls);
             }
         }
         tokio::time::sleep(REVOCATION_INTERVAL).await;
@@ -116,7 +116,7 @@ async fn follow_revocations(shard: &Shard, tls: &Tls) {
 }
 
 /// Polls the certificate files, and uses new certificates for new connections.
-async fn follow_files(shard: &Shard, tls: &Tls) {
+async fn poll_files(shard: &Shard, tls: &Tls) {
     loop {
         let asked = tokio::select! {
             biased;
@@ -126,9 +126,9 @@ async fn follow_files(shard: &Shard, tls: &Tls) {
         };
         match tls.reload(asked).await {
             Reload::Taken => {
-                reconnect(shard, tls);
+                reconnect_peers(shard, tls);
                 tracing::info!("new connections use the certificates that were just read");
-                log_objections(tls);
+                log_certificate_errors(tls);
             }
             Reload::Unchanged if asked => tracing::info!("the certificate files have not changed"),
             // Logged here too, because the alarm is logged only when it begins, and then every
@@ -186,7 +186,7 @@ pub fn conditions(node: &Node) -> Vec<Condition> {
     found
 }
 
-/// Keeps the gauges up to date.
+/// Updates the gauges about certificate expiry and reloads.
 pub fn record(node: &Node) {
     let Some(tls) = &node.tls else { return };
     let now = node.clock.now();

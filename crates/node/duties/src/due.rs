@@ -39,7 +39,7 @@ const CHANGES_PER_ENTRY: usize = 32;
 /// reading its cached rows.
 const READ_BATCH_ROWS: usize = 4;
 /// Roughly the most items that the cleanups in one log entry remove. Other writes wait behind it.
-const ITEMS_MAX: usize = 128;
+const ENTRY_ITEMS_MAX: usize = 128;
 /// The most log entries that an urgent step has in flight.
 const ENTRIES_MAX: usize = 64;
 /// How long unfinished cleanups continue before the deadlines are read again.
@@ -51,13 +51,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// do not starve the last ones. A cleanup of many items alternates with the other changes.
 pub async fn execute_all(calls: &Calls, task: &Task) -> Result<(), Failure> {
     let mut pace = CleanupPacer::new(calls.writer.items_written());
-    while run_round(calls, task, &mut pace).await? {}
+    while run_due_round(calls, task, &mut pace).await? {}
     Ok(())
 }
 
 /// Executes the due changes of all buckets once. Returns whether cleanups are unfinished or changes
 /// were deferred.
-async fn run_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> Result<bool, Failure> {
+async fn run_due_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> Result<bool, Failure> {
     let shard = &calls.shard;
     let (mut next, mut unfinished) = (Some(0), false);
     while let Some(first) = next {
@@ -116,7 +116,7 @@ async fn execute_due(
         let (mut rest, mut unfinished) = (&due[..], Vec::new());
         while let Some(first) = rest.first() {
             let urgent = pace
-                .begin(calls.writer.items_written())
+                .begin_step(calls.writer.items_written())
                 .filter(|_| is_cleanup(first));
             let rows;
             (rows, rest) = rest.split_at(urgent.unwrap_or(CHANGES_PER_ENTRY).min(rest.len()));
@@ -130,12 +130,12 @@ async fn execute_due(
     Ok(!due.is_empty())
 }
 
-/// The due changes of one log entry.
+/// The scheduled account changes that are proposed in one log entry.
 #[derive(Default)]
 struct DueBatch {
     rows: Vec<DueRow>,
     requests: Vec<Request>,
-    /// How many items its cleanups remove.
+    /// How many items the cleanups in this batch remove.
     items: usize,
 }
 
@@ -153,7 +153,7 @@ async fn run_step(
     let at_once = if budget::is_urgent() { ENTRIES_MAX } else { 1 };
     let executed = stream::iter(entries).map(|entry| execute_entry(calls, task, entry));
     let unfinished = executed.buffered(at_once).try_concat().await?;
-    pace.end(cleanups, items);
+    pace.end_step(cleanups, items);
     Ok(unfinished)
 }
 
@@ -182,7 +182,7 @@ async fn build_entries(
         }
         for request in requests {
             let has_room =
-                |entry: &mut DueBatch| entry.items < ITEMS_MAX && entry.rows.len() < CHANGES_PER_ENTRY;
+                |entry: &mut DueBatch| entry.items < ENTRY_ITEMS_MAX && entry.rows.len() < CHANGES_PER_ENTRY;
             let mut entry = entries.pop_if(has_room).unwrap_or_default();
             entry.items += items_and_has_more(&request).0;
             entry.rows.push(row.clone());
@@ -237,7 +237,7 @@ fn record_result(
         // Both are transient: a merge's move of items ends soon, and a realm's purge deletes its
         // deadlines.
         Err(failure) if matches!(failure.reason(), Reason::ItemsMoving | Reason::RealmDeleted) => {}
-        // The next leader makes the change, or this node does later.
+        // The next leader executes the scheduled change, or this node retries it later.
         Err(failure) if is_temporary(&failure) => {
             reached!("background.purge-put-off");
             return Err(failure);

@@ -16,7 +16,7 @@ use super::{all_realms, propose};
 /// EXPIRE_STEPS`.
 pub const EXPIRE_INTERVAL: Duration = Duration::from_secs(4);
 
-/// Number of steps in which all buckets are visited.
+/// The number of steps that one scan of all buckets for expired request records takes.
 const EXPIRE_STEPS: u16 = 16;
 
 /// Expires request records, a range of buckets at a time.

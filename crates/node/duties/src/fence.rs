@@ -29,7 +29,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 enum FenceStatus {
     Nothing,
     Fence(String),
-    /// The fence that this successor had raised was lifted.
+    /// The fence was lifted. The value is the ID of the restored cluster that had set it.
     Lifted(String),
 }
 

@@ -15,7 +15,7 @@ use holdfast_types::{AccountId, Realm, RealmNumber};
 use super::runner::{ScanStep, Task};
 use super::{all_realms, ratio_before};
 
-/// Number of steps in progress, if the budget allows it.
+/// The most steps of an index build that run concurrently, if the budget for bulk work allows it.
 const CONCURRENT_STEPS: usize = 8;
 /// How many disk reads each step has in flight. Requests use the same reader threads.
 const READS_PER_STEP: usize = 4;

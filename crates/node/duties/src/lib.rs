@@ -56,7 +56,7 @@ async fn propose(shard: &Shard, body: Body) -> Result<(), Failure> {
     })
 }
 
-/// All realms.
+/// Reads all realms from the applied state.
 fn all_realms(shard: &Shard) -> Result<Vec<Versioned<Realm>>, Failure> {
     shard.read_applied(|view| schema::realm::all(view).collect())
 }

@@ -32,7 +32,7 @@ use holdfast_wire::v1;
 use super::{PROPOSAL_TIMEOUT, TICK, propose};
 
 /// While writes are queued, the log clock may lag by this much before a tick is proposed.
-const TICK_WHILE_BUSY: Duration = Duration::from_secs(10);
+const BUSY_TICK_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest outage that is confirmed automatically, in milliseconds. A longer one needs an
 /// operator.
 const OUTAGE_MS_MAX: u64 = 86_400_000;
@@ -45,7 +45,7 @@ struct ClockState<'s> {
     record: Record<Clock>,
 }
 
-/// What a confirmation has changed.
+/// How an operator's confirmation of the time has changed the log clock.
 pub struct Confirmed {
     /// The forward jump that was confirmed, in milliseconds.
     pub leap_ms: u64,
@@ -63,13 +63,13 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
     let now = ClockState::of(shard)?;
     let (steady, recorded) = (now.steady, &now.record.value);
     let (apart, _) = shard.node.steady_time.apart_since(now.log);
-    let has_lasted = steady.leap_ms() > 0 && apart >= LEAP_IGNORED && now.wall() <= Stamp::TIME_MAX;
+    let has_lasted = steady.leap_ms() > 0 && apart >= LEAP_IGNORED && now.wall_time() <= Stamp::TIME_MAX;
     if steady.is_after_outage() || has_lasted {
-        now.leap(!steady.is_witnessed).await
+        now.jump_forward(!steady.is_witnessed).await
     } else if now.can_set_back() && shard.has(Feature::ClockCorrection) {
         now.set_back(Millis(u64::MAX), false).await
     } else if (1..=now.log.millis().0).contains(&recorded.confirm_time_ms) && steady.apart_ms == 0 {
-        now.confirm().await
+        now.confirm_jump().await
     } else {
         tick(writer, &now).await
     }
@@ -83,7 +83,7 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
 async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
     let is_busy = now.shard.uses_sequencer() && writer.waiting() > 0;
     let behind = now.steady.time.0.saturating_sub(now.log.millis().0);
-    if Duration::from_millis(behind) >= if is_busy { TICK_WHILE_BUSY } else { TICK } {
+    if Duration::from_millis(behind) >= if is_busy { BUSY_TICK_INTERVAL } else { TICK } {
         propose(now.shard, Body::Tick).await?;
     }
     Ok(())
@@ -98,7 +98,7 @@ pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, F
     if set_back_ms > 0 {
         feature_level::ensure(writer, Feature::ClockCorrection, deadline).await?;
         // Request IDs created before this time may have lost their records.
-        let floor = now.wall().plus(CLOCK_SKEW_MS_MAX);
+        let floor = now.wall_time().plus(CLOCK_SKEW_MS_MAX);
         now.set_back(floor, true).await?;
         return Ok(Confirmed {
             leap_ms: 0,
@@ -106,12 +106,12 @@ pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, F
         });
     }
     if now.steady.leap_ms() > 0 {
-        now.leap(false).await?;
+        now.jump_forward(false).await?;
         now = ClockState::of(shard)?;
     }
     let leap_ms = now.record.value.unconfirmed_ms;
     if leap_ms > 0 {
-        now.confirm().await?;
+        now.confirm_jump().await?;
     }
     Ok(Confirmed { leap_ms, set_back_ms })
 }
@@ -128,12 +128,13 @@ impl<'s> ClockState<'s> {
         })
     }
 
-    /// The time of the wall clocks.
-    fn wall(&self) -> Millis {
+    /// The current wall-clock time of the nodes.
+    fn wall_time(&self) -> Millis {
         Millis(self.steady.time.0.saturating_add_signed(self.steady.apart_ms))
     }
 
-    /// Whether the wall clocks have come back from an unconfirmed leap.
+    /// Whether the wall clocks were corrected after an unconfirmed forward jump, so that the log
+    /// clock can be set back.
     fn can_set_back(&self) -> bool {
         let unconfirmed_ms = self.record.value.unconfirmed_ms;
         unconfirmed_ms > 0
@@ -145,9 +146,9 @@ impl<'s> ClockState<'s> {
 
     /// Advances the log clock to the wall clocks, and records the jump as unconfirmed. If it
     /// `may_be_outage`, it may be confirmed automatically later.
-    async fn leap(mut self, may_be_outage: bool) -> Result<(), Failure> {
+    async fn jump_forward(mut self, may_be_outage: bool) -> Result<(), Failure> {
         reached!("clock.leap-recorded");
-        let (wall, leap_ms) = (self.wall(), self.steady.leap_ms());
+        let (wall, leap_ms) = (self.wall_time(), self.steady.leap_ms());
         let record = &mut self.record.value;
         let waits_for_operator = record.unconfirmed_ms > 0 && record.confirm_time_ms == 0;
         if record.unconfirmed_ms == 0 {
@@ -167,7 +168,7 @@ impl<'s> ClockState<'s> {
     }
 
     /// Confirms the recorded jump, so that deferred purges and deletions proceed.
-    async fn confirm(mut self) -> Result<(), Failure> {
+    async fn confirm_jump(mut self) -> Result<(), Failure> {
         reached!("clock.leap-confirmed");
         let leap_ms = self.record.value.unconfirmed_ms;
         self.record.value.confirm();
@@ -180,7 +181,7 @@ impl<'s> ClockState<'s> {
     /// Sets the log clock back to the wall clocks, and the floor of request IDs to `floor`.
     async fn set_back(self, floor: Millis, is_confirmed: bool) -> Result<(), Failure> {
         reached!("clock.set-back");
-        let (era, wall, by_ms) = (self.log.era(), self.wall(), self.steady.lead_ms());
+        let (era, wall, by_ms) = (self.log.era(), self.wall_time(), self.steady.lead_ms());
         let Some(next) = era.next().map(|next| next.at(wall)) else {
             let times = era.number();
             let why = format!("the cluster's time has been set back {times} times, which is the limit");
@@ -192,7 +193,7 @@ impl<'s> ClockState<'s> {
             // A restore may have begun a new era since the jump.
             _ => Stamp(record.value.since_stamp).max(era.at(Stamp(record.value.since_stamp).millis())),
         };
-        // The rest of the leap may be an outage, or a smaller error.
+        // The remaining part of the clock jump may be a real outage, or a smaller clock error.
         match record.value.unconfirmed_ms.saturating_sub(by_ms) {
             rest_ms if rest_ms > STEP_MS_MAX && !is_confirmed => {
                 (record.value.unconfirmed_ms, record.value.since_stamp) = (rest_ms, next.0);
@@ -237,9 +238,9 @@ fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
 
 /// The alarm while the cluster's time is in doubt. Only the leader knows enough to raise it.
 pub fn condition(shard: &Shard) -> Option<Condition> {
-    const DEFERRED_WORK: &str = "Purges, retention, the ends of quarantines and restrictions, and the deletion of old records \
+    const DEFERRED_WORK_TEXT: &str = "Purges, retention, the ends of quarantines and restrictions, and the deletion of old records \
                         and backups";
-    const COMMAND: &str = "run `holdfast cluster confirm-time`";
+    const CONFIRM_HINT: &str = "run `holdfast cluster confirm-time`";
     let now = ClockState::of(shard).ok().filter(|_| shard.leadership().is_me)?;
     let (steady, record, floor) = (now.steady, &now.record.value, shard.group.state().request_floor);
     let what = if steady.lead_ms() > 0 {
@@ -248,15 +249,15 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
             false => "finish the upgrade and ",
         };
         format!(
-            "the cluster's time is {} ahead of the nodes' wall clocks. {DEFERRED_WORK} wait for the wall clocks. If these \
-             are wrong, correct them. If they are right, {upgrade}{COMMAND}",
+            "the cluster's time is {} ahead of the nodes' wall clocks. {DEFERRED_WORK_TEXT} wait for the wall clocks. If these \
+             are wrong, correct them. If they are right, {upgrade}{CONFIRM_HINT}",
             span_text(steady.lead_ms())
         )
     } else if steady.leap_ms() > 0 && steady.is_witnessed {
         format!(
             "the nodes' wall clocks have leapt {} ahead of their monotonic clocks. The cluster ignores that for {}, \
              so nothing expires or is purged early. If the wall clocks are wrong, correct them. If they are right, \
-             {COMMAND}",
+             {CONFIRM_HINT}",
             span_text(steady.leap_ms()),
             span_text(LEAP_IGNORED.as_millis() as u64)
         )
@@ -266,8 +267,8 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
             time => format!(", or wait until {}", time_text(Millis(time))),
         };
         format!(
-            "the nodes' wall clocks have moved {} ahead, and no node has seen that time pass. {DEFERRED_WORK} are held back \
-             by that much. If the wall clocks are wrong, correct them. If they are right, {COMMAND}{or_wait}",
+            "the nodes' wall clocks have moved {} ahead, and no node has seen that time pass. {DEFERRED_WORK_TEXT} are held back \
+             by that much. If the wall clocks are wrong, correct them. If they are right, {CONFIRM_HINT}{or_wait}",
             span_text(record.unconfirmed_ms)
         )
     } else if floor > steady.time {

@@ -17,13 +17,13 @@ pub async fn purge_due(task: &Task) -> Result<(), Failure> {
     let now = task.shard.sure_time(&*task.shard.group.view())?;
     for realm in all_realms(&task.shard)? {
         if let Some(deletion) = realm.value.deletion.filter(|deletion| deletion.purge_time <= now) {
-            task.record_error(purge(task, &realm, deletion).await);
+            task.record_error(purge_realm(task, &realm, deletion).await);
         }
     }
     Ok(())
 }
 
-async fn purge(task: &Task, realm: &Versioned<Realm>, deletion: Deletion) -> Result<(), Failure> {
+async fn purge_realm(task: &Task, realm: &Versioned<Realm>, deletion: Deletion) -> Result<(), Failure> {
     let (shard, number) = (&task.shard, realm.value.number);
     let term = proposal::leader_term(shard)?;
     if !deletion.purged {
@@ -42,7 +42,8 @@ async fn purge(task: &Task, realm: &Versioned<Realm>, deletion: Deletion) -> Res
     }
     task.scan(Progress::default(), move |input, progress| {
         let step = realm_purge::step(&*input.view, number, progress)?;
-        // Search indexes come first, and their size is not known. The status then counts steps.
+        // Search indexes are deleted first, and their size is unknown. Meanwhile the status shows a
+        // step count instead of a ratio.
         let ratio = Some(progress.ratio()).filter(|ratio| *ratio > 0.0);
         Ok(step.map(|step| ScanStep {
             ratio,

@@ -27,7 +27,8 @@ const AUDIT_ROWS_MAX: usize = 500;
 pub async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
     for kind in AuditKind::ALL {
         let (days, mib) = task.shard.node.config.audit.limits(kind);
-        // A step that is not full is the last, because a busy log always has more to delete.
+        // Stop after a step that deleted less than the maximum, because a busy audit log always has
+        // a little more to delete.
         let trimmed = task.scan(false, move |input, is_done| {
             if *is_done {
                 return Ok(None);
@@ -59,7 +60,7 @@ pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
         .view_at()
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     if let Some(index) = task
-        .read(move |input| first_kept(&*view, applied, by_entries, input.sure_time))
+        .read(move |input| first_retained_index(&*view, applied, by_entries, input.sure_time))
         .await?
     {
         let trim = propose(shard, Body::TrimChanges { index });
@@ -75,7 +76,7 @@ pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
 /// The first log index whose changes must be kept, by the realms' rules and this node's limit,
 /// which allows deleting those before `by_entries`. All realms share one log, so the most generous
 /// rules apply. `None`: there is too little to delete. `view` includes the log up to `applied`.
-fn first_kept(
+fn first_retained_index(
     view: &dyn View,
     applied: u64,
     by_entries: u64,
@@ -117,7 +118,7 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     /// A log with one change each hour, at the log indexes 10, 20 and so on.
-    fn kept(hours: u64, rules: RealmConfig, entries_max: u64) -> Option<u64> {
+    fn retained_index(hours: u64, rules: RealmConfig, entries_max: u64) -> Option<u64> {
         let engine = FaultyDisk::new(0).open().unwrap();
         let mut batch = Batch::default();
         let realm = Realm {
@@ -163,7 +164,7 @@ mod tests {
             0 => 0,
             _ => hours * 10 - entries_max,
         };
-        first_kept(&*engine.view(), hours * 10, by_entries, Millis(hours * HOUR_MS)).unwrap()
+        first_retained_index(&*engine.view(), hours * 10, by_entries, Millis(hours * HOUR_MS)).unwrap()
     }
 
     #[test]
@@ -172,14 +173,14 @@ mod tests {
             change_retention_ms: 24 * HOUR_MS,
             ..RealmConfig::default()
         };
-        assert_eq!(kept(20, rules(), 0), None);
+        assert_eq!(retained_index(20, rules(), 0), None);
         // The last 24 hours begin with the change of hour 76, and one older change stays.
-        assert_eq!(kept(100, rules(), 0), Some(750));
-        assert_eq!(kept(100, rules(), 100), Some(890));
+        assert_eq!(retained_index(100, rules(), 0), Some(750));
+        assert_eq!(retained_index(100, rules(), 100), Some(890));
         let small = RealmConfig {
             change_log_bytes_max: 0,
             ..rules()
         };
-        assert_eq!(kept(100, small, 0), Some(1_000));
+        assert_eq!(retained_index(100, small, 0), Some(1_000));
     }
 }

@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use self::report::Report;
 use super::{PROPOSAL_TIMEOUT, TICK};
 
-/// A scan fails if the guards of one step fail this often.
+/// A scan fails if one of its steps conflicts with concurrent writes this many times.
 const CONFLICTS_MAX: u32 = 100;
 
 /// The background tasks of a node.
@@ -92,12 +92,12 @@ impl Tasks {
 /// Which nodes run a background task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunsOn {
-    /// The leader, while its clock can be trusted.
+    /// The task runs on the leader, while the leader's clock can be trusted.
     Leader,
     /// Like `Leader`, unless a restore has fenced the cluster. The restored cluster then decides
     /// what happens to accounts.
     UnfencedLeader,
-    /// Every node, whether it leads or not.
+    /// The task runs on every node, whether it leads or not.
     EveryNode,
 }
 
@@ -144,7 +144,7 @@ impl ScanStep {
         }
     }
 
-    pub(crate) fn reaching(self, ratio: f64) -> Self {
+    pub(crate) fn with_progress(self, ratio: f64) -> Self {
         ScanStep {
             ratio: Some(ratio),
             ..self
@@ -204,7 +204,7 @@ impl Task {
 
     /// Records a step of a task that has its own loop.
     pub(crate) fn count_step(&self, ratio: Option<f64>) {
-        self.report.lock().step(ratio);
+        self.report.lock().record_step(ratio);
     }
 
     /// Pauses a round that is ahead of schedule, or waits for something that has its own alarm. The
@@ -273,7 +273,7 @@ impl Task {
         ))
     }
 
-    /// Executes a step. Returns whether its guards held.
+    /// Proposes a scan step's writes. Returns `false` if they conflicted with a concurrent write.
     pub(crate) async fn execute(&self, step: ScanStep, term: u64) -> Result<bool, Failure> {
         if !step.mutation.writes.is_empty() && !self.writer.mutate(step.mutation, term).await? {
             return Ok(false);

@@ -41,7 +41,7 @@ pub async fn scrub(task: &Task) -> Result<(), Failure> {
         .0
         .wrapping_mul(0x9e37_79b9_7f4a_7c15)
         .to_be_bytes();
-    let first = Position::random(&*shard.engine.view(), random).map_err(failed)?;
+    let first = ScrubPosition::random(&*shard.engine.view(), random).map_err(failed)?;
     let (mut position, mut families) = (first.clone(), 0);
     while (families, &position.key) < (Family::ALL.len(), &first.key) {
         let row_bytes = shard.engine.usage().map_err(failed)?.disk_bytes * COMPRESSION_RATIO;
@@ -68,15 +68,15 @@ fn step_pause(interval: Duration, row_bytes: u64) -> Duration {
     (interval / u32::try_from(steps).unwrap_or(u32::MAX)).max(PAUSE_MIN)
 }
 
-/// Where the next step begins.
+/// The column family and the key at which the next scrub step begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Position {
+struct ScrubPosition {
     /// The position of the family in [`Family::ALL`].
     family: usize,
     key: Bytes,
 }
 
-impl Position {
+impl ScrubPosition {
     /// A random position. A node that restarts often would otherwise never get beyond the first
     /// rows.
     fn random(view: &dyn View, [family, share @ ..]: [u8; 5]) -> Result<Self, EngineError> {
@@ -89,14 +89,14 @@ impl Position {
         };
         let (first, last) = (outermost(Direction::Forward)?, outermost(Direction::Backward)?);
         let key = key_between(&first, &last, u32::from_be_bytes(share));
-        Ok(Position { family, key })
+        Ok(ScrubPosition { family, key })
     }
 
     fn family(&self) -> Family {
         Family::ALL[self.family]
     }
 
-    /// Continues at this key, or with the next family.
+    /// Moves the position to the key `next`, or else to the next column family.
     fn advance(&mut self, next: Option<Bytes>) {
         match next {
             Some(key) => self.key = key,
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn after_the_last_family_comes_the_first() {
-        let mut position = Position {
+        let mut position = ScrubPosition {
             family: Family::ALL.len() - 1,
             key: Bytes::from_static(b"k"),
         };

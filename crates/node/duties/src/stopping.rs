@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::backups::{self, Backups, Problem};
 use crate::privacy;
 
-/// If the last archive takes longer than this, the node already logs the remedy. A supervisor with
-/// a short grace period may kill it before the deadline.
+/// If the final archiving takes longer than this, the node logs what the operator should do. It
+/// logs early, because a supervisor with a short grace period may kill it before the deadline.
 const SLOW_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// A backup location that does not answer must not keep a node from starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// raised one. So the restore sees that the node runs, or the node sees the fence.
 pub async fn withdraw_first(shard: &Shard) {
     // `keep_withdrawn` tries again, and reports a failure.
-    drop(timeout(STARTUP_TIMEOUT, withdraw(shard)).await);
+    drop(timeout(STARTUP_TIMEOUT, withdraw_stop_record(shard)).await);
 }
 
 /// Keeps withdrawing this node's shutdown record while it runs, because the backup folder may be
@@ -36,7 +36,7 @@ pub async fn keep_withdrawn(shard: Arc<Shard>) {
     let mut has_failed = false;
     loop {
         sleep(POLL_PAUSE_MAX.min(shard.node.config.ledger_interval())).await;
-        let withdrawn = withdraw(&shard).await;
+        let withdrawn = withdraw_stop_record(&shard).await;
         if let (Err(error), false) = (&withdrawn, has_failed) {
             tracing::warn!(%error, "it cannot be checked whether the backup location shows this node as stopped");
         }
@@ -44,7 +44,7 @@ pub async fn keep_withdrawn(shard: Arc<Shard>) {
     }
 }
 
-async fn withdraw(shard: &Shard) -> Result<(), BackupError> {
+async fn withdraw_stop_record(shard: &Shard) -> Result<(), BackupError> {
     match shard.node.config.ledger_place() {
         Some(name) => {
             stop_records(shard, &Place::open(name)?.fail_fast())
@@ -129,8 +129,8 @@ async fn archive_all(shard: Arc<Shard>, backups: Arc<Backups>, location: String)
     let (log_index, state) = shard.group.applied();
     if !planted!("stop-archives-nothing") {
         // The ledger and the log are each worth having even if the other cannot be written.
-        let ledger = privacy::ledger::finish(shard, &place);
-        let (ledger, log) = futures::join!(ledger, backups::finish_log(backups, &place));
+        let ledger = privacy::ledger::copy_final_ledger(shard, &place);
+        let (ledger, log) = futures::join!(ledger, backups::archive_final_log(backups, &place));
         log?;
         ledger?;
     }

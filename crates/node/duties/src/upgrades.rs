@@ -11,7 +11,7 @@ use holdfast_types::{AccountId, Feature, Payer, Usage};
 use super::ratio_before;
 use super::runner::{ScanStep, Task};
 
-/// The most accounts that one step counts.
+/// The most accounts whose storage usage one migration step counts.
 const STEP_ACCOUNTS: usize = 256;
 
 /// Adds the lookup rows (claims) for passkeys that earlier releases stored. See [`passkey_sweep`].
@@ -51,7 +51,7 @@ pub async fn count_accounts(task: &Task) -> Result<(), Failure> {
         }
         Ok(last
             .as_ref()
-            .map(|last| ScanStep::default().reaching(ratio_before(&realm, last))))
+            .map(|last| ScanStep::default().with_progress(ratio_before(&realm, last))))
     });
     // Items were introduced together with usage tracking, so all of them are already counted.
     let base = Usage {

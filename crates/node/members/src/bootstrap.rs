@@ -28,7 +28,7 @@ use super::initial_members::{self, InitError, require_empty_seeds, unfinished_bo
 use super::joining::{has_data, has_joined};
 use super::zones::voters;
 
-/// How long a node that has not joined waits before it asks again.
+/// How long a node that has not joined waits before it polls the other nodes again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The retry pause after asking the backup location, whose requests cost money.
 const BACKUP_LOCATION_RETRY: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ const MEMBER_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// What triggers the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BootstrapTrigger {
-    /// The node's configuration.
+    /// The node's configuration triggers the bootstrap.
     Configured,
     /// An operator's command. The backup location must answer within `timeout`.
     Commanded { excused: Excused, timeout: Duration },
@@ -184,7 +184,7 @@ async fn bootstrap(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitE
             "an initial member has just changed its data directory".to_owned(),
         ));
     }
-    initialize(shard, &first).await
+    init_membership(shard, &first).await
 }
 
 /// Checks that the bootstrap is allowed, and that no caller, seed address or backup location knows
@@ -228,7 +228,7 @@ async fn require_unknown_cluster(shard: &Shard, trigger: BootstrapTrigger) -> Re
 }
 
 /// Stores the first membership. All initial members store the same one, so none has to be first.
-async fn initialize(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) -> Result<(), InitError> {
+async fn init_membership(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) -> Result<(), InitError> {
     let initial = shard.node.config.cluster.initial_members.iter();
     let members = initial.map(|member| {
         let addresses = PeerAddresses {

@@ -110,8 +110,8 @@ async fn add_member(
                 ),
             ));
         }
-        // The node is already a member. Another proposal could bring it back if it is removed in
-        // the meantime.
+        // The node is already a member. Do not propose it again: that could undo a concurrent
+        // removal.
         Some(_) if !terms.validate_only => return Ok(None),
         Some(_) => {}
         None => {
@@ -138,7 +138,7 @@ async fn add_member(
         }));
     }
     if location.read_replica && !feature_level::is_available(shard, Feature::ReadReplicas) {
-        // A leader of release 0.2.0 would treat it as a standby, and give it a vote.
+        // A leader of release 0.2.0 would treat a read replica as a standby, and make it a voter.
         feature_level::ensure(writer, Feature::ReadReplicas, call.deadline).await?;
     }
     // Stored before the node is added, so that a read replica can never be mistaken for a standby.
@@ -158,7 +158,7 @@ async fn add_member(
 }
 
 /// Adds a rebuilt node as a learner, at the addresses of its former ID `old`. `why` is logged.
-pub(crate) async fn add_rebuilt(
+pub(crate) async fn add_rebuilt_node(
     writer: &Writer,
     call: &Call,
     (old, new): (NodeId, NodeId),

@@ -45,8 +45,8 @@ pub(crate) struct Divergences(Mutex<KnownDivergences>);
 struct KnownDivergences {
     /// The members whose state differed from this node's in the last comparison.
     nodes: BTreeSet<NodeId>,
-    /// The members that a majority has decided against. They differ until they stop, which must not
-    /// start another dispute.
+    /// The members whose state a majority has found to be wrong. They differ until they stop, which
+    /// must not start another dispute.
     overruled: BTreeSet<NodeId>,
     /// The voters that cannot decide, because they lack entries that this node has already purged.
     too_far_behind: BTreeSet<NodeId>,
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     /// The digests of a replica that was damaged at the log index `damaged`.
-    fn digests(indexes: &[u64], damaged: Option<u64>) -> Vec<StateDigest> {
+    fn test_digests(indexes: &[u64], damaged: Option<u64>) -> Vec<StateDigest> {
         let of = |index: u64| {
             let is_damaged = damaged.is_some_and(|damaged| index >= damaged);
             StateDigest {
@@ -300,7 +300,7 @@ mod tests {
 
     /// Looks up this node's digest by log index.
     fn own_digests(indexes: &[u64], damaged: Option<u64>) -> impl Fn(u64) -> Option<[u8; 16]> {
-        let digests = digests(indexes, damaged);
+        let digests = test_digests(indexes, damaged);
         move |index| {
             let own = digests.iter().find(|own| own.index == index);
             own.map(|own| own.digest)
@@ -311,7 +311,7 @@ mod tests {
         ReplicaReport {
             node,
             applied: indexes.last().copied().unwrap_or_default(),
-            digests: digests(indexes, damaged),
+            digests: test_digests(indexes, damaged),
         }
     }
 
@@ -363,7 +363,8 @@ mod tests {
 
     #[test]
     fn without_a_majority_no_replica_stops() {
-        // One of two voters, two voters that report different entries, and two learners.
+        // None of these is a majority: one of two voters, two voters that report different entries,
+        // and two learners.
         for (others, count, is_acquitted) in [
             (vec![replica(2, &[2], Some(1))], 2, false),
             (

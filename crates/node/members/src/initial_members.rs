@@ -106,7 +106,7 @@ pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, 
     }
     if directories.len() <= answers.len() {
         reached!("start.waits-for-founders");
-        return Err(InitError::Nodes(describe_missing(&answers)));
+        return Err(InitError::Nodes(describe_unreachable(&answers)));
     }
     Ok(directories)
 }
@@ -151,7 +151,7 @@ pub(super) async fn require_joinable(shard: &Shard) -> Result<(), InitError> {
 
 /// Describes the initial members that do not answer at their addresses. Any one of them blocks the
 /// bootstrap.
-fn describe_missing(answers: &[(&InitialMember, ProbeReply)]) -> String {
+fn describe_unreachable(answers: &[(&InitialMember, ProbeReply)]) -> String {
     let named = answers
         .iter()
         .filter_map(|(InitialMember { id, peer, .. }, answer)| match answer {
@@ -259,7 +259,7 @@ mod tests {
             stranger,
             ProbeReply::Unreachable,
         ];
-        let named = describe_missing(&founders[1..].iter().zip(answers).collect::<Vec<_>>());
+        let named = describe_unreachable(&founders[1..].iter().zip(answers).collect::<Vec<_>>());
         assert!(
             named.contains("Node 3 at hf3:7300 belongs to cluster b:"),
             "{named}"

@@ -34,7 +34,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_ID_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node waits for a majority before it exits, and leaves retries to its supervisor.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two attempts.
+/// The pause between two attempts to check the node's ID with the members.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Sets the node ID in `config` to the one with which the node must start.

@@ -55,8 +55,8 @@ impl PollRound {
         }
     }
 
-    /// Counts another member, and its answer if there was one.
-    fn count(&mut self, role: MemberRole, answer: Option<ClockAndDisk>) {
+    /// Adds a member to this round's totals, with its report if it answered.
+    fn count_member(&mut self, role: MemberRole, answer: Option<ClockAndDisk>) {
         if role != MemberRole::Voter {
             return;
         }
@@ -86,7 +86,8 @@ pub async fn run(members: Arc<Members>) {
         tokio::select! {
             biased;
             () = tokio::time::sleep(pause) => {}
-            // After a short pause, so that all members can apply the same entries first.
+            // Poll early if a state digest is in doubt, but pause briefly so that all members can
+            // apply the same entries first.
             () = members.shard.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(STARTUP_INTERVAL).await,
         }
         let status = members.shard.group.status();
@@ -100,7 +101,7 @@ pub async fn run(members: Arc<Members>) {
         let mut others = Vec::new();
         for (role, answered) in join_all(asked).await {
             let (answer, replica) = answered.unzip();
-            round.count(role, answer);
+            round.count_member(role, answer);
             others.extend(replica);
         }
         let answered = others.iter().map(|one: &ReplicaReport| one.node).collect();
@@ -198,7 +199,7 @@ mod tests {
                 ahead_ms,
                 disk_nearly_full,
             };
-            round.count(role, Some(answer));
+            round.count_member(role, Some(answer));
         }
         let disk = DiskGuard::new(&DiskSection {
             reserve_mib: 100,
@@ -216,9 +217,9 @@ mod tests {
             ahead_ms: 5,
             disk_nearly_full: false,
         };
-        round.count(MemberRole::Voter, Some(agrees));
+        round.count_member(MemberRole::Voter, Some(agrees));
         for role in [MemberRole::Voter, MemberRole::Learner, MemberRole::Learner] {
-            round.count(role, None);
+            round.count_member(role, None);
         }
         clock.record_round((Millis(0), Instant::now()), round.ahead_ms, round.voters);
         assert!(clock.confirmed());

@@ -174,7 +174,8 @@ mod tests {
     use super::*;
     use crate::standbys::testing::{member, status};
 
-    /// The successor of node 1, if nodes 2 and 3 cannot call these nodes.
+    /// The node that should take over from leader 1. `silent` lists the nodes that nodes 2 and 3
+    /// cannot reach.
     fn successor(rounds: u32, silent: [&[NodeId]; 2]) -> Option<NodeId> {
         let mut status = status((1..=3).map(|id| member(id, MemberRole::Voter, Some(0))).collect());
         status.voter_sets = vec![vec![1, 2, 3]];

@@ -27,16 +27,16 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 use tonic::Status;
 
-use crate::changes::add_rebuilt;
+use crate::changes::add_rebuilt_node;
 use crate::{Members, standbys};
 
 /// The timeout of a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause after a change was refused.
+/// The pause after a membership change was refused.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 /// The error metadata key with the IDs that the refusing node had before it was rebuilt.
 const FORMER_IDS_KEY: &str = "former_node_ids";
-/// The reason that is logged for the changes.
+/// The reason that is logged for the membership changes of a rebuild.
 const LOGGED_REASON: &str = "its data was damaged or lost, and it was rebuilt";
 
 /// The damaged data that a node has kept since it was rebuilt.
@@ -78,7 +78,7 @@ impl Rebuilding {
     /// the call, and names its new ID.
     pub(crate) fn record_reply(&self, member: NodeId, refusal: Option<&Status>) {
         let mut rebuilt = self.rebuilt.lock();
-        match refusal.and_then(|refusal| new_id(refusal, member)) {
+        match refusal.and_then(|refusal| rebuilt_node_id(refusal, member)) {
             Some(new) => drop(rebuilt.insert(member, new)),
             None => drop(rebuilt.remove(&member)),
         }
@@ -98,7 +98,7 @@ pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
 
 /// The current ID of the node that refused a call for `member`, if `member` is one of its former
 /// IDs.
-fn new_id(refusal: &Status, member: NodeId) -> Option<NodeId> {
+fn rebuilt_node_id(refusal: &Status, member: NodeId) -> Option<NodeId> {
     let view = ErrorView::of(refusal)?;
     let mut former = view.metadata.get(FORMER_IDS_KEY)?.split(',');
     if !former.any(|id| id.parse::<NodeId>() == Ok(member)) {
@@ -171,7 +171,7 @@ async fn execute_step(calls: &Calls, status: &GroupStatus, step: MembershipStep)
     let call = Call::internal(CHANGE_TIMEOUT);
     match step {
         MembershipStep::TakeIn { old, new } => {
-            Box::pin(add_rebuilt(&calls.writer, &call, (old, new), LOGGED_REASON)).await
+            Box::pin(add_rebuilt_node(&calls.writer, &call, (old, new), LOGGED_REASON)).await
         }
         MembershipStep::Replace { old, new } => {
             standbys::replace(calls, &call, status, (old, new), LOGGED_REASON).await
@@ -224,10 +224,10 @@ mod tests {
     #[test]
     fn a_refusal_tells_the_new_id_of_a_node_that_was_rebuilt() {
         let refusal = Problem::new(Reason::NotLeader, "this is node 1000003").fact(NODE_ID_KEY, 1_000_003);
-        assert_eq!(new_id(&refusal.to_status(), 3), None, "a wrong address");
+        assert_eq!(rebuilt_node_id(&refusal.to_status(), 3), None, "a wrong address");
         let refusal = refusal.fact(FORMER_IDS_KEY, "3,4").to_status();
-        assert_eq!(new_id(&refusal, 3), Some(1_000_003));
-        assert_eq!(new_id(&refusal, 5), None);
+        assert_eq!(rebuilt_node_id(&refusal, 3), Some(1_000_003));
+        assert_eq!(rebuilt_node_id(&refusal, 5), None);
 
         let known = Rebuilding::default();
         known.record_reply(3, Some(&refusal));

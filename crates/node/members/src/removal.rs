@@ -20,7 +20,7 @@ const REMOVED_BY_KEY: &str = "sender_removed_by";
 /// How often a node without a leader asks the addresses of `cluster.join`, and how long it waits.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Adds to a refusal that its caller was removed from this cluster, if it was.
+/// If the caller was removed from this cluster, adds that fact to the error that refuses its call.
 pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal: Failure) -> Failure {
     // The same ID may mean another node in another bootstrap, so all other checks must pass.
     let to_node = shard.node.id();
@@ -50,7 +50,7 @@ pub(super) fn stop_if_removed(shard: &Shard, refusal: &Status) {
 /// Polls the addresses of `cluster.join` while this member has no leader, to learn of its removal.
 /// They may lead to nodes that joined after it lost contact.
 pub async fn poll_while_isolated(shard: Arc<Shard>) {
-    let ask = |address| refusal_at(&shard, address);
+    let ask = |address| fetch_refusal(&shard, address);
     loop {
         tokio::time::sleep(POLL_TIMEOUT).await;
         if shard.is_member() && shard.group.confirmed_leader().is_none() {
@@ -70,8 +70,8 @@ pub async fn poll_while_isolated(shard: Arc<Shard>) {
     }
 }
 
-/// The refusal of whichever node is at `address`. No node has the ID 0.
-async fn refusal_at(shard: &Shard, address: &str) -> Option<Status> {
+/// Calls the node at `address` as if it had the ID 0, which no node has, and returns its refusal.
+async fn fetch_refusal(shard: &Shard, address: &str) -> Option<Status> {
     let request = ReportRequest {
         header: Some(shard.header(0)),
         ..ReportRequest::default()

@@ -80,7 +80,7 @@ pub async fn maintain(calls: Arc<Calls>) {
     }
 }
 
-/// The pause after a change that failed for this reason.
+/// How long to wait after a membership change has failed for this reason.
 fn pause_after(reason: Reason) -> Duration {
     match reason {
         Reason::MembershipChanged | Reason::MembershipChangeInProgress => CHECK_INTERVAL,

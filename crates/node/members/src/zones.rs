@@ -25,9 +25,10 @@ use super::{Members, fitness, leadership, standbys};
 /// leads.
 const LEAD_TIME_MIN: Duration = Duration::from_secs(10);
 const BACKOFF_WINDOW: Duration = Duration::from_secs(3_600);
-/// The uptime that a node needs to get leadership for its zone. It excludes a node in a crash loop.
+/// The uptime that a node in a preferred zone needs before leadership moves to it. This excludes a
+/// node in a crash loop.
 const UPTIME_MIN: Duration = Duration::from_secs(15);
-/// How long a former leader does not get leadership back for its zone.
+/// For this long, leadership does not move back to a former leader because of its zone.
 const FORMER_LEADER_COOLDOWN: Duration = Duration::from_secs(300);
 /// The timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);

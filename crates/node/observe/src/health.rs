@@ -164,6 +164,6 @@ impl Probe for NodeProbe {
     }
 
     async fn overview(&self, with_history: bool) -> Result<Bytes, String> {
-        self.newest.json(&self.observer, with_history).await
+        self.newest.cached_json(&self.observer, with_history).await
     }
 }

@@ -56,7 +56,8 @@ pub struct Observer {
     pub privacy: Arc<Privacy>,
     /// The background tasks.
     pub duties: Tasks,
-    /// How far back the change log and the audit log reach, as [`logs`] last measured it.
+    /// The age of the oldest records in the change log and the audit log, as [`logs`] last measured
+    /// it.
     pub logs: Mutex<Vec<v1::LogReach>>,
     /// The active alarms.
     pub alarms: Alarms,

@@ -7,7 +7,7 @@ use holdfast_wire::status::Reason;
 use parking_lot::Mutex;
 
 /// Sets the log level of the process, or says why it cannot.
-type SetLevel = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+type SetLevelFn = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
 /// The level of the log.
 pub struct LogLevel {
@@ -19,7 +19,7 @@ pub struct LogLevel {
 struct LevelState {
     /// The current level, as the operator wrote it.
     level: String,
-    change: Option<SetLevel>,
+    change: Option<SetLevelFn>,
 }
 
 impl LogLevel {
@@ -35,7 +35,7 @@ impl LogLevel {
     }
 
     /// Installs the function that sets the level.
-    pub fn install_setter(&self, change: SetLevel) {
+    pub fn install_setter(&self, change: SetLevelFn) {
         self.state.lock().change = Some(change);
     }
 

@@ -55,7 +55,7 @@ pub async fn measure(observer: Arc<Observer>) {
             Ok(usage) => observer.node.disk.record_usage(&usage),
             Err(error) => observer.node.fatal.report(error.to_string()),
         }
-        let mut found = conditions(&observer, &mut stragglers);
+        let mut found = alarm_conditions(&observer, &mut stragglers);
         found.extend(realms.conditions(&observer.shard));
         observer.alarms.update(observer.node.clock.now(), found);
         gauges.record(&observer);
@@ -78,8 +78,8 @@ pub async fn measure(observer: Arc<Observer>) {
     }
 }
 
-/// The conditions that an operator should look at now.
-fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition> {
+/// The current alarm conditions of this node.
+fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition> {
     let mut found = Vec::new();
     let mut raise = |kind, member, what| found.push(Condition { kind, member, what });
     let status = observer.shard.group.status();

@@ -91,7 +91,7 @@ pub(crate) struct OverviewCache([Mutex<Option<(Instant, Bytes)>>; 2]);
 
 impl OverviewCache {
     /// The overview, as GetOverview returns it in JSON. Concurrent callers share one computation.
-    pub(crate) async fn json(&self, observer: &Observer, with_history: bool) -> Result<Bytes, String> {
+    pub(crate) async fn cached_json(&self, observer: &Observer, with_history: bool) -> Result<Bytes, String> {
         let mut newest = self.0[usize::from(with_history)].lock().await;
         if let Some((made, json)) = &*newest
             && made.elapsed() < CACHE_TTL

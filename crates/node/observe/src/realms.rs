@@ -17,10 +17,10 @@ const QUOTA_ALARM_PERCENT: i128 = 80;
 /// Smaller realms without a quota get no gauge, because a gauge cannot be removed, and test suites
 /// create many realms.
 const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
-/// Reading many realms is slow, so one measurement is skipped for every this many of them.
+/// Reading many realms is slow. So after each measurement, one is skipped per this many realms.
 const REALMS_PER_SKIP: usize = 50;
 /// The most realms or callers that an alarm names.
-const FINDINGS_MAX: usize = 5;
+const ALARM_FINDINGS_MAX: usize = 5;
 /// The most realms in the overview.
 const OVERVIEW_REALMS_MAX: usize = 50;
 
@@ -51,8 +51,8 @@ impl RealmMeasurements {
         let raise_limit =
             "see what is due with `holdfast retention check`, then correct the rule or raise the limit";
         [
-            condition(AlarmKind::ShareNearlyUsed, &self.nearly_full, raise_share),
-            condition(AlarmKind::RetentionBehind, &self.behind, raise_limit),
+            alarm_condition(AlarmKind::ShareNearlyUsed, &self.nearly_full, raise_share),
+            alarm_condition(AlarmKind::RetentionBehind, &self.behind, raise_limit),
         ]
         .into_iter()
         .flatten()
@@ -65,7 +65,7 @@ impl RealmMeasurements {
             ..RealmMeasurements::default()
         };
         for realm in all.iter().filter(|realm| realm.value.deletion.is_none()) {
-            found.add(view, &realm.value)?;
+            found.measure_realm(view, &realm.value)?;
         }
         found.count = found.listed.len() as u64;
         found.listed.sort_by_key(|realm| {
@@ -79,7 +79,7 @@ impl RealmMeasurements {
         Ok(found)
     }
 
-    fn add(&mut self, view: &dyn View, realm: &Realm) -> Result<(), EngineError> {
+    fn measure_realm(&mut self, view: &dyn View, realm: &Realm) -> Result<(), EngineError> {
         let Realm {
             id, number, config, ..
         } = realm;
@@ -133,14 +133,14 @@ fn set_gauges(realm: &RealmId, stored: f64, share: f64) {
     metrics::gauge!(REALM_SHARE_BYTES, "realm" => realm.to_string()).set(share);
 }
 
-fn condition(kind: AlarmKind, findings: &[String], advice: &str) -> Option<Condition> {
+fn alarm_condition(kind: AlarmKind, findings: &[String], advice: &str) -> Option<Condition> {
     let named = match findings.len() {
         0 => return None,
-        1..=FINDINGS_MAX => findings.join("; "),
+        1..=ALARM_FINDINGS_MAX => findings.join("; "),
         count => format!(
             "{}; and {} more",
-            findings[..FINDINGS_MAX].join("; "),
-            count - FINDINGS_MAX
+            findings[..ALARM_FINDINGS_MAX].join("; "),
+            count - ALARM_FINDINGS_MAX
         ),
     };
     Some(Condition {

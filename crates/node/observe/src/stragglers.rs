@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::gauges;
 
-/// A member that lacks an entry of this age is far behind.
+/// A member counts as far behind if it lacks a log entry that is this old.
 pub(super) const LAG_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The leader's record of the members that may be lagging or unreachable.
@@ -42,7 +42,7 @@ struct LagSample {
 }
 
 impl Stragglers {
-    /// The conditions of the other members. Only the leader knows any.
+    /// The alarm conditions about members that lag or do not answer. Only the leader has any.
     pub(crate) fn conditions(&mut self, node: &Node, status: &GroupStatus) -> Vec<Condition> {
         if status.leader != Some(status.node_id) {
             *self = Stragglers::default();

@@ -113,7 +113,7 @@ impl AccessCluster {
         let request = v1::UpdateAccessRequest {
             rules: rules.collect(),
             etag: found.into_inner().access.unwrap().etag,
-            context: context_with("as agreed"),
+            context: context_with_reason("as agreed"),
             ..v1::UpdateAccessRequest::default()
         };
         let updated = self.access(2, caller).update_access(request).await?;
@@ -122,11 +122,11 @@ impl AccessCluster {
 
     /// A cluster with the usual access rules. The caller `stranger` has no role.
     async fn with_rules() -> Self {
-        AccessCluster::with_rules_and(|_| {}).await
+        AccessCluster::with_rules_and_config(|_| {}).await
     }
 
     /// Like `with_rules`, after `change` has edited each node's settings.
-    async fn with_rules_and(change: fn(&mut Config)) -> Self {
+    async fn with_rules_and_config(change: fn(&mut Config)) -> Self {
         let world = AccessCluster::with_config(change).await;
         let rules: [(&str, &[v1::Role]); 6] = [
             ("desk", &[Support]),
@@ -159,7 +159,7 @@ impl AccessCluster {
     }
 }
 
-fn context_with(reason: &str) -> Option<v1::RequestContext> {
+fn context_with_reason(reason: &str) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         actor: "ann".into(),
         reason: reason.into(),
@@ -346,13 +346,13 @@ async fn no_item_overtakes_one_whose_credentials_were_refused() {
 async fn the_audit_log_has_who_did_what_and_why() {
     let world = AccessCluster::with_rules().await;
     let flush = v1::TriggerSnapshotRequest {
-        context: context_with("before the upgrade"),
+        context: context_with_reason("before the upgrade"),
     };
     let mut cluster = ClusterServiceClient::new(world.admin_port(3, "ops"));
     cluster.trigger_snapshot(flush).await.unwrap();
     let export = v1::ExportAccountsRequest {
         parent: "realms/default".into(),
-        context: context_with("monthly report"),
+        context: context_with_reason("monthly report"),
         ..v1::ExportAccountsRequest::default()
     };
     world.accounts(2, "lake").export_accounts(export).await.unwrap();

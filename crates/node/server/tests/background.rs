@@ -249,9 +249,9 @@ async fn each_item_of_a_large_import_batch_counts_against_the_share() {
 }
 
 #[derive(Debug)]
-struct TwoDaysLater;
+struct ClockTwoDaysAhead;
 
-impl Clock for TwoDaysLater {
+impl Clock for ClockTwoDaysAhead {
     fn now(&self) -> Millis {
         TestClock.now().plus(2 * 86_400_000)
     }
@@ -266,10 +266,10 @@ async fn one_round_deletes_all_audit_records_that_are_too_old() {
     }
     cluster.stop(1).await;
     let engine = Arc::new(cluster.disks[&1].open().unwrap());
-    let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(TwoDaysLater));
+    let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(ClockTwoDaysAhead));
     cluster.nodes.insert(1, node.await.unwrap());
     cluster.wait_ready().await;
-    Api::of(&cluster, 1).confirm_time(&TwoDaysLater).await;
+    Api::of(&cluster, 1).confirm_time(&ClockTwoDaysAhead).await;
     // The first round may come before the log clock has moved.
     sleep(Duration::from_secs(40)).await;
     let left = Api::of(&cluster, 1).ok("ListAuditRecords", json!({})).await;

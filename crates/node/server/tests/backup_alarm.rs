@@ -96,7 +96,7 @@ async fn an_archive_without_a_full_backup_raises_the_alarm_until_it_has_one() {
 async fn a_node_with_nothing_to_archive_raises_no_alarm() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = start_archiving(2, folder.path()).await;
-    // Without a quorum, not even the log clock adds entries.
+    // Without a quorum, the log gets no new entries, not even ticks of the log clock.
     cluster.stop(2).await;
     sleep(Duration::from_secs(400)).await;
     wait_until("there is no alarm", async || !is_archive_late(&cluster).await).await;

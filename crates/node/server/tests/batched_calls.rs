@@ -33,10 +33,10 @@ pub(crate) async fn send_batch(
     api: &Channel,
     calls: Vec<v1::BatchedCall>,
 ) -> Result<Vec<(v1::BatchedAnswer, Duration)>, Status> {
-    send_and_read_after(api, calls, async {}).await
+    send_then_read_late(api, calls, async {}).await
 }
 
-async fn send_and_read_after(
+async fn send_then_read_late(
     api: &Channel,
     calls: Vec<v1::BatchedCall>,
     pause: impl Future<Output = ()>,
@@ -219,7 +219,7 @@ async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
     let mut calls = vec![batched_call(&get); 99];
     calls.push(batched_call(&lookup("ann@example.com")));
     let pause = tokio::time::sleep(Duration::from_millis(500));
-    let outcomes: Vec<_> = send_and_read_after(&api.client, calls, pause)
+    let outcomes: Vec<_> = send_then_read_late(&api.client, calls, pause)
         .await
         .unwrap()
         .iter()

@@ -51,7 +51,7 @@ impl Watch {
     }
 
     /// Reads one message.
-    async fn read(&mut self) {
+    async fn read_message(&mut self) {
         let message = timeout(Duration::from_secs(15), self.stream.message()).await;
         let mut message = message
             .expect("an idle stream has messages, too")
@@ -64,7 +64,7 @@ impl Watch {
     /// Reads until there are this many changes.
     async fn read_changes(&mut self, count: usize) {
         while self.changes.len() < count {
-            self.read().await;
+            self.read_message().await;
         }
         assert_eq!(self.changes.len(), count, "{:?}", self.changes);
     }
@@ -156,7 +156,7 @@ async fn a_snapshot_and_the_changes_after_it_make_an_equal_copy() {
         let mut watch = Watch::open(&cluster, round % 3 + 1, request.clone())
             .await
             .unwrap();
-        watch.read().await;
+        watch.read_message().await;
         for change in watch.changes {
             changed += 1;
             let account = change.account.unwrap();
@@ -168,7 +168,7 @@ async fn a_snapshot_and_the_changes_after_it_make_an_equal_copy() {
     }
     let mut watch = Watch::open(&cluster, 1, request).await.unwrap();
     while copy.len() < 330 || watch.last.complete_time.is_none() {
-        watch.read().await;
+        watch.read_message().await;
         for change in watch.changes.drain(..) {
             changed += 1;
             let account = change.account.unwrap();
@@ -212,7 +212,7 @@ async fn a_stream_begins_where_it_is_asked_to() {
     };
     let mut now = Watch::open(&cluster, 1, request).await.unwrap();
     // The first message comes at once, so that the caller has a cursor.
-    now.read().await;
+    now.read_message().await;
     assert!(now.last.from_leader && now.changes.is_empty());
     rename(&cluster, "ann", "Ann Lee").await;
     now.read_changes(1).await;
@@ -249,7 +249,7 @@ async fn a_stream_that_begins_in_the_future_has_no_earlier_changes() {
     let begin = TestClock.now().plus(4_000);
     let start = watch_from(Start::StartTime(timestamp(begin)));
     let mut watch = Watch::open(&cluster, 1, start).await.unwrap();
-    watch.read().await;
+    watch.read_message().await;
     // The cursor contains the time, because the stream may be resumed before it.
     let cursor = watch_from(Start::Cursor(watch.last.cursor.clone()));
     let mut resumed = Watch::open(&cluster, 1, cursor).await.unwrap();
@@ -392,7 +392,7 @@ async fn a_cursor_that_cannot_continue_is_refused_with_the_reason() {
     let mut watch = Watch::open(&cluster, 1, watch_from(Start::StartTime(timestamp(Millis(0)))))
         .await
         .unwrap();
-    watch.read().await;
+    watch.read_message().await;
     let cursor = watch.last.cursor.clone();
     let refused = async |cluster: &Cluster, request: v1::WatchAccountsRequest| {
         let error = Watch::open(cluster, 1, request)

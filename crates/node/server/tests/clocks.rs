@@ -66,7 +66,7 @@ impl ClockFixture {
         sleep(Duration::from_secs(12)).await;
     }
 
-    async fn restart_with(&mut self, error_ms: i64) {
+    async fn restart_with_skew(&mut self, error_ms: i64) {
         let ids: Vec<u64> = self.cluster.configs.keys().copied().collect();
         for id in &ids {
             self.cluster.stop(*id).await;
@@ -183,7 +183,7 @@ async fn the_cluster_comes_back_with_its_clocks() {
     world.put_session("ended", "300s").await;
     let create = json!({ "parent": REALM, "accountId": "cem", "account": {}, "requestId": request_id() });
     world.api().ok("CreateAccount", create.clone()).await;
-    world.restart_with(40 * DAY_MS).await;
+    world.restart_with_skew(40 * DAY_MS).await;
     assert!(world.alarm().await.contains("40 days"));
     assert!(!world.has_session("old").await && !world.is_bob_purged().await);
     world.retry_increment().await;
@@ -212,7 +212,7 @@ async fn after_an_outage_of_a_week_only_what_cannot_be_undone_waits_for_an_opera
     let mut world = ClockFixture::new(1).await;
     world.put_session("second", "300s").await;
     world.put_session("third", "300s").await;
-    world.restart_with(7 * DAY_MS).await;
+    world.restart_with_skew(7 * DAY_MS).await;
     assert!(!world.has_session("old").await);
     let request =
         json!({ "name": item(ANN, "sessions/new"), "json": "1", "requestId": world.skewed_request_id() });
@@ -237,7 +237,7 @@ async fn after_an_outage_of_a_week_only_what_cannot_be_undone_waits_for_an_opera
 #[tokio::test(start_paused = true)]
 async fn an_outage_of_hours_confirms_itself() {
     let mut world = ClockFixture::new(1).await;
-    world.restart_with(5 * HOUR_MS).await;
+    world.restart_with_skew(5 * HOUR_MS).await;
     assert!(world.alarm().await.contains("or wait until"));
     sleep(Duration::from_secs(870)).await;
     assert!(!world.is_bob_purged().await);
@@ -253,7 +253,7 @@ async fn a_leap_is_held_back_before_the_upgrade_is_final() {
     }
     cluster.wait_ready().await;
     let mut world = ClockFixture::with_cluster(cluster).await;
-    world.restart_with(40 * DAY_MS).await;
+    world.restart_with_skew(40 * DAY_MS).await;
     world.set_clocks(0).await;
     assert!(world.alarm().await.contains("finish the upgrade"));
     world.retry_increment().await;
@@ -263,11 +263,11 @@ async fn a_leap_is_held_back_before_the_upgrade_is_final() {
     assert!(world.has_session("old").await && !world.is_bob_purged().await);
 }
 
-/// A wrong time that was confirmed leaves the state that release 0.4.0 left after any clock error.
+/// Confirming a wrong time leaves the same state that release 0.4.0 left after any clock error.
 #[tokio::test(start_paused = true)]
 async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
     let mut world = ClockFixture::new(1).await;
-    world.restart_with(40 * DAY_MS).await;
+    world.restart_with_skew(40 * DAY_MS).await;
     world.api().confirm_time(&*world.cluster.clocks[&1]).await;
     for (key, ttl) in [("brief", "200s"), ("long", "3600s"), ("third", "200s")] {
         let name = item(ANN, &format!("sessions/{key}"));
@@ -277,7 +277,7 @@ async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
         sleep(Duration::from_secs(10)).await;
     }
     sleep(Duration::from_secs(70)).await;
-    world.restart_with(0).await;
+    world.restart_with_skew(0).await;
     let alarm = world.alarm().await;
     assert!(alarm.contains("40 days ahead of the nodes"), "{alarm}");
     let put = || json!({ "name": item(ANN, "notes/x"), "json": "1" });
@@ -307,7 +307,7 @@ async fn the_realms_items_are_removed_by_the_true_time() {
         .set_rule(REALM, "collections", json!({ "limits": limits }))
         .await;
     world.api().put(own, "limits/old", 1).await;
-    world.restart_with(40 * DAY_MS).await;
+    world.restart_with_skew(40 * DAY_MS).await;
     world.api().put(own, "limits/new", 2).await;
     world.set_clocks(0).await;
     assert_eq!(world.api().get(own, "limits/old").await, "1");
@@ -336,7 +336,7 @@ async fn the_backup_after_an_outage_is_named_after_its_own_day() {
         BTreeSet::from_iter(names.filter(|name| name.starts_with(SCHEDULED)))
     };
     let before = backups().await;
-    world.restart_with(5 * DAY_MS).await;
+    world.restart_with_skew(5 * DAY_MS).await;
     let today = scheduled_name(Millis(world.cluster.clocks[&1].now().0 / 1_000 * 1_000));
     assert_eq!(backups().await, before);
     world.api().confirm_time(&*world.cluster.clocks[&1]).await;

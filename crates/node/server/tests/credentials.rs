@@ -14,7 +14,7 @@ use tonic::Code;
 use crate::common::{Cluster, create, import_one, reason, request_id};
 
 /// Starts three nodes and creates an account. Also returns the account's name.
-async fn with_an_account() -> (Cluster, String) {
+async fn start_with_account() -> (Cluster, String) {
     let cluster = Cluster::started(3).await;
     let name = create_ann(&cluster).await;
     (cluster, name)
@@ -81,7 +81,7 @@ fn hash_of(record: &v1::GetLoginRecordResponse) -> &str {
 /// A person logs in through any node. Only the login record has the hash.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_reads_all_it_needs_at_once() {
-    let (cluster, name) = with_an_account().await;
+    let (cluster, name) = start_with_account().await;
     let request = add_credential(&name, password("old"));
     let added = cluster
         .credentials(cluster.follower())
@@ -126,7 +126,7 @@ async fn a_login_reads_all_it_needs_at_once() {
 /// A service that renews a session knows the account, but not what the person typed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_record_can_be_read_by_the_name_of_the_account() {
-    let (cluster, name) = with_an_account().await;
+    let (cluster, name) = start_with_account().await;
     let mut credentials = cluster.credentials(2);
     credentials
         .add_credential(add_credential(&name, password("old")))
@@ -163,7 +163,7 @@ async fn a_login_record_can_be_read_by_the_name_of_the_account() {
 /// The new password stays.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_hash_does_not_replace_a_new_password() {
-    let (cluster, name) = with_an_account().await;
+    let (cluster, name) = start_with_account().await;
     let mut credentials = cluster.credentials(1);
     let secret = Value::PasswordHash(v1::PasswordHash {
         hash: "hunter2".into(),
@@ -208,7 +208,7 @@ async fn an_old_hash_does_not_replace_a_new_password() {
 /// Fifty failures at once count fifty, and the account's etag stays valid.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_failed_login_counts_and_none_changes_the_account() {
-    let (cluster, name) = with_an_account().await;
+    let (cluster, name) = start_with_account().await;
     let failures = (0..50_u64).map(|number| {
         let mut credentials = cluster.credentials(number % 3 + 1);
         let request = record_login(&name, v1::LoginResult::Failure);
@@ -247,7 +247,7 @@ async fn every_failed_login_counts_and_none_changes_the_account() {
 /// Three logins use the same recovery code at once, and one of them succeeds.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_code_lets_one_login_in() {
-    let (cluster, name) = with_an_account().await;
+    let (cluster, name) = start_with_account().await;
     let code = v1::RecoveryCode {
         hash: invented_hash("code"),
         use_time: None,

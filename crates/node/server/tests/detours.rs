@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use crate::common::imports::import_all;
 use crate::common::json::Api;
 use crate::common::secured::{Authority, PEER_NAME, TlsCluster};
-use crate::common::{account_name, code_for_a_password, create, eventually, reason, request_id};
+use crate::common::{account_name, create, eventually, password_code_request, reason, request_id};
 
 /// Three nodes with the accounts `ann` and `bob`. Each role has a caller that is named after it.
 struct RoleCluster {
@@ -25,7 +25,7 @@ struct RoleCluster {
     secured: TlsCluster,
 }
 
-fn context_with(reason: &str) -> Option<v1::RequestContext> {
+fn context_with_reason(reason: &str) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         actor: "operator".into(),
         reason: reason.into(),
@@ -98,13 +98,13 @@ impl RoleCluster {
             name: account_name("ann"),
             merged_account: account_name("bob"),
             request_id: request_id(),
-            context: context_with("Bob Lee called"),
+            context: context_with_reason("Bob Lee called"),
             read_mask: None,
         };
         self.lifecycle(caller).merge_accounts(request).await.map(drop)
     }
 
-    async fn hold_ann(&self) {
+    async fn place_hold_on_ann(&self) {
         let request = v1::PlaceLegalHoldRequest {
             name: account_name("ann"),
             case_reference: "1".into(),
@@ -122,7 +122,7 @@ impl RoleCluster {
         let request = v1::PurgeAccountRequest {
             name: account_name(id),
             request_id: request_id(),
-            context: context_with("request 17"),
+            context: context_with_reason("request 17"),
             ..v1::PurgeAccountRequest::default()
         };
         self.lifecycle("operator").purge_account(request).await.map(drop)
@@ -182,7 +182,7 @@ async fn only_a_login_service_opens_a_way_into_an_account() {
     for caller in ["support", "application"] {
         assert_eq!(missing_role(world.merge(caller).await), "login");
         let created = IdentifierServiceClient::new(world.channel_of(caller))
-            .create_verification_code(code_for_a_password(&account_name("ann")))
+            .create_verification_code(password_code_request(&account_name("ann")))
             .await;
         assert_eq!(missing_role(created), "login");
     }
@@ -211,7 +211,7 @@ async fn only_an_operator_makes_a_hold() {
         missing_role(world.import(restore, "carrier", held).await),
         "operator"
     );
-    world.hold_ann().await;
+    world.place_hold_on_ann().await;
     world.merge("support").await.unwrap();
     let undo = v1::UndoMergeRequest {
         name: account_name("bob"),
@@ -228,7 +228,7 @@ async fn only_an_operator_makes_a_hold() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hold_keeps_the_values_for_operators() {
     let world = RoleCluster::new().await;
-    world.hold_ann().await;
+    world.place_hold_on_ann().await;
     let upsert = v1::ImportOptions {
         mode: v1::ImportMode::Upsert.into(),
         ..v1::ImportOptions::default()

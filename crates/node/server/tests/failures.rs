@@ -189,7 +189,7 @@ async fn changes_after_one_without_a_quorum_are_refused() {
     };
     let first = create_within(5, "ann@example.com");
     let second = async {
-        // By then, the first change is proposed.
+        // After this sleep, the first change has been proposed.
         sleep(Duration::from_millis(300)).await;
         let began = Instant::now();
         let error = create_within(20, "ben@example.com").await;

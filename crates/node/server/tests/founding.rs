@@ -309,7 +309,7 @@ async fn the_ids_of_lost_nodes_are_free_from_the_first_moment_of_a_recovered_clu
         .await
         .unwrap();
 
-    // The survivor answers before it has elected itself.
+    // A slow disk makes the surviving node answer before it has elected itself.
     disk.configure(|faults| faults.sync_delay = Duration::from_secs(3));
     cluster.start(2).await;
     assert!(!cluster.nodes[&2].group().status().recovered);

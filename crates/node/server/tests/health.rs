@@ -76,7 +76,7 @@ async fn a_node_stays_healthy_during_an_election() {
     })
     .await;
     let leader = cluster.leader().unwrap();
-    // As if it were killed: it does not hand over leadership.
+    // Stop the leader's Raft group as if it were killed, without a leadership transfer.
     cluster.nodes[&leader].group().shutdown().await;
     eventually("there is another leader", || async {
         assert_eq!(health(&cluster, follower).await, Serving);

@@ -15,7 +15,7 @@ fn email(value: &str) -> Option<v1::IdentifierReference> {
 }
 
 /// Three nodes, and accounts with these ids. Each has an email address like `ann@example.com`.
-async fn with_accounts(ids: &[&str]) -> Cluster {
+async fn start_with_accounts(ids: &[&str]) -> Cluster {
     let cluster = Cluster::started(3).await;
     for id in ids {
         let request = v1::CreateAccountRequest {
@@ -67,7 +67,7 @@ async fn check_identifier(cluster: &Cluster, value: &str) -> v1::CheckIdentifier
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_identifier_moves_in_one_step() {
-    let cluster = with_accounts(&["ann", "bob"]).await;
+    let cluster = start_with_accounts(&["ann", "bob"]).await;
     let moved = |from: &str| {
         Change::Move(v1::IdentifierMove {
             identifier: email("BOB@example.com"),
@@ -114,7 +114,7 @@ async fn an_identifier_moves_in_one_step() {
 
 #[tokio::test(start_paused = true)]
 async fn a_released_identifier_is_free_at_once() {
-    let cluster = with_accounts(&["ann", "bob"]).await;
+    let cluster = start_with_accounts(&["ann", "bob"]).await;
     let taken = check_identifier(&cluster, "ANN@example.com").await;
     assert_eq!((taken.availability(), taken.name), (Taken, account_name("ann")));
     let remove = Change::Remove(email("ann@example.com").unwrap());
@@ -172,7 +172,7 @@ async fn a_released_identifier_is_free_at_once() {
 /// returns the same code on any node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_code_verifies_an_identifier_once() {
-    let cluster = with_accounts(&["ann"]).await;
+    let cluster = start_with_accounts(&["ann"]).await;
     let request = v1::CreateVerificationCodeRequest {
         name: account_name("ann"),
         identifier: email("Ann@example.com"),
@@ -238,7 +238,7 @@ async fn a_code_verifies_an_identifier_once() {
 /// Once `displace_unverified` is set, a verified address displaces an unverified one.
 #[tokio::test(start_paused = true)]
 async fn a_verified_identifier_displaces_an_unverified_one() {
-    let cluster = with_accounts(&["ann", "bob"]).await;
+    let cluster = start_with_accounts(&["ann", "bob"]).await;
     let verified = Change::Add(v1::Identifier {
         kind: v1::IdentifierKind::Email.into(),
         value: "bob@example.com".into(),

@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 use crate::common::{Cluster, create, eventually, lookup, reason, request_id};
 
 /// Starts nodes and creates an account. Also returns the account's name.
-async fn with_an_account(nodes: u64) -> (Cluster, String) {
+async fn start_with_account(nodes: u64) -> (Cluster, String) {
     let cluster = Cluster::started(nodes).await;
     let created = cluster
         .accounts(1)
@@ -20,7 +20,7 @@ async fn with_an_account(nodes: u64) -> (Cluster, String) {
     (cluster, name)
 }
 
-fn context_with(reason: &str) -> Option<v1::RequestContext> {
+fn context_with_reason(reason: &str) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         actor: "clerk-7".into(),
         reason: reason.into(),
@@ -68,14 +68,14 @@ fn seconds(seconds: i64) -> prost_types::Duration {
 /// its history has both changes.
 #[tokio::test(start_paused = true)]
 async fn a_restriction_ends_by_itself() {
-    let (cluster, name) = with_an_account(3).await;
+    let (cluster, name) = start_with_account(3).await;
     let request = v1::AddRestrictionRequest {
         name: name.clone(),
         code: "fraud".into(),
         end: Some(End::Duration(seconds(1))),
         case_reference: "4711".into(),
         request_id: request_id(),
-        context: context_with("asked by the bank"),
+        context: context_with_reason("asked by the bank"),
         read_mask: None,
         etag: String::new(),
     };
@@ -130,7 +130,7 @@ async fn a_restriction_ends_by_itself() {
 /// The realm locks an account after three failures, for a second.
 #[tokio::test(start_paused = true)]
 async fn failed_logins_restrict_an_account_for_a_while() {
-    let (cluster, name) = with_an_account(1).await;
+    let (cluster, name) = start_with_account(1).await;
     let rules = v1::RealmConfig {
         login_failures_max: 3,
         login_lockout: Some(seconds(1)),
@@ -164,7 +164,7 @@ async fn failed_logins_restrict_an_account_for_a_while() {
 /// the account.
 #[tokio::test(start_paused = true)]
 async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
-    let (cluster, name) = with_an_account(1).await;
+    let (cluster, name) = start_with_account(1).await;
     let at_once = v1::RealmConfig {
         deletion_grace: Some(seconds(0)),
         ..v1::RealmConfig::default()
@@ -174,7 +174,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
         name: name.clone(),
         case_reference: "4711".into(),
         request_id: request_id(),
-        context: context_with("litigation"),
+        context: context_with_reason("litigation"),
         read_mask: None,
     };
     cluster.lifecycle(1).place_legal_hold(hold).await.unwrap();
@@ -187,7 +187,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
     let purge = v1::PurgeAccountRequest {
         name: name.clone(),
         request_id: request_id(),
-        context: context_with("asked in writing"),
+        context: context_with_reason("asked in writing"),
         ..v1::PurgeAccountRequest::default()
     };
     let refusal = cluster.lifecycle(1).purge_account(purge).await.unwrap_err();
@@ -219,7 +219,7 @@ async fn a_legal_hold_blocks_purges_until_it_is_lifted() {
 /// A person asks in writing that everything is deleted now.
 #[tokio::test(start_paused = true)]
 async fn an_account_is_purged_at_once_and_only_once() {
-    let (cluster, name) = with_an_account(3).await;
+    let (cluster, name) = start_with_account(3).await;
     let purge = |context| v1::PurgeAccountRequest {
         name: name.clone(),
         request_id: request_id(),
@@ -228,7 +228,7 @@ async fn an_account_is_purged_at_once_and_only_once() {
     };
     let silent = cluster.lifecycle(1).purge_account(purge(None)).await.unwrap_err();
     assert_eq!(reason(&silent), "INVALID_FIELD");
-    let request = purge(context_with("asked in writing"));
+    let request = purge(context_with_reason("asked in writing"));
     for node in 1..=3 {
         let purged = cluster.lifecycle(node).purge_account(request.clone()).await;
         let purged = purged.unwrap().into_inner();
@@ -243,7 +243,7 @@ async fn an_account_is_purged_at_once_and_only_once() {
         .lookup_account(lookup("ann@example.com"))
         .await;
     assert_eq!(reason(&found.unwrap_err()), "IDENTIFIER_NOT_FOUND");
-    let later = purge(context_with("again"));
+    let later = purge(context_with_reason("again"));
     let later = cluster.lifecycle(1).purge_account(later).await.unwrap_err();
     assert_eq!(reason(&later), "ACCOUNT_PURGED");
 }
@@ -252,7 +252,7 @@ async fn an_account_is_purged_at_once_and_only_once() {
 /// becomes final at once, because the realm has no grace period.
 #[tokio::test(start_paused = true)]
 async fn two_accounts_are_merged_and_separated_again() {
-    let (cluster, ann) = with_an_account(3).await;
+    let (cluster, ann) = start_with_account(3).await;
     let created = cluster
         .accounts(1)
         .create_account(create("bob@example.com"))
@@ -262,7 +262,7 @@ async fn two_accounts_are_merged_and_separated_again() {
         name: name.into(),
         merged_account: merged_account.into(),
         request_id: request_id(),
-        context: context_with("one person"),
+        context: context_with_reason("one person"),
         read_mask: None,
     };
     let itself = cluster.lifecycle(1).merge_accounts(merge(&ann, &ann)).await;

@@ -13,7 +13,7 @@ use tonic::{Code, Request};
 use crate::common::{Cluster, create, eventually, lookup, reason};
 
 /// Three members, and node 4, which waits to be added.
-async fn with_unadded_node() -> Cluster {
+async fn start_with_spare_node() -> Cluster {
     let mut cluster = Cluster::new(4);
     for config in cluster.configs.values_mut() {
         config.cluster.initial_members.truncate(3);
@@ -33,8 +33,8 @@ async fn with_unadded_node() -> Cluster {
 }
 
 /// Three members, and node 4 as their learner.
-async fn with_a_learner() -> Cluster {
-    let cluster = with_unadded_node().await;
+async fn start_with_learner() -> Cluster {
+    let cluster = start_with_spare_node().await;
     let leader = cluster.leader().unwrap();
     let add = v1::AddLearnerRequest {
         node_id: 4,
@@ -73,7 +73,7 @@ fn members_except(lost: u64) -> Vec<u64> {
 /// and then the vote. The lost node is removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_node_is_replaced_by_a_new_one() {
-    let mut cluster = with_unadded_node().await;
+    let mut cluster = start_with_spare_node().await;
     cluster
         .accounts(1)
         .create_account(create("ann@example.com"))
@@ -131,7 +131,7 @@ async fn a_lost_node_is_replaced_by_a_new_one() {
 /// vote.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_becomes_a_voter_even_if_the_old_node_was_removed_meanwhile() {
-    let cluster = with_a_learner().await;
+    let cluster = start_with_learner().await;
     let leader = cluster.leader().unwrap();
     let old = leader % 3 + 1;
     let mut admin = cluster.cluster(leader);
@@ -157,7 +157,7 @@ async fn a_replacement_becomes_a_voter_even_if_the_old_node_was_removed_meanwhil
 /// continues it.
 #[tokio::test(start_paused = true)]
 async fn a_replacement_that_has_begun_is_not_reported_as_without_effect() {
-    let mut cluster = with_a_learner().await;
+    let mut cluster = start_with_learner().await;
     let leader = cluster.leader().unwrap();
     let old = leader % 3 + 1;
     let mut admin = cluster.cluster(leader);
@@ -237,7 +237,7 @@ async fn the_address_of_a_new_member_is_checked() {
 /// With swapped addresses, clients and operators would not find the node.
 #[tokio::test(start_paused = true)]
 async fn a_new_member_is_not_added_with_swapped_addresses() {
-    let cluster = with_unadded_node().await;
+    let cluster = start_with_spare_node().await;
     let right = cluster.addresses(4);
     let swapped = v1::MemberAddresses {
         client: right.admin.clone(),
@@ -688,7 +688,7 @@ async fn readiness_and_metrics_are_served_over_http() {
             assert!(metrics.contains(&help), "{name} has no help text");
         }
     }
-    // In the source, this text is on two lines.
+    // This help text spans two lines in the source, and must be joined into one.
     let help = "applied on this node. A node with a lower value than the others lags behind\n";
     assert!(metrics.contains(help));
     assert!(!metrics.contains("example.com"), "no personal data");

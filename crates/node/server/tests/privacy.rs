@@ -63,7 +63,7 @@ impl PrivacyCluster {
     }
 
     /// The nodes whose disks have this text.
-    fn disks_with(&self, text: &str) -> Vec<u64> {
+    fn nodes_storing_text(&self, text: &str) -> Vec<u64> {
         let disks = self.cluster.disks.iter();
         let having = disks.filter(|(_, disk)| disk.find(text.as_bytes()).is_some());
         having.map(|(id, _)| *id).collect()
@@ -72,9 +72,9 @@ impl PrivacyCluster {
 
 /// A clock that is this many hours ahead.
 #[derive(Debug)]
-struct HoursAhead(u64);
+struct ClockAhead(u64);
 
-impl Clock for HoursAhead {
+impl Clock for ClockAhead {
     fn now(&self) -> Millis {
         TestClock.now().plus(self.0 * 3_600_000)
     }
@@ -88,10 +88,10 @@ impl PrivacyCluster {
         cluster.stop(1).await;
         let engine = Arc::new(cluster.disks[&1].open().unwrap());
         let view = engine.view();
-        let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(HoursAhead(hours)));
+        let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(ClockAhead(hours)));
         cluster.nodes.insert(1, node.await.unwrap());
         cluster.wait_ready().await;
-        Api::of(cluster, 1).confirm_time(&HoursAhead(hours)).await;
+        Api::of(cluster, 1).confirm_time(&ClockAhead(hours)).await;
         (Api::of(cluster, 1), view)
     }
 }

@@ -242,7 +242,7 @@ async fn an_upgraded_cluster_gets_items_and_counts_only_once_the_upgrade_is_fina
 
 /// Starts nodes that authenticate callers, with the realm `shop`. The callers `shop` and `boss`
 /// have roles only there.
-async fn with_roles() -> (TlsCluster, [Api; 4]) {
+async fn start_with_roles() -> (TlsCluster, [Api; 4]) {
     let authority = Authority::new();
     let secured = TlsCluster::started(&authority, &authority.sign(&[PEER_NAME, "localhost"])).await;
     eventually("there is a leader", async || secured.cluster.leader().is_some()).await;
@@ -273,7 +273,7 @@ async fn with_roles() -> (TlsCluster, [Api; 4]) {
 
 #[tokio::test]
 async fn a_new_realm_has_none_of_the_roles_of_a_purged_one() {
-    let (_secured, [ops, _, boss, _]) = with_roles().await;
+    let (_secured, [ops, _, boss, _]) = start_with_roles().await;
     ops.ok("DeleteRealm", delete_request("0s")).await;
     assert!(ops.call("UndeleteRealm", json!({ "name": SHOP })).await.is_err());
     eventually("the realm is purged", async || {
@@ -289,7 +289,7 @@ async fn a_new_realm_has_none_of_the_roles_of_a_purged_one() {
 
 #[tokio::test]
 async fn a_merge_is_no_detour_around_the_roles_of_a_collection() {
-    let (_secured, [ops, shop, boss, _]) = with_roles().await;
+    let (_secured, [ops, shop, boss, _]) = start_with_roles().await;
     let [ann, bob, eve] = [
         ops.account(SHOP, "ann").await,
         ops.account(SHOP, "bob").await,
@@ -305,7 +305,7 @@ async fn a_merge_is_no_detour_around_the_roles_of_a_collection() {
 
 #[tokio::test]
 async fn roles_end_at_their_realm_and_at_their_collections() {
-    let (_secured, [ops, shop, boss, clerk]) = with_roles().await;
+    let (_secured, [ops, shop, boss, clerk]) = start_with_roles().await;
     let (here, there) = (ops.account(DEFAULT, "ann").await, ops.account(SHOP, "ann").await);
     boss.put(&there, "own/a", 1).await;
     shop.put(&there, "notes/a", 2).await;

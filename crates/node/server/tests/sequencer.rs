@@ -25,7 +25,7 @@ const ACCOUNTS: u64 = 40;
 /// Each request is sent twice at once, through different nodes, and has one effect.
 #[tokio::test(start_paused = true)]
 async fn concurrent_requests_share_log_entries() {
-    const REQUESTS: usize = 300;
+    const REQUEST_COUNT: usize = 300;
     let cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
     // Requests queue up while the previous entry is being synced.
@@ -34,25 +34,25 @@ async fn concurrent_requests_share_log_entries() {
     }
     let clients = [1, 2, 3].map(|id| cluster.accounts(id));
     let before = cluster.nodes[&leader].group().applied_index();
-    let requests: Vec<_> = (0..REQUESTS)
+    let requests: Vec<_> = (0..REQUEST_COUNT)
         .map(|number| create(&format!("user{number}@example.com")))
         .collect();
     let calls = requests.iter().chain(&requests).enumerate();
     let answers = join_all(calls.map(|(number, request)| {
-        let mut client = clients[(number + number / REQUESTS) % 3].clone();
+        let mut client = clients[(number + number / REQUEST_COUNT) % 3].clone();
         async move {
             let created = client.create_account(request.clone()).await;
             created.unwrap().into_inner()
         }
     }))
     .await;
-    let (first, second) = answers.split_at(REQUESTS);
+    let (first, second) = answers.split_at(REQUEST_COUNT);
     for (first, second) in first.iter().zip(second) {
         assert_eq!((first.revision, second.revision), (1, 1));
         assert_eq!(first.account, second.account);
     }
     let entries = cluster.nodes[&leader].group().applied_index() - before;
-    assert!(entries < REQUESTS as u64 / 2, "{entries} entries");
+    assert!(entries < REQUEST_COUNT as u64 / 2, "{entries} entries");
 }
 
 /// The expiry of request records is a log entry of its own, and changes the state.
@@ -106,14 +106,14 @@ async fn one_of_many_requests_gets_an_identifier() {
 /// Many changes of one account in one log entry are separate changes in its history.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_one_account_do_not_wait_for_each_other() {
-    const CHANGES: u64 = 60;
+    const CHANGE_COUNT: u64 = 60;
     let cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
     let mut client = cluster.accounts(leader);
     let created = client.create_account(create("ann@example.com")).await;
     let name = created.unwrap().into_inner().account.unwrap().name;
     let before = cluster.nodes[&leader].group().applied_index();
-    let calls = (0..CHANGES).map(|number| {
+    let calls = (0..CHANGE_COUNT).map(|number| {
         let mut client = client.clone();
         let update = v1::UpdateAccountRequest {
             account: Some(v1::Account {
@@ -131,9 +131,9 @@ async fn changes_of_one_account_do_not_wait_for_each_other() {
     });
     let mut revisions = join_all(calls).await;
     revisions.sort_unstable();
-    assert_eq!(revisions, Vec::from_iter(2..=CHANGES + 1));
+    assert_eq!(revisions, Vec::from_iter(2..=CHANGE_COUNT + 1));
     let entries = cluster.nodes[&leader].group().applied_index() - before;
-    assert!(entries < CHANGES, "{entries} entries");
+    assert!(entries < CHANGE_COUNT, "{entries} entries");
 
     let request = v1::ListAccountChangesRequest {
         name,
@@ -143,7 +143,7 @@ async fn changes_of_one_account_do_not_wait_for_each_other() {
     let history = cluster.changes(leader).list_account_changes(request).await;
     let history = history.unwrap().into_inner();
     let listed: Vec<u64> = history.changes.iter().map(|change| change.revision).collect();
-    assert_eq!(listed, Vec::from_iter((1..=CHANGES + 1).rev()));
+    assert_eq!(listed, Vec::from_iter((1..=CHANGE_COUNT + 1).rev()));
     assert!(!history.earlier_changes_expired);
 }
 

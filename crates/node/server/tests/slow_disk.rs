@@ -32,7 +32,7 @@ async fn start_cold(accounts: usize) -> (Cluster, Vec<String>) {
     (cluster, names)
 }
 
-fn rename(name: &str, display_name: &str) -> v1::UpdateAccountRequest {
+fn rename_request(name: &str, display_name: &str) -> v1::UpdateAccountRequest {
     v1::UpdateAccountRequest {
         account: Some(v1::Account {
             name: name.into(),
@@ -47,7 +47,7 @@ fn rename(name: &str, display_name: &str) -> v1::UpdateAccountRequest {
     }
 }
 
-fn get(name: &str) -> v1::GetAccountRequest {
+fn get_request(name: &str) -> v1::GetAccountRequest {
     v1::GetAccountRequest {
         name: name.into(),
         ..v1::GetAccountRequest::default()
@@ -66,7 +66,7 @@ async fn many_requests_wait_for_the_disk_once() {
     let (updated, read) = names.split_at(30);
     let updates = updated.iter().map(|name| {
         let mut client = cluster.accounts(1);
-        async move { client.update_account(rename(name, "Ben")).await.unwrap() }
+        async move { client.update_account(rename_request(name, "Ben")).await.unwrap() }
     });
     assert_eq!(count_disk_waits(join_all(updates)).await.1, 1);
 
@@ -96,9 +96,13 @@ async fn a_login_waits_for_its_claim_and_then_for_all_other_rows() {
 #[tokio::test(start_paused = true)]
 async fn changes_of_a_batch_keep_their_order() {
     let (cluster, names) = start_cold(2).await;
-    cluster.accounts(1).get_account(get(&names[1])).await.unwrap();
+    cluster
+        .accounts(1)
+        .get_account(get_request(&names[1]))
+        .await
+        .unwrap();
     let changes = [(0, "a"), (1, "b"), (0, "c"), (1, "d")].map(|(account, text)| v1::BatchedChange {
-        change: Some(Change::Update(rename(&names[account], text))),
+        change: Some(Change::Update(rename_request(&names[account], text))),
     });
     let batch = v1::BatchChangeAccountsRequest {
         parent: "realms/default".into(),
@@ -115,23 +119,26 @@ async fn a_stalled_disk_delays_only_the_requests_that_need_it() {
     let (cluster, names) = start_cold(3).await;
     let (hot, cold, given_up) = (&names[0], &names[1], &names[2]);
     let mut client = cluster.accounts(1);
-    client.get_account(get(hot)).await.unwrap();
+    client.get_account(get_request(hot)).await.unwrap();
     cluster.disks[&1].configure(|faults| faults.reads_stalled = true);
     let waiting = tokio::spawn({
-        let (mut client, request) = (client.clone(), with_timeout(READ_DELAY * 20, rename(cold, "Cid")));
+        let (mut client, request) = (
+            client.clone(),
+            with_timeout(READ_DELAY * 20, rename_request(cold, "Cid")),
+        );
         async move { client.update_account(request).await }
     });
     let refused = client
-        .update_account(with_timeout(READ_DELAY * 5, rename(given_up, "Dan")))
+        .update_account(with_timeout(READ_DELAY * 5, rename_request(given_up, "Dan")))
         .await;
     assert_eq!(refused.unwrap_err().code(), Code::DeadlineExceeded);
     for second in 0..5 {
         let others = async {
             client
-                .update_account(rename(hot, &second.to_string()))
+                .update_account(rename_request(hot, &second.to_string()))
                 .await
                 .unwrap();
-            client.get_account(get(hot)).await.unwrap();
+            client.get_account(get_request(hot)).await.unwrap();
             let new = create(&format!("new{second}@example.com"));
             client.create_account(new).await.unwrap();
         };
@@ -141,6 +148,10 @@ async fn a_stalled_disk_delays_only_the_requests_that_need_it() {
     assert!(!waiting.is_finished());
     cluster.disks[&1].configure(|faults| faults.reads_stalled = false);
     assert_eq!(waiting.await.unwrap().unwrap().into_inner().revision, 2);
-    let unchanged = client.get_account(get(given_up)).await.unwrap().into_inner();
+    let unchanged = client
+        .get_account(get_request(given_up))
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(unchanged.account.unwrap().revision, 1);
 }

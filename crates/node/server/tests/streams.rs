@@ -19,10 +19,10 @@ use crate::common::time::TestClock;
 use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, request_id, update_realm};
 
 fn options(import_id: Uuid, mode: v1::ImportMode) -> v1::ImportAccountsRequest {
-    begin(import_id.to_string(), mode, false)
+    options_message(import_id.to_string(), mode, false)
 }
 
-fn begin(import_id: String, mode: v1::ImportMode, restore: bool) -> v1::ImportAccountsRequest {
+fn options_message(import_id: String, mode: v1::ImportMode, restore: bool) -> v1::ImportAccountsRequest {
     let options = v1::ImportOptions {
         parent: "realms/default".into(),
         import_id,
@@ -243,13 +243,13 @@ async fn items_of_the_same_account_take_effect_in_order() {
 /// need not wait. It wants the same emails as the first, and must not get them.
 #[tokio::test(start_paused = true)]
 async fn jobs_wait_for_the_disk_together_and_take_effect_in_order() {
-    const STORED: u64 = 3 * 256;
+    const STORED_ACCOUNTS: u64 = 3 * 256;
     const READ_DELAY: std::time::Duration = std::time::Duration::from_millis(10);
     let upsert = |items: u64, name: &str| {
         let items = (1..=items).map(|index| v1::ImportItem {
             index,
             account_id: format!("user-{index}"),
-            account: create(&format!("{name}{}@example.com", index % STORED)).account,
+            account: create(&format!("{name}{}@example.com", index % STORED_ACCOUNTS)).account,
             ..v1::ImportItem::default()
         });
         vec![
@@ -260,7 +260,7 @@ async fn jobs_wait_for_the_disk_together_and_take_effect_in_order() {
     let mut waits = Vec::new();
     for window in [256, 1_024] {
         let mut cluster = Cluster::started(1).await;
-        import(&cluster, 1, upsert(STORED, "old")).await.unwrap();
+        import(&cluster, 1, upsert(STORED_ACCOUNTS, "old")).await.unwrap();
         cluster.stop(1).await;
         cluster.configs.get_mut(&1).unwrap().limits.import_window = window;
         cluster.start(1).await;
@@ -271,7 +271,7 @@ async fn jobs_wait_for_the_disk_together_and_take_effect_in_order() {
         waits.push(began.elapsed());
         assert_eq!(results.len(), 1_000);
         for result in results {
-            let expected = if result.index <= STORED {
+            let expected = if result.index <= STORED_ACCOUNTS {
                 Code::Ok
             } else {
                 Code::AlreadyExists
@@ -464,7 +464,7 @@ async fn an_import_is_resumed_in_its_own_mode() {
     assert_eq!(again.results, first.results);
 }
 
-fn delete(id: &str) -> v1::DeleteAccountRequest {
+fn delete_request(id: &str) -> v1::DeleteAccountRequest {
     v1::DeleteAccountRequest {
         name: format!("realms/default/accounts/{id}"),
         request_id: request_id(),
@@ -500,13 +500,13 @@ async fn create_and_delete(cluster: &Cluster) {
         });
         accounts.create_account(request).await.unwrap();
     }
-    accounts.delete_account(delete("leaver")).await.unwrap();
+    accounts.delete_account(delete_request("leaver")).await.unwrap();
     let at_once = v1::RealmConfig {
         deletion_grace: Some(duration_ms(0)),
         ..v1::RealmConfig::default()
     };
     update_realm(cluster, "deletion_grace", at_once).await;
-    accounts.delete_account(delete("gone")).await.unwrap();
+    accounts.delete_account(delete_request("gone")).await.unwrap();
     eventually("the account is purged", || async {
         let (_, deleted) = export(cluster, 1, &[v1::AccountState::Deleted]).await;
         deleted.len() == 1
@@ -554,8 +554,8 @@ async fn a_restore_brings_accounts_back_as_they_were() {
     });
     let items = batch(items.collect());
     refuses_deleted_accounts(&new, &exported, items.clone()).await;
-    let restore = |mode| vec![begin(request_id(), mode, true), items.clone()];
-    let ann = delete("ann");
+    let restore = |mode| vec![options_message(request_id(), mode, true), items.clone()];
+    let ann = delete_request("ann");
     drop(new);
 
     let new = Cluster::started(1).await;
@@ -644,7 +644,7 @@ async fn restore_and_purge(cluster: &Cluster) {
         ..v1::ImportItem::default()
     };
     let messages = vec![
-        begin(request_id(), v1::ImportMode::Create, true),
+        options_message(request_id(), v1::ImportMode::Create, true),
         batch(vec![item]),
     ];
     let restored = import(cluster, cluster.follower(), messages).await.unwrap();
@@ -668,7 +668,7 @@ async fn an_expired_result_does_not_end_the_import() {
     // The birth time of items is that of their import, here 20 minutes ago.
     let born = Millis(TestClock.now().0 - 20 * 60_000);
     let import_id = RequestId::from_parts(born, [7; 10]);
-    let options = || begin(import_id.to_string(), v1::ImportMode::Create, false);
+    let options = || options_message(import_id.to_string(), v1::ImportMode::Create, false);
     let first = import(&cluster, 1, vec![options(), item(10, "ann@example.com")])
         .await
         .unwrap();

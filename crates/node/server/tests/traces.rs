@@ -132,7 +132,7 @@ async fn start_exporting(nodes: u64, endpoint: &str) -> Cluster {
 }
 
 /// A request of a caller that traces it in a span with this number.
-fn traced<T>(message: T, trace_id: &str, span: u64, flags: &str) -> Request<T> {
+fn traced_request<T>(message: T, trace_id: &str, span: u64, flags: &str) -> Request<T> {
     let mut request = Request::new(message);
     let traceparent = format!("00-{trace_id}-{span:016x}-{flags}");
     request
@@ -157,10 +157,10 @@ async fn a_forwarded_request_is_one_trace_without_personal_data() {
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     let mut accounts = cluster.accounts(follower);
 
-    let unsampled = traced(create("bob@example.com"), UNSAMPLED_TRACE, 1, "00");
+    let unsampled = traced_request(create("bob@example.com"), UNSAMPLED_TRACE, 1, "00");
     accounts.create_account(unsampled).await.unwrap();
     let created = accounts
-        .create_account(traced(create_with_pii(), SAMPLED_TRACE, 1, "01"))
+        .create_account(traced_request(create_with_pii(), SAMPLED_TRACE, 1, "01"))
         .await;
     let name = created.unwrap().into_inner().account.unwrap().name;
     let hash = v1::PasswordHash {
@@ -180,11 +180,11 @@ async fn a_forwarded_request_is_one_trace_without_personal_data() {
     };
     let mut credentials = cluster.credentials(follower);
     credentials
-        .add_credential(traced(add, SAMPLED_TRACE, 2, "01"))
+        .add_credential(traced_request(add, SAMPLED_TRACE, 2, "01"))
         .await
         .unwrap();
     let refused = accounts
-        .create_account(traced(create_with_pii(), SAMPLED_TRACE, 3, "01"))
+        .create_account(traced_request(create_with_pii(), SAMPLED_TRACE, 3, "01"))
         .await;
     assert_eq!(refused.unwrap_err().code(), Code::AlreadyExists);
 
@@ -194,7 +194,7 @@ async fn a_forwarded_request_is_one_trace_without_personal_data() {
         requests.count() >= 6
     })
     .await;
-    check_create(&collector.spans_of(SAMPLED_TRACE), leader, follower);
+    check_create_spans(&collector.spans_of(SAMPLED_TRACE), leader, follower);
     assert!(collector.spans_of(UNSAMPLED_TRACE).is_empty());
     for message in collector.received.lock().unwrap().iter() {
         let bytes = message.encode_to_vec();
@@ -206,7 +206,7 @@ async fn a_forwarded_request_is_one_trace_without_personal_data() {
 }
 
 /// Checks the spans of the create, whose caller has span 1.
-fn check_create(spans: &[ExportedSpan], leader: u64, follower: u64) {
+fn check_create_spans(spans: &[ExportedSpan], leader: u64, follower: u64) {
     let below = |parent: &[u8]| -> Vec<ExportedSpan> {
         let children = spans.iter().filter(|one| one.span.parent_span_id == parent);
         children.cloned().collect()
@@ -262,7 +262,7 @@ async fn requests_do_not_wait_for_a_collector_that_is_down_or_silent() {
                 accounts.create_account(create).await.unwrap();
             }
         };
-        // One wait for the collector would take longer.
+        // If any request waited for the collector even once, this timeout would expire.
         timeout(Duration::from_secs(9), requests).await.expect(&endpoint);
         drop(accounts);
         timeout(Duration::from_secs(20), cluster.stop(1))
@@ -308,7 +308,7 @@ async fn a_node_that_stops_sends_its_last_spans_over_tls() {
     traces.ca = Some(ca.clone());
     cluster.start(1).await;
     cluster.wait_ready().await;
-    let last = traced(create("ann@example.com"), SAMPLED_TRACE, 1, "01");
+    let last = traced_request(create("ann@example.com"), SAMPLED_TRACE, 1, "01");
     cluster.accounts(1).create_account(last).await.unwrap();
     cluster.stop(1).await;
     assert!(!collector.spans_of(SAMPLED_TRACE).is_empty());

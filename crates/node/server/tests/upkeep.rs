@@ -13,7 +13,7 @@ use holdfast_wire::v1;
 use crate::common::stored::{change_state, stopped_at_level};
 use crate::common::{Cluster, create, eventually, reason, request_id};
 
-async fn finalize(cluster: &Cluster) -> Result<u32, tonic::Status> {
+async fn finalize_upgrade(cluster: &Cluster) -> Result<u32, tonic::Status> {
     let request = v1::FinalizeUpgradeRequest::default();
     let level = cluster.cluster(1).finalize_upgrade(request).await?;
     Ok(level.into_inner().feature_level)
@@ -41,7 +41,7 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
     cluster.start(1).await;
     cluster.start(2).await;
     cluster.wait_ready().await;
-    let error = finalize(&cluster).await.unwrap_err();
+    let error = finalize_upgrade(&cluster).await.unwrap_err();
     assert_eq!(reason(&error), "UPGRADE_UNFINISHED");
     assert_eq!(ErrorView::of(&error).unwrap().metadata["node_ids"], "3");
 
@@ -81,7 +81,7 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
 
     // A second call has no effect and does not fail.
     for _ in 0..2 {
-        assert_eq!(finalize(&cluster).await.unwrap(), FEATURE_LEVEL);
+        assert_eq!(finalize_upgrade(&cluster).await.unwrap(), FEATURE_LEVEL);
     }
     cluster.credentials(1).add_credential(add).await.unwrap();
 }

@@ -111,7 +111,7 @@ fn may_show_reason(
     }))
 }
 
-/// The records of a row, newest first.
+/// The audit records in one stored row, newest first.
 fn newest_first(groups: &[AuditGroup]) -> Vec<(&AuditedCall, &AuditEntry)> {
     let mut records: Vec<_> = groups
         .iter()
@@ -124,7 +124,7 @@ fn newest_first(groups: &[AuditGroup]) -> Vec<(&AuditedCall, &AuditEntry)> {
 type AuditRow = Result<(AuditPosition, Vec<AuditGroup>), EngineError>;
 type RowsOfKind<'v> = Peekable<Box<dyn Iterator<Item = AuditRow> + Send + 'v>>;
 
-/// The rows of several kinds, newest first.
+/// Merges the audit log rows of several record kinds, newest first.
 struct MergedRows<'v>(Vec<RowsOfKind<'v>>);
 
 impl<'v> MergedRows<'v> {

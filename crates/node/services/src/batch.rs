@@ -50,7 +50,8 @@ pub(super) async fn look_up(
                 consistency_token: fresh.token(),
             });
         }
-        // A claim and its account disagree. As in LookupAccount, retry as a linearizable read.
+        // An identifier's index row (claim) and its account disagree. As in LookupAccount, retry as
+        // a linearizable read.
         again = false;
         read.freshness = Freshness::default();
     }
@@ -67,8 +68,8 @@ async fn lookup_results(
     let mut results = Vec::with_capacity(read.identifiers.len());
     let mut bytes = 0;
     for wanted in read.identifiers.chunks(FETCH_BATCH) {
-        let named: Vec<_> = wanted.iter().map(|wanted| recognize(realm, wanted)).collect();
-        let find = |rows: &RowView, named: &Recognized<'_>| match named {
+        let named: Vec<_> = wanted.iter().map(|wanted| canonicalize(realm, wanted)).collect();
+        let find = |rows: &RowView, named: &CanonicalLookup<'_>| match named {
             Ok((wanted, named)) => {
                 accounts::look_up(rows, rows, &wanted.identifier, named, wanted.login_only, realm).map(Ok)
             }
@@ -106,9 +107,9 @@ async fn lookup_results(
 }
 
 /// An identifier with its canonical form, if it is well formed.
-type Recognized<'w> = Result<(&'w WantedIdentifier, CanonicalIdentifier), Rejection>;
+type CanonicalLookup<'w> = Result<(&'w WantedIdentifier, CanonicalIdentifier), Rejection>;
 
-fn recognize<'w>(realm: &Realm, wanted: &'w Result<WantedIdentifier, Rejection>) -> Recognized<'w> {
+fn canonicalize<'w>(realm: &Realm, wanted: &'w Result<WantedIdentifier, Rejection>) -> CanonicalLookup<'w> {
     let wanted = wanted.as_ref().map_err(Rejection::clone)?;
     let named = accounts::normalize::recognize(&wanted.identifier, &realm.config)
         .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;

@@ -138,7 +138,7 @@ impl BatchService for Service {
                 tokio::select! {
                     biased;
                     () = batch.outbox.closed() => {}
-                    () = batch.run(calls) => {}
+                    () = batch.run_calls(calls) => {}
                 }
                 drop(held);
             };
@@ -213,10 +213,10 @@ struct Batch {
 }
 
 impl Batch {
-    async fn run(&self, calls: Vec<(usize, v1::BatchedCall)>) {
+    async fn run_calls(&self, calls: Vec<(usize, v1::BatchedCall)>) {
         reached!("batch.calls-carried");
         let mut running = RunningCalls::new();
-        for (handler, calls) in self.by_handler(calls) {
+        for (handler, calls) in self.group_by_handler(calls) {
             (HANDLERS[handler].begin)(self, calls, &running);
         }
         let mut all = pin!(async {
@@ -237,7 +237,7 @@ impl Batch {
     }
 
     /// The calls of each method, in the order of the batch.
-    fn by_handler(&self, calls: Vec<(usize, v1::BatchedCall)>) -> Vec<(usize, Vec<QueuedCall>)> {
+    fn group_by_handler(&self, calls: Vec<(usize, v1::BatchedCall)>) -> Vec<(usize, Vec<QueuedCall>)> {
         let timeout_max = self.call.deadline.at().saturating_duration_since(self.arrived);
         let sampling_ratio = self.service.calls.sampling_ratio();
         let (count, mut methods) = (calls.len(), Vec::<(usize, Vec<QueuedCall>)>::new());
@@ -308,9 +308,9 @@ impl Batch {
         let work = async {
             let answer = reads::after_barrier(passed, handle(&self.service, request)).await;
             let encoded = |response: Response<R>| response.map(|message| message.encode_to_vec().into());
-            self.outbox.put(index, answer.map(encoded));
+            self.outbox.put_response(index, answer.map(encoded));
         };
-        self.run_guarded(&[index], queued.timeout, pin!(work)).await;
+        self.run_with_timeout(&[index], queued.timeout, pin!(work)).await;
     }
 
     /// Waits for the barrier if a read with this deadline needs one.
@@ -329,7 +329,7 @@ impl Batch {
 
     /// Runs the work of some calls. Fails the unanswered ones if the work panics, or is still
     /// running shortly before their timeout.
-    async fn run_guarded(
+    async fn run_with_timeout(
         &self,
         calls: &[usize],
         limit: Duration,

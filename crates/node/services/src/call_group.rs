@@ -119,7 +119,7 @@ impl Service {
         job: Box<dyn AnyJob + 'a>,
     ) -> CallFuture<'a, ()> {
         Box::pin(async move {
-            let (mut call, arrival) = self.identify(method, head).await?;
+            let (mut call, arrival) = self.identify_call(method, head).await?;
             call.realm = job.realm();
             let traces = vec![call.trace.clone()];
             let call_group = CallGroup::begin(&self.calls, method, call, arrival, traces);
@@ -130,7 +130,7 @@ impl Service {
 
     /// Builds the context of a call. Fails if the call is for another cluster, or its caller has no
     /// valid identity.
-    pub(super) async fn identify(
+    pub(super) async fn identify_call(
         &self,
         method: &'static Method,
         head: Request<()>,

@@ -109,7 +109,8 @@ fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) ->
     let applied_index = observer.shard.group.applied_index();
     let reported = request.digest.as_ref().and_then(divergence::from_message);
     if reported.is_some_and(|reported| divergence::is_new_divergence(&observer.members, sender, reported)) {
-        // The digests differ. This node may be the diverged one, so it starts a comparison too.
+        // The state digests differ. This node may be the one that diverged, so it starts a
+        // comparison too.
         observer.shard.group.doubt();
     }
     let digests = observer.shard.group.digests().into_iter();

@@ -83,7 +83,7 @@ impl Handler {
         }
     }
 
-    fn named(name: &str) -> Option<Self> {
+    fn by_name(name: &str) -> Option<Self> {
         macro_rules! if_named {
             ($request:ty, $handler:expr) => {
                 if name == <$request>::NAME {
@@ -121,7 +121,7 @@ pub(super) async fn execute(
     request: Bytes,
     call: &Call,
 ) -> Result<Bytes, Failure> {
-    let Some(handler) = Handler::named(name) else {
+    let Some(handler) = Handler::by_name(name) else {
         let why = format!("the leader runs a release that does not support {name:?}; finish the upgrade");
         return Err(Failure::new(Reason::Unimplemented, why));
     };

@@ -38,7 +38,7 @@ impl PointRead for v1::GetAccountRequest {
 impl Query for GetAccount {
     type Response = v1::GetAccountResponse;
     type Rows = Option<Account>;
-    const UNCACHED_ROW_IS: Likely = Likely::Present;
+    const UNCACHED_ROW_HINT: Likely = Likely::Present;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (self.realm.clone(), self.freshness)

@@ -106,7 +106,7 @@ impl Service {
         Box::pin(async move {
             let (metadata, extensions, message) = request.into_parts();
             let head = Request::from_parts(metadata, extensions, ());
-            let (mut call, arrival) = self.identify(M::METHOD, head).await?;
+            let (mut call, arrival) = self.identify_call(M::METHOD, head).await?;
             call.realm = message.realm();
             let (traces, mut only) = (vec![call.trace.clone()], None);
             let call_group = CallGroup::begin(&self.calls, M::METHOD, call, arrival, traces);

@@ -30,7 +30,7 @@ impl PointRead for v1::GetItemRequest {
 impl Query for GetItems {
     type Response = v1::GetItemResponse;
     type Rows = accounts::Found<Option<Item>>;
-    const UNCACHED_ROW_IS: Likely = Likely::Present;
+    const UNCACHED_ROW_HINT: Likely = Likely::Present;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (realm_of(self), self.freshness)
@@ -88,7 +88,7 @@ impl Query for LookupItem {
     type Response = v1::LookupItemResponse;
     /// The item, and its account if the request has a mask.
     type Rows = (Keyed, Option<Box<Account>>);
-    const UNCACHED_ROW_IS: Likely = Likely::Absent;
+    const UNCACHED_ROW_HINT: Likely = Likely::Absent;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (self.realm.clone(), self.freshness)

@@ -243,7 +243,7 @@ impl Read for v1::ListItemsRequest {
                 owner,
                 held: None,
             };
-            let (answer, end) = page.read().await?;
+            let (answer, end) = page.read_page().await?;
             if fresh.may_serve(end).await? {
                 if list.collection.as_deref() == Some(HELD_ITEMS) {
                     Box::pin(audit_held_reads(calls, call, &list, &answer.items)).await;
@@ -276,7 +276,7 @@ fn range_of(list: &ListItems) -> KeyRange<'_> {
 
 /// The state for reading one page of ListItems.
 struct ItemPage<'a> {
-    /// The time that decides what has expired.
+    /// The time against which the expiry of items is checked.
     clock: Millis,
     calls: &'a Calls,
     call: &'a Call,
@@ -290,7 +290,7 @@ struct ItemPage<'a> {
 
 impl ItemPage<'_> {
     /// Reads the page. Also returns the earliest expiry of its items.
-    async fn read(mut self) -> Result<(v1::ListItemsResponse, Option<Millis>), Failure> {
+    async fn read_page(mut self) -> Result<(v1::ListItemsResponse, Option<Millis>), Failure> {
         let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
         let account = self.owner.as_ref().map(|(id, _)| id.clone());
         let has_uncopied = match &account {

@@ -32,7 +32,8 @@ impl View for LoginRows<'_> {
 
     fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
         let account = self.rows.account(id)?;
-        // The account may just be uncached. Its other rows then join the same fetch.
+        // The account may only be missing from the cache. Request its other rows too, so that one
+        // disk fetch gets them all.
         if account.is_none() {
             if self.with_credentials {
                 self.rows.mention(&RowKey::Credentials(id.clone()))?;
@@ -56,7 +57,7 @@ enum LoginMiss {
     /// The account does not exist, or has this state.
     Account(Option<AccountState>),
     Identifier,
-    /// See [`LookedUp::Disagreement`].
+    /// An identifier's index row and its account disagree. See [`LookedUp::Disagreement`].
     Disagreement,
     Passkey,
     /// The passkey index is still being built after an upgrade, so the passkey may exist.
@@ -64,8 +65,8 @@ enum LoginMiss {
 }
 
 impl LoginRows<'_> {
-    fn login(&self, wanted: &LoginAccount) -> Result<Result<LoginData, LoginMiss>, EngineError> {
-        let (account, matched) = match self.find(wanted)? {
+    fn read_login_data(&self, wanted: &LoginAccount) -> Result<Result<LoginData, LoginMiss>, EngineError> {
+        let (account, matched) = match self.find_login_account(wanted)? {
             Ok(found) => found,
             Err(missing) => return Ok(Err(missing)),
         };
@@ -83,7 +84,7 @@ impl LoginRows<'_> {
         }))
     }
 
-    fn find(
+    fn find_login_account(
         &self,
         wanted: &LoginAccount,
     ) -> Result<Result<(Account, Option<Identifier>), LoginMiss>, EngineError> {
@@ -107,7 +108,7 @@ impl LoginRows<'_> {
 }
 
 impl LoginMiss {
-    fn failure(self, shard: &Shard) -> Failure {
+    fn into_failure(self, shard: &Shard) -> Failure {
         match self {
             LoginMiss::Account(state) => Problem::not_readable(state).into(),
             LoginMiss::Identifier | LoginMiss::Disagreement => Failure::new(
@@ -144,9 +145,9 @@ pub(super) async fn list(
             rows,
             with_credentials,
         }
-        .login(&wanted)
+        .read_login_data(&wanted)
     });
-    let login = login.await?.map_err(|missing| missing.failure(shard))?;
+    let login = login.await?.map_err(|missing| missing.into_failure(shard))?;
     let credentials = login.credentials.into_iter();
     Ok(v1::ListCredentialsResponse {
         credentials: credentials
@@ -173,7 +174,7 @@ pub(super) async fn login_record(
                 rows,
                 with_credentials,
             }
-            .login(&read.account)
+            .read_login_data(&read.account)
         });
         let mut login = match login.await? {
             Ok(login) => login,
@@ -183,7 +184,7 @@ pub(super) async fn login_record(
                 read.freshness = Freshness::default();
                 continue;
             }
-            Err(missing) => return Err(missing.failure(shard)),
+            Err(missing) => return Err(missing.into_failure(shard)),
         };
         let is_wanted = |credential: &Credential| read.kinds.contains(&credential.value.kind());
         login.credentials.retain(is_wanted);

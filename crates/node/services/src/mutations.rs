@@ -17,7 +17,8 @@ use holdfast_wire::v1;
 
 use super::Service;
 
-/// A merge or its undoing, with the merged account if the request names it.
+/// A merge of accounts or the undoing of one. It holds the merged account's ID if the request names
+/// it.
 struct Merge(Option<AccountId>);
 
 impl Merge {

@@ -30,7 +30,7 @@ use tonic::{Response, Status};
 pub(crate) use self::query::{
     CacheFootprint, Found, PointRead, Query, ReadContext, ReadyResponse, panic_error,
 };
-use self::query::{FirstAttempt, ReadingOf, catch_panic};
+use self::query::{FirstAttempt, QueryReading, catch_panic};
 use crate::call_group::CallGroup;
 use crate::handlers;
 use crate::leader_reads::{self, HEDGE_DELAY};
@@ -96,7 +96,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         };
         let _permit = match admitted.await {
             Ok(permit) => permit,
-            Err(failure) => return self.fail(0..self.messages.len(), &failure),
+            Err(failure) => return self.fail_calls(0..self.messages.len(), &failure),
         };
         let queries = self.valid_queries();
         let Some((first, query)) = queries.first() else {
@@ -112,7 +112,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         };
         match self.call_group.check_roles().await.and(source) {
             Ok(source) => self.read(&source, queries).await,
-            Err(failure) => self.fail(queries.iter().map(|(at, _)| *at), &failure),
+            Err(failure) => self.fail_calls(queries.iter().map(|(at, _)| *at), &failure),
         }
     }
 
@@ -128,7 +128,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
             }
             match catch_panic(|| message.query()).and_then(|query| Ok(query?)) {
                 Ok(query) => queries.push((at, query)),
-                Err(failure) => self.fail([at], &failure),
+                Err(failure) => self.fail_calls([at], &failure),
             }
         }
         queries
@@ -182,7 +182,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         &mut self,
         on: &ReadContext<'_>,
         misses: Vec<CacheMiss<M::Query>>,
-        mut readings: Vec<ReadingOf<M::Query>>,
+        mut readings: Vec<QueryReading<M::Query>>,
         kept: usize,
     ) {
         let read = |nth: usize, view| on.read(&misses[nth].query, view);
@@ -216,7 +216,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         (self.reply)(at, self.call_group.end(at, shown))
     }
 
-    fn fail(&mut self, positions: impl IntoIterator<Item = usize>, failure: &Failure) {
+    fn fail_calls(&mut self, positions: impl IntoIterator<Item = usize>, failure: &Failure) {
         for at in positions {
             (self.reply)(at, self.call_group.end(at, Err(failure.clone())));
         }
@@ -232,7 +232,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
                     DeferredAction::Read(delay) => {
                         call_group
                             .scope()
-                            .run(read_again(&call_group, message, delay))
+                            .run(retry_read(&call_group, message, delay))
                             .await
                     }
                     DeferredAction::Refuse(failure) => Err(failure),
@@ -246,7 +246,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
     }
 }
 
-async fn read_again<M: PointRead>(
+async fn retry_read<M: PointRead>(
     call_group: &CallGroup<'_>,
     message: &M,
     delay: Duration,

@@ -41,7 +41,8 @@ impl PrivacyAdminService for Service {
         self.call(request, async |_, _, _| {
             let privacy = &self.observer.privacy;
             let mut members = privacy.of_members().await;
-            // A member may have been removed during the wait. The stages below do not cover it.
+            // A member may have been removed during the wait. The erasure stages read below do not
+            // cover a removed member.
             let (present, me) = (self.shard.group.members(), self.shard.node.id());
             members.retain(|member| member.node_id == me || present.contains_key(&member.node_id));
             let (stages, last_number) = (

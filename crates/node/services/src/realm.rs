@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 use super::handlers::handlers;
-use super::search::add_progress;
+use super::search::add_index_progress;
 use crate::leader_reads::Read;
 
 #[tonic::async_trait]
@@ -75,7 +75,7 @@ impl Read for v1::GetRealmRequest {
 pub(super) fn realm_with_usage(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<v1::Realm, Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     let mut message = messages::to_message(realm);
-    add_progress(shard, view, realm, &mut message)?;
+    add_index_progress(shard, view, realm, &mut message)?;
     if let Some(usage) = schema::usage::of_realm(view, realm.number).map_err(unreadable)? {
         let callers = schema::usage::of_callers(view, realm.number).map_err(unreadable)?;
         message.usage = Some(realm_life::usage_to_message(usage, callers));

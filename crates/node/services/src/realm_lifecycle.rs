@@ -28,7 +28,7 @@ use super::account::RESPONSE_BYTES_MAX;
 use super::realm::realm_with_usage;
 use crate::leader_reads::Read;
 
-/// The most realms of a cluster. Some background tasks read all of them every second.
+/// The most realms that a cluster may have. Some background tasks read all of them every second.
 const REALMS_MAX: usize = 1_000;
 
 /// A realm after a change, and the mutation that stores it.
@@ -82,7 +82,7 @@ macro_rules! realm_mutations {
 }
 
 realm_mutations! {
-    CreateRealmRequest => create_realm, create, "created";
+    CreateRealmRequest => create_realm, decide_create, "created";
     DeleteRealmRequest => delete_realm, delete, "deleted";
     UndeleteRealmRequest => undelete_realm, undelete, "undeleted";
 }
@@ -114,7 +114,7 @@ async fn change_realm<T: Sync>(
     Ok((changed.value, changed.index))
 }
 
-fn create(
+fn decide_create(
     shard: &Shard,
     view: &Arc<dyn View>,
     request: &RealmChange<(Option<RealmId>, NewRules)>,
@@ -150,7 +150,7 @@ fn create(
         realm.config.mirror = None;
     }
     realm.config = rules.apply(&realm.config);
-    // There are no accounts to index.
+    // A new realm has no accounts, so its search indexes need no build.
     let fields = std::mem::take(&mut realm.config.search.fields);
     realm.config.search = SearchIndexes {
         ready: fields.clone(),
@@ -170,7 +170,7 @@ fn create(
 
 fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<RealmUpdate, Failure> {
     let found = realms::by_name(shard, view, &request.realm)?;
-    // A hold may still be placed before this takes effect, so the purge checks again.
+    // A legal hold may still be placed before the deletion takes effect, so the purge checks again.
     let usage = schema::usage::of_realm(&**view, found.value.number);
     let held = usage
         .map_err(|error| shard.stop_on_unreadable_row(&error))?

@@ -19,7 +19,7 @@ use holdfast_wire::v1;
 use self::subject::SubjectLookup;
 use crate::leader_reads::Read;
 
-const NOT_COVERED: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, items in collections of the realm, and freed blocks of disks";
+const NOT_COVERED_TEXT: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, items in collections of the realm, and freed blocks of disks";
 
 impl Read for v1::GetErasureReceiptRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
@@ -33,10 +33,10 @@ impl Read for v1::GetErasureReceiptRequest {
             deadline: call.deadline,
         };
         let subject = match &account {
-            Some(account) => lookup.account(account).await?,
-            None => lookup.whole_realm()?,
+            Some(account) => lookup.account_subject(account).await?,
+            None => lookup.realm_subject()?,
         };
-        let found = lookup.read(|view| {
+        let found = lookup.read_rows(|view| {
             Ok((
                 keys::read(&*view)?.value,
                 ledger::entry(&*view, subject.entry)?,
@@ -109,6 +109,6 @@ fn evidence_lines(answer: &v1::GetErasureReceiptResponse, remains: &str) -> [(&'
         ("acknowledged by", list(&answer.acknowledged_consumers)),
         ("not acknowledged by", list(&answer.pending_consumers)),
         ("remains", remains.into()),
-        ("not covered", NOT_COVERED.into()),
+        ("not covered", NOT_COVERED_TEXT.into()),
     ]
 }

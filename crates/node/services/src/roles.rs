@@ -119,7 +119,7 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
                     .fact("current_etag", etag)
                     .into());
             }
-            let rules = rules_after(&calls.node, current, &update.change, &call.caller)?;
+            let rules = updated_rules(&calls.node, current, &update.change, &call.caller)?;
             if update.validate_only {
                 return Ok(Decision::keep(rules));
             }
@@ -173,7 +173,7 @@ pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bo
 }
 
 /// The rules after a change, unless it could lock out the last operator.
-fn rules_after(
+fn updated_rules(
     node: &Node,
     rules: &AccessRules,
     change: &AccessChange,

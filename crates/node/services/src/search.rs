@@ -109,7 +109,7 @@ fn build_percent(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<u32, F
 }
 
 /// Adds the progress of the index build to a realm's message.
-pub(super) fn add_progress(
+pub(super) fn add_index_progress(
     shard: &Shard,
     view: &dyn View,
     realm: &Realm,

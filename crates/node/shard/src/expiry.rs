@@ -18,11 +18,12 @@ use crate::rows::FreshRows;
 const LOG_CLOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl FreshRows<'_> {
-    /// The time that decides what has expired. A response must also pass [`Self::may_serve`].
+    /// The time against which the expiry of items is checked. A response must also pass
+    /// [`Self::may_serve`].
     pub fn expiry_clock(&self) -> Result<Millis, Failure> {
         let log_clock = self.log_clock()?;
         Ok(if self.is_stale {
-            log_clock.max(self.overdue_until())
+            log_clock.max(self.expiry_cutoff())
         } else {
             log_clock
         })
@@ -31,7 +32,7 @@ impl FreshRows<'_> {
     /// A response with an item that expires at or before this time must wait for the log clock.
     /// `None`: the read is stale, and never waits.
     pub fn overdue(&self) -> Option<Millis> {
-        (!self.is_stale).then(|| self.overdue_until())
+        (!self.is_stale).then(|| self.expiry_cutoff())
     }
 
     /// Whether a response whose earliest expiry is `end` may be sent. If not, this has waited for
@@ -50,7 +51,7 @@ impl FreshRows<'_> {
     }
 
     /// Items that expire at or before this time must no longer be served.
-    fn overdue_until(&self) -> Millis {
+    fn expiry_cutoff(&self) -> Millis {
         if planted!("expiry-by-stale-clock") {
             return Millis(0);
         }

@@ -36,7 +36,7 @@ pub struct KeyProgress {
 }
 
 impl KeyProgress {
-    /// The most urgent problem with the keys, for the operator.
+    /// The most urgent error or warning about the encryption keys, for the operator.
     pub fn concern(self) -> Option<String> {
         self.problem.or(self.failed_check).or(self.token_warning)
     }

@@ -47,7 +47,7 @@ use self::realm_cache::RealmCache;
 use self::rules::AccessCache;
 use crate::node::{Node, stopping_error};
 
-/// The only shard.
+/// The ID of the cluster's only shard.
 pub const SHARD: ShardId = ShardId(0);
 
 /// The Raft group of the shard, its rows and their caches.

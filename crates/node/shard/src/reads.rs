@@ -79,7 +79,7 @@ pub async fn fresh_view(
         ReadMode::Stale(Some(bound)) => require_fresher_than(shard, bound, deadline).await?,
     }
     if matches!(freshness.mode, ReadMode::Stale(_)) {
-        // Measured before the view is taken, so the view is at least this fresh.
+        // The staleness is measured before the view is taken, so the view is at least this fresh.
         let share = if planted!("staleness-understated") { 10 } else { 1 };
         stages::note_staleness(shard.group.staleness().map(|age| age / share));
     }

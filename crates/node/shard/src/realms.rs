@@ -85,7 +85,7 @@ pub fn even_if_deleted(
     {
         return Ok(realm);
     }
-    // The first leader creates the default realm. Until then there is none.
+    // The default realm does not exist until the first leader has created it.
     if *name == RealmId::default_realm() {
         return Err(not_bootstrapped());
     }

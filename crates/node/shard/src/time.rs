@@ -10,7 +10,8 @@ use holdfast_types::{ClockUncertainty, Millis, Stamp};
 use super::Shard;
 
 impl Shard {
-    /// The steady time, given that the log clock shows `log`.
+    /// The steady time (the wall clock with large jumps filtered out), given that the log clock
+    /// shows `log`.
     pub fn time_after(&self, log: Stamp) -> Reading {
         let now = self.node.clock.now();
         let is_believed = self.node.clock_guard.may_stamp(now, log.millis());

@@ -53,7 +53,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long an export waits for a view that is fresh enough.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Begins an export.
+/// Starts an ExportAccounts stream.
 pub async fn start(
     streams: &Arc<Streams>,
     export: ExportAccounts,
@@ -72,7 +72,7 @@ pub async fn start(
         .then(|| SecretReader::open(&streams.shard, &realm, &call.caller))
         .transpose()?;
     let outbox = Outbox::new(UNREAD_BATCHES_MAX, READ_TIMEOUT);
-    let answers = outbox.answers(streams.shard.clone());
+    let answers = outbox.response_stream(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
         async move {

@@ -66,9 +66,9 @@ pub type ImportStream = Pin<Box<dyn Stream<Item = Result<v1::ImportAccountsRespo
 
 /// How long a caller may take to send the next item, or to read a result.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// The position is stored after this many results, or after [`CHECKPOINT_INTERVAL`].
+/// The import's position is stored after this many results, or after [`CHECKPOINT_INTERVAL`].
 const CHECKPOINT_ITEMS: u64 = 1_000;
-/// The position is stored after this long, if it has changed.
+/// The import's position is stored after this long, if it has changed.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many indexes are reserved beyond the newest item. An item starts only once its index is
 /// reserved (see [`progress`]).
@@ -83,8 +83,8 @@ const JOB_ITEMS_MIN: usize = IMPORT_JOB_ITEMS_MAX / 2;
 /// A response takes no more results once it has this many bytes. It stays well below 4 MiB, even if
 /// the last item was rejected for many reasons.
 const RESPONSE_BYTES: usize = 1024 * 1024;
-/// A response does not wait for more results once there are this many.
-const RESPONSE_RESULTS: usize = 100;
+/// A response is sent as soon as it has this many results.
+const RESULTS_PER_RESPONSE: usize = 100;
 /// Maximum number of unread responses.
 const UNREAD_RESPONSES_MAX: usize = 64;
 /// The largest index of an item.
@@ -110,7 +110,7 @@ pub async fn start(
         let asked = request.into_inner();
         let permit = calls.shard.admit(Work::Stream, 0)?;
         let outbox = Outbox::new(UNREAD_RESPONSES_MAX, IDLE_TIMEOUT);
-        let answers = outbox.answers(calls.shard.clone());
+        let answers = outbox.response_stream(calls.shard.clone());
         let deadline = call.deadline;
         let work = {
             let calls = calls.clone();
@@ -239,7 +239,7 @@ impl<'o> Import<'o> {
         let calls = self.calls.clone();
         let mut ended = false;
         loop {
-            self.start_what_fits();
+            self.start_fitting_items();
             let unreserved = self.waiting.front().map(|item| item.index);
             self.checkpoint_if_due(unreserved.filter(|index| *index > self.state.reserved_through_index));
             let working = !self.steps.is_empty();
@@ -250,7 +250,7 @@ impl<'o> Import<'o> {
             // Stores the position even if nothing else happens for a while.
             let unstored = self.checkpoint.is_none() && self.position > self.state.resume_after_index;
             if ended && !working && self.waiting.is_empty() {
-                return self.finish().await;
+                return self.store_final_position().await;
             }
             tokio::select! {
                 biased;
@@ -323,7 +323,7 @@ impl<'o> Import<'o> {
         self.calls.shard.uses_sequencer()
     }
 
-    /// Whether another message may be read.
+    /// Whether the import has room for the items of another request message.
     fn has_room(&self) -> bool {
         if self.sends_jobs() {
             // The waiting items will be the next job.
@@ -354,18 +354,18 @@ impl<'o> Import<'o> {
                 is_together: false,
             });
         }
-        // Items that were sent separately before the upgrade was finalized have no turns, so they
-        // must finish first.
+        // Items that were sent one by one before the upgrade was finalized are not ordered with
+        // jobs, so they must finish first.
         if !self.steps.is_empty() && self.next_turn.is_none() {
             return None;
         }
-        let birth = birth_of(&self.state, first.index);
+        let birth = birth_time(&self.state, first.index);
         let items_max = IMPORT_JOB_ITEMS_MAX.min(self.window_left());
         let mut next = NextItems::default();
         for item in self.waiting.iter().take(items_max).take_while(is_reserved) {
             let bytes = next.bytes + item.encoded_len();
             let fits = next.items == 0 || bytes <= JOB_BYTES_MAX;
-            if !fits || birth_of(&self.state, item.index) != birth {
+            if !fits || birth_time(&self.state, item.index) != birth {
                 return Some(next);
             }
             next = NextItems {
@@ -378,7 +378,7 @@ impl<'o> Import<'o> {
     }
 
     /// Starts items while there is memory for them.
-    fn start_what_fits(&mut self) {
+    fn start_fitting_items(&mut self) {
         while let Some(next) = self.next_items()
             && let Some(permit) = self.calls.node.admission.try_reserve_for_import(next.bytes)
         {
@@ -395,7 +395,7 @@ impl<'o> Import<'o> {
             return;
         };
         self.has_begun.store(true, Ordering::Relaxed);
-        let birth_ms = birth_of(&self.state, index).0;
+        let birth_ms = birth_time(&self.state, index).0;
         let attempts = ItemSender {
             calls: self.calls.clone(),
             call: self.call.clone(),
@@ -415,7 +415,7 @@ impl<'o> Import<'o> {
             self.calls.node.tasks.spawn(job.in_current_span());
             self.steps.push_back(handle.boxed());
         } else {
-            self.start_each(attempts, birth_ms, items);
+            self.start_singly(attempts, birth_ms, items);
         }
     }
 
@@ -429,7 +429,7 @@ impl<'o> Import<'o> {
             failure: mut failed,
         } = finished;
         while failed.is_none()
-            && results.len() < RESPONSE_RESULTS
+            && results.len() < RESULTS_PER_RESPONSE
             && let Some(next) = self.steps.next().now_or_never().flatten()
         {
             results.extend(next.results);
@@ -445,7 +445,7 @@ impl<'o> Import<'o> {
         if ended && self.steps.is_empty() && self.waiting.is_empty() && failed.is_none() {
             // The last result tells the caller that the final position is stored, so it is stored
             // first.
-            self.finish().await?;
+            self.store_final_position().await?;
         }
         crash_point!("import.settled-not-reported").await;
         // The results before a failure are reported first.
@@ -458,7 +458,7 @@ impl<'o> Import<'o> {
         failed.map_or(Ok(()), Err)
     }
 
-    async fn finish(&mut self) -> Result<(), Failure> {
+    async fn store_final_position(&mut self) -> Result<(), Failure> {
         if let Some(checkpoint) = self.checkpoint.take() {
             self.state = checkpoint.await?;
         }
@@ -529,9 +529,9 @@ async fn checkpoint_done(checkpoint: &mut Option<Checkpoint>) -> Result<ImportSt
     }
 }
 
-/// The birth time of an item's request ID, which is that of the item's segment. If the segment was
-/// dropped, the time is 0, and the request ID is refused as expired.
-fn birth_of(state: &ImportState, index: u64) -> Millis {
+/// The creation time (birth) for an item's request ID, taken from the item's segment. If the
+/// segment was dropped, the time is 0, and the request ID is refused as expired.
+fn birth_time(state: &ImportState, index: u64) -> Millis {
     let segment = state
         .segments
         .iter()
@@ -578,7 +578,7 @@ mod tests {
             segments: vec![segment(10, 100), segment(20, 200)],
             ..ImportState::default()
         };
-        let births = [1, 9, 10, 19, 20, 99].map(|index| birth_of(&state, index).0);
+        let births = [1, 9, 10, 19, 20, 99].map(|index| birth_time(&state, index).0);
         assert_eq!(births, [0, 0, 100, 100, 200, 200]);
     }
 }

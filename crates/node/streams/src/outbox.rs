@@ -23,12 +23,12 @@ use tonic::Status;
 /// The producer's end of a stream.
 pub(crate) struct Outbox<T> {
     sender: mpsc::Sender<Result<T, Status>>,
-    unread: Arc<Mutex<Unread<T>>>,
+    unread: Arc<Mutex<UnreadResponses<T>>>,
     timeout: Duration,
 }
 
 /// The responses that the caller has not read.
-enum Unread<T> {
+enum UnreadResponses<T> {
     Answers(mpsc::Receiver<Result<T, Status>>),
     /// The unread answers were dropped. Only this error is left.
     Failed(Option<Status>),
@@ -36,17 +36,17 @@ enum Unread<T> {
 
 /// The caller's end of a stream. It is dropped when the caller disconnects. Then the producer must
 /// not wait any longer, because it holds a permit and perhaps an open view.
-struct Reader<T>(Arc<Mutex<Unread<T>>>);
+struct Reader<T>(Arc<Mutex<UnreadResponses<T>>>);
 
 impl<T> Reader<T> {
-    fn unread(&self) -> MutexGuard<'_, Unread<T>> {
+    fn unread(&self) -> MutexGuard<'_, UnreadResponses<T>> {
         self.0.lock()
     }
 }
 
 impl<T> Drop for Reader<T> {
     fn drop(&mut self) {
-        *self.unread() = Unread::Failed(None);
+        *self.unread() = UnreadResponses::Failed(None);
     }
 }
 
@@ -56,14 +56,14 @@ impl<T: Send + 'static> Outbox<T> {
         let (sender, receiver) = mpsc::channel(room);
         Outbox {
             sender,
-            unread: Arc::new(Mutex::new(Unread::Answers(receiver))),
+            unread: Arc::new(Mutex::new(UnreadResponses::Answers(receiver))),
             timeout,
         }
     }
 
     /// The stream that the caller reads. Once the node has failed, the stream ends with an error
     /// instead of the unread answers.
-    pub(crate) fn answers(
+    pub(crate) fn response_stream(
         &self,
         shard: Arc<Shard>,
     ) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
@@ -74,7 +74,7 @@ impl<T: Send + 'static> Outbox<T> {
             let health_failure = answer.as_ref().and_then(|_| shard.health_failure());
             Poll::Ready(match health_failure {
                 Some(health_failure) => {
-                    *unread = Unread::Failed(None);
+                    *unread = UnreadResponses::Failed(None);
                     Some(Err(health_failure.into()))
                 }
                 None => answer,
@@ -139,7 +139,7 @@ impl<T: Send + 'static> Outbox<T> {
     pub(crate) fn end(self, result: Result<(), Failure>) {
         let Err(failure) = result else { return };
         if let Err(TrySendError::Full(error)) = self.sender.try_send(Err(failure.into())) {
-            *self.unread.lock() = Unread::Failed(error.err());
+            *self.unread.lock() = UnreadResponses::Failed(error.err());
         }
     }
 
@@ -154,11 +154,11 @@ impl<T: Send + 'static> Outbox<T> {
     }
 }
 
-impl<T> Unread<T> {
+impl<T> UnreadResponses<T> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
         match self {
-            Unread::Answers(receiver) => receiver.poll_recv(context),
-            Unread::Failed(status) => Poll::Ready(status.take().map(Err)),
+            UnreadResponses::Answers(receiver) => receiver.poll_recv(context),
+            UnreadResponses::Failed(status) => Poll::Ready(status.take().map(Err)),
         }
     }
 }
@@ -171,8 +171,8 @@ mod tests {
 
     use super::*;
 
-    /// Everything that the caller reads from now on.
-    async fn read_remaining(unread: Arc<Mutex<Unread<Arc<u32>>>>) -> Vec<Result<u32, String>> {
+    /// Reads all responses that remain in the stream.
+    async fn read_remaining(unread: Arc<Mutex<UnreadResponses<Arc<u32>>>>) -> Vec<Result<u32, String>> {
         let answers = poll_fn(move |context| unread.lock().poll(context));
         answers
             .map(|answer| {
@@ -186,7 +186,7 @@ mod tests {
 
     #[tokio::test]
     async fn unread_answers_are_dropped_if_the_caller_does_not_read() {
-        // With no time to read, the test does not have to wait.
+        // The read timeout is zero, so the test does not have to wait.
         let outbox = Outbox::new(2, Duration::ZERO);
         let unread = outbox.unread.clone();
         let mut held: Vec<Weak<u32>> = Vec::new();
@@ -203,10 +203,10 @@ mod tests {
             outbox.wait_until_read().await.unwrap_err().reason(),
             Reason::DeadlineExceeded
         );
-        // This does not wait, and drops the unread answers.
+        // Ending the stream does not wait for the caller, and drops the unread responses.
         outbox.end(Err(failure));
         assert!(held.iter().all(|answer| answer.upgrade().is_none()));
-        // If the caller reads again, it gets the reason.
+        // If the caller reads again, it gets the error that ended the stream.
         let rest = read_remaining(unread).await;
         assert!(
             matches!(&rest[..], [Err(why)] if why.contains("read nothing")),

@@ -96,11 +96,11 @@ pub async fn start(
         parts: VecDeque::new(),
     };
     let mut first = export
-        .begin(&person)
+        .plan_export(&person)
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     first.consistency_token = fresh.token();
     let outbox = Outbox::new(UNREAD_MESSAGES_MAX, READ_TIMEOUT);
-    let answers = outbox.answers(shard.clone());
+    let answers = outbox.response_stream(shard.clone());
     let (streams, call) = (streams.clone(), call.clone());
     let work = async move {
         let shard = &streams.shard;
@@ -159,8 +159,8 @@ fn is_withheld(realm: &Realm, collection: &str) -> bool {
 }
 
 impl Export {
-    /// Plans the parts, and returns the first message.
-    fn begin(&mut self, person: &AccountId) -> Result<ExportMessage, EngineError> {
+    /// Lists the parts of the export that are to be sent, and returns the first message.
+    fn plan_export(&mut self, person: &AccountId) -> Result<ExportMessage, EngineError> {
         let rows = &self.rows;
         let Some(account) = rows.account(person)?.map(|row| row.value) else {
             return Ok(ExportMessage::default());
@@ -224,7 +224,8 @@ impl Export {
         self.with_session_values && self.rows.realm().config.has_sessions_in(collection)
     }
 
-    /// Plans the changes of one account and of its items, and notes the collections left out.
+    /// Adds the changes of one account and of its items to the pending parts, and notes which
+    /// collections are withheld.
     fn plan_history(&mut self, id: &AccountId) -> Result<(), EngineError> {
         let rows = &self.rows;
         let inventory = rows.get::<kind::Inventory>(id)?;
@@ -332,7 +333,8 @@ impl Export {
         Ok(Some(place))
     }
 
-    /// Adds some items, and returns the position of the last one unless there are no more.
+    /// Adds the next items to the message. Returns the position of the last one, or `None` if there
+    /// are no more.
     fn add_items(
         &self,
         id: &AccountId,

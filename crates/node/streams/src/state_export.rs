@@ -49,7 +49,7 @@ const READ_TIMEOUT: Duration = RetryPolicy::DURATION_MAX.saturating_add(Duration
 /// How long an export waits for a view that is fresh enough.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Begins an export.
+/// Starts an ExportState stream.
 pub async fn start(
     streams: &Arc<Streams>,
     request: ExportState,
@@ -76,14 +76,14 @@ pub async fn start(
         "the whole state is being exported"
     );
     let outbox = Outbox::new(UNREAD_CHUNKS_MAX, READ_TIMEOUT);
-    let answers = outbox.answers(streams.shard.clone());
+    let answers = outbox.response_stream(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
         async move {
             let _running = streams.running_backups.begin(&export);
             // This takes the export and its view, so the view is closed before the last chunks are
             // read.
-            let export = send_all(&streams, header, Box::new(export), &outbox);
+            let export = send_chunks(&streams, header, Box::new(export), &outbox);
             let export = access::while_allowed(&streams.shard, methods::EXPORT_STATE.callers, &call, export);
             let ended = Box::pin(outbox.fill_and_drain(&streams.shard, export)).await;
             outbox.end(ended);
@@ -146,13 +146,13 @@ fn read_error(shard: &Shard, error: &EngineError) -> Failure {
     }
 }
 
-/// Releases a state that was kept for a caller.
+/// Releases the snapshot that the engine kept so that a caller could resume its export.
 pub async fn release(shard: &Shard, name: Uuid) -> Result<(), Failure> {
     let released = shard.engine.kept_views().release(&view_name(name)).await;
     released.map_err(|error| read_error(shard, &error))
 }
 
-async fn send_all(
+async fn send_chunks(
     streams: &Streams,
     header: v1::StateHeader,
     mut export: Box<StateExport>,

@@ -72,7 +72,7 @@ const BATCH_WINDOW: Duration = Duration::from_millis(50);
 /// date.
 const STALENESS_MAX: Duration = Duration::from_secs(30);
 
-/// Begins a stream.
+/// Starts a WatchAccounts stream.
 pub async fn start(
     streams: &Arc<Streams>,
     watch: WatchAccounts,
@@ -88,14 +88,14 @@ pub async fn start(
     let (first, subscription) = Subscription::open(&streams.shard, &fresh, watch, call)?;
     drop(fresh);
     let outbox = Outbox::new(UNREAD_MESSAGES_MAX, READ_TIMEOUT);
-    let answers = outbox.answers(streams.shard.clone());
+    let answers = outbox.response_stream(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
         async move {
             let feeding = async {
                 let position = match first {
                     StreamStart::Changes(feed) => {
-                        send_all(&streams, *feed, &subscription.consumer, call.deadline, &outbox).await?
+                        send_changes(&streams, *feed, &subscription.consumer, call.deadline, &outbox).await?
                     }
                     StreamStart::Ending(position) => position,
                 };
@@ -117,7 +117,7 @@ pub async fn start(
 
 /// Sends changes until the realm is purged. Returns the position from which the purges of its
 /// accounts are sent.
-async fn send_all(
+async fn send_changes(
     streams: &Streams,
     mut feed: Feed,
     consumer: &str,
@@ -126,7 +126,7 @@ async fn send_all(
 ) -> Result<StreamPosition, Failure> {
     let watcher = streams
         .watchers
-        .begin(consumer, streams.shard.group.state().stamp.millis());
+        .add_stream(consumer, streams.shard.group.state().stamp.millis());
     let mut pace = LagTracker::new();
     // The first message is sent at once.
     let mut due = Instant::now();
@@ -135,7 +135,7 @@ async fn send_all(
     let mut was_behind = true;
     loop {
         let index = feed.position.index;
-        let Some((returned, caught_up)) = read_more(streams, feed, &mut pace).await? else {
+        let Some((returned, caught_up)) = read_next_changes(streams, feed, &mut pace).await? else {
             return Ok(StreamPosition::ending(index, Delivered::Through(None)));
         };
         feed = returned;
@@ -161,7 +161,7 @@ async fn send_all(
         }
         if caught_up {
             let term = streams.shard.leadership().term;
-            wait_for_more(&streams.shard, feed.position.index, due).await?;
+            wait_for_entry(&streams.shard, feed.position.index, due).await?;
             if planted!("changes-skipped-after-election") && streams.shard.leadership().term > term {
                 feed.position.index = streams.shard.group.applied_index() + 1;
             }
@@ -172,7 +172,7 @@ async fn send_all(
 }
 
 /// Reads one step. Returns the feed, and whether it has caught up. `None`: the realm is purged.
-async fn read_more(
+async fn read_next_changes(
     streams: &Streams,
     feed: Feed,
     pace: &mut LagTracker,
@@ -187,13 +187,13 @@ async fn read_more(
         return Ok(None);
     }
     let priority = match pace.priority(streams.shard.group.changes_after(feed.position.index)) {
-        // The accounts of a snapshot can wait, like those of an export.
+        // The initial snapshot of accounts is not urgent, so it has the priority of an export.
         Priority::Low if !feed.position.accounts.is_complete() => Priority::Lowest,
         priority => priority,
     };
     let step = {
         let view = view.clone();
-        move |feed: &mut Feed| feed.step(&view, applied)
+        move |feed: &mut Feed| feed.read_step(&view, applied)
     };
     let (feed, step) = streams.node.budget.run(priority, feed, step).await;
     match step.map_err(unreadable)? {
@@ -207,7 +207,7 @@ async fn read_more(
 }
 
 /// Waits until this node has applied the entry at `index`, or until `due`.
-async fn wait_for_more(shard: &Shard, index: u64, due: Instant) -> Result<(), Failure> {
+async fn wait_for_entry(shard: &Shard, index: u64, due: Instant) -> Result<(), Failure> {
     if shard.group.wait_applied(index, due).await.is_ok() {
         tokio::time::sleep(BATCH_WINDOW).await;
         return Ok(());

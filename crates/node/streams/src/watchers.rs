@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 /// Maximum number of names in the metrics. A series stays until the process ends, and callers
 /// choose the names.
 const METRIC_NAMES_MAX: usize = 100;
-/// The label for all consumers beyond that limit.
+/// The metric label for all consumers beyond [`METRIC_NAMES_MAX`].
 const OTHERS_LABEL: &str = "others";
 
 /// All streams with a named consumer.
@@ -34,7 +34,8 @@ struct StreamState {
     complete: Millis,
 }
 
-/// One stream. Dropping it removes it from the metrics and the status.
+/// The registration of one change stream. Dropping it removes the stream from the metrics and the
+/// status.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     watchers: Watchers,
@@ -44,7 +45,7 @@ pub(crate) struct Watcher {
 impl Watchers {
     /// Adds a stream. `complete`: all changes before this time were sent. `None` if the consumer
     /// has no name.
-    pub(crate) fn begin(&self, consumer: &str, complete: Millis) -> Option<Watcher> {
+    pub(crate) fn add_stream(&self, consumer: &str, complete: Millis) -> Option<Watcher> {
         if consumer.is_empty() {
             return None;
         }
@@ -128,9 +129,9 @@ mod tests {
     #[test]
     fn the_slowest_stream_of_a_consumer_counts() {
         let watchers = Watchers::default();
-        assert!(watchers.begin("", Millis(1)).is_none());
-        let slow = watchers.begin("lake", Millis(1_000));
-        let fast = watchers.begin("lake", Millis(1_000)).unwrap();
+        assert!(watchers.add_stream("", Millis(1)).is_none());
+        let slow = watchers.add_stream("lake", Millis(1_000));
+        let fast = watchers.add_stream("lake", Millis(1_000)).unwrap();
         fast.record_sent(Millis(9_000));
         let lag = || watchers.lags(Millis(10_000)).get("lake").copied();
         assert_eq!(lag(), Some(Duration::from_secs(9)));
@@ -148,7 +149,7 @@ mod tests {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
         let watchers = Watchers::default();
         let streams: Vec<_> = (0..=METRIC_NAMES_MAX)
-            .map(|at| watchers.begin(&format!("consumer-{at}"), Millis(1)))
+            .map(|at| watchers.add_stream(&format!("consumer-{at}"), Millis(1)))
             .collect();
         let others = |count| format!("\nholdfast_watch_streams{{consumer=\"others\"}} {count}\n");
         metrics::with_local_recorder(&recorder, || watchers.record(Millis(1)));

@@ -274,7 +274,7 @@ mod tests {
         let (mut connection, _) = connections.next().await;
         speaking.write_u8(7).await.unwrap();
         assert_eq!(connection.read_u8().await.unwrap(), 7);
-        // Longer than the first byte may take, and not too long for a connection that has spoken.
+        // Longer than the timeout for the first byte, but shorter than the idle timeout after it.
         let from = Instant::now();
         let error = connection.read_u8().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);

@@ -11,7 +11,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Expiry;
 
-/// An expiry alarm is raised only once the remaining validity is the whole period divided by this.
+/// An expiry alarm is raised once only one part in this many of the validity period is left.
 /// cert-manager and SPIRE renew earlier.
 pub(super) const WARNING_DIVISOR: u32 = 4;
 /// The alarm for a node's certificate is raised at most 30 days before its expiry.
@@ -166,7 +166,7 @@ impl Certificates {
 
 /// What other nodes and clients require of this node's certificate.
 pub(super) struct CertRequirements {
-    /// Whether there are other nodes, or may be.
+    /// Whether the cluster has other nodes, or may get some.
     pub(super) peers: bool,
     /// The name that each node's certificate has.
     pub(super) peer_name: String,
@@ -293,8 +293,9 @@ mod tests {
         params
     }
 
-    /// Signs a node's certificate after `change`, and returns the objections to it.
-    fn errors_after(change: fn(&mut CertificateParams), peers: bool) -> Vec<String> {
+    /// Signs a node certificate after `change` has edited its parameters, and returns why it would
+    /// be rejected.
+    fn errors_after_edit(change: fn(&mut CertificateParams), peers: bool) -> Vec<String> {
         let authority = test_ca();
         let mut params = named(vec![dns(PEER), dns("hf1.internal")], "hf1");
         params.extended_key_usages = vec![
@@ -319,8 +320,8 @@ mod tests {
 
     #[test]
     fn objections_say_why_others_will_refuse_a_certificate() {
-        type Change = fn(&mut CertificateParams);
-        let table: [(Change, &str); 6] = [
+        type EditParams = fn(&mut CertificateParams);
+        let table: [(EditParams, &str); 6] = [
             (
                 |params| params.not_after = date_time_ymd(2025, 12, 31),
                 "expired on Dec 31",
@@ -346,22 +347,22 @@ mod tests {
                 "is a CA certificate",
             ),
         ];
-        assert_eq!(errors_after(|_| {}, true), Vec::<String>::new());
+        assert_eq!(errors_after_edit(|_| {}, true), Vec::<String>::new());
         for (change, words) in table {
-            let problems = errors_after(change, true);
+            let problems = errors_after_edit(change, true);
             assert_eq!(problems.len(), 1, "{problems:?}");
             assert!(problems[0].contains(words), "{words}: {problems:?}");
         }
         // The certificate of a single node needs no peer name, but it needs the name that clients
         // use.
         assert_eq!(
-            errors_after(
+            errors_after_edit(
                 |params| params.subject_alt_names = vec![dns("hf1.internal")],
                 false
             ),
             Vec::<String>::new()
         );
-        let problems = errors_after(|params| params.subject_alt_names = vec![dns("other")], false);
+        let problems = errors_after_edit(|params| params.subject_alt_names = vec![dns("other")], false);
         assert!(
             problems[0].contains("is not valid for hf1.internal"),
             "{problems:?}"

@@ -18,7 +18,7 @@ const UNUSED_MS: u64 = DAY_MS;
 /// of that client may still use the old one.
 const RENEWED_MS: u64 = 60_000;
 /// Maximum number of certificates, and of refusal causes, that are remembered.
-const REMEMBERED_MAX: usize = 1_000;
+const TRACKED_ENTRIES_MAX: usize = 1_000;
 /// Minimum time between two log lines with the same cause.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -62,7 +62,7 @@ impl ExpiringCerts {
         }
         if let Some(known) = used.get_mut(&certificate.serial) {
             known.last = now;
-        } else if is_soon && used.len() < REMEMBERED_MAX {
+        } else if is_soon && used.len() < TRACKED_ENTRIES_MAX {
             let new = CertificateUse {
                 name: name.to_owned(),
                 valid_until,
@@ -107,7 +107,7 @@ impl LogLimiter {
     pub(super) fn should_log(&self, why: &str, now: Instant) -> bool {
         let mut logged = self.0.lock();
         logged.retain(|_, at| now < *at + LOG_INTERVAL);
-        let is_new = !logged.contains_key(why) && logged.len() < REMEMBERED_MAX;
+        let is_new = !logged.contains_key(why) && logged.len() < TRACKED_ENTRIES_MAX;
         if is_new {
             logged.insert(why.to_owned(), now);
         }

@@ -39,7 +39,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The idle timeout while the body of a refused request is drained.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of gRPC's message prefix (flag and length), in bytes.
-pub(super) const PREFIX_BYTES: usize = 5;
+pub(super) const GRPC_PREFIX_BYTES: usize = 5;
 
 type HttpResult = Result<Response<Body>, Infallible>;
 
@@ -183,7 +183,7 @@ async fn read_body(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> 
     Ok(kept.freeze())
 }
 
-/// The problem of a request that has not arrived completely, because its caller was too slow or has
+/// The error for a request that has not arrived completely, because its caller was too slow or has
 /// disconnected. This call did nothing, but an earlier one with the same request ID may have.
 fn incomplete_request() -> Problem {
     let why = "the request did not arrive completely; send it again";
@@ -262,11 +262,11 @@ impl ConnectCall {
             let otherwise = "must be application/json or application/proto, or application/grpc with HTTP/2";
             return Err(HttpRefusal {
                 status: StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                problem: invalid(header::CONTENT_TYPE.as_str(), otherwise),
+                problem: invalid_field(header::CONTENT_TYPE.as_str(), otherwise),
             });
         };
         if headers.get(VERSION_HEADER).is_some_and(|version| version != "1") {
-            return Err(invalid(VERSION_HEADER, "must be 1").into());
+            return Err(invalid_field(VERSION_HEADER, "must be 1").into());
         }
         if headers
             .get(header::CONTENT_ENCODING)
@@ -288,8 +288,8 @@ impl ConnectCall {
             Codec::Json => self.method.request_from_json(&body)?.into(),
             Codec::Protobuf => body,
         };
-        let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
-        // Not compressed.
+        let mut framed = BytesMut::with_capacity(GRPC_PREFIX_BYTES + message.len());
+        // The gRPC frame's compression flag: not compressed.
         framed.put_u8(0);
         framed.put_u32(message.len() as u32);
         framed.extend_from_slice(&message);
@@ -339,7 +339,7 @@ impl ConnectCall {
     }
 
     fn success_response(&self, framed: &Bytes) -> Response<Body> {
-        let message = framed.slice(PREFIX_BYTES.min(framed.len())..);
+        let message = framed.slice(GRPC_PREFIX_BYTES.min(framed.len())..);
         let written = match self.codec {
             Codec::Json => self.method.response_to_json(&message).map(Bytes::from),
             Codec::Protobuf => Ok(message),
@@ -351,7 +351,7 @@ impl ConnectCall {
     }
 }
 
-fn invalid(field: &str, otherwise: &str) -> Problem {
+fn invalid_field(field: &str, otherwise: &str) -> Problem {
     Problem::invalid(vec![FieldViolation::new(field, otherwise)])
 }
 
@@ -366,7 +366,7 @@ fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Problem> {
         .filter(|text| (1..=10).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()));
     match digits.and_then(|digits| digits.parse().ok()) {
         Some(ms) => Ok(Some(Duration::from_millis(ms))),
-        None => Err(invalid(
+        None => Err(invalid_field(
             TIMEOUT_HEADER,
             "must be milliseconds, with at most ten digits",
         )),

@@ -126,7 +126,7 @@ impl Handshakes {
                 biased;
                 Some(ended) = self.begun.join_next() => match ended {
                     Ok(Ok(ready)) => return ready,
-                    // The error concerns only this client.
+                    // A failed handshake concerns only this client, so the port keeps accepting.
                     Ok(Err(error)) => tracing::debug!(%error, "a connection ended before its first request"),
                     Err(_) => {}
                 },

@@ -78,11 +78,11 @@ pub use token::Token;
 /// The identity that a client presents in the TLS handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientIdentity {
-    /// A certificate with this name.
+    /// The client presented a certificate with this name.
     Name(String),
-    /// A certificate without a usable name, and why.
+    /// The client's certificate has no usable name, for this reason.
     Nameless(&'static str),
-    /// No certificate, although this node requests one.
+    /// The client presented no certificate, although this node requests one.
     Nothing,
     /// This node does not request client certificates.
     NotAsked,

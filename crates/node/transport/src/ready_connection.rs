@@ -48,7 +48,7 @@ pub(super) struct TlsConnection {
 
 impl TlsConnection {
     /// Fails all I/O once the client's certificate is no longer trusted, even within a stream.
-    fn check(&mut self) -> io::Result<()> {
+    fn require_trusted(&mut self) -> io::Result<()> {
         let is_trusted = self.is_trusted();
         let (Some(presented), PortTls { tls, audience }) = (&self.presented, &self.security) else {
             return Ok(());
@@ -121,7 +121,7 @@ impl ReadyConnection {
         match self {
             ReadyConnection::Plain(connection) => Ok(Pin::new(connection)),
             ReadyConnection::Encrypted(encrypted) => {
-                encrypted.check()?;
+                encrypted.require_trusted()?;
                 Ok(Pin::new(&mut encrypted.stream))
             }
         }
@@ -136,7 +136,7 @@ impl AsyncRead for ReadyConnection {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.io()?.take(READ_BYTES_MAX)).poll_read(context, buffer))?;
-        Poll::Ready(self.buffers().heads.count(&buffer.filled()[before..]))
+        Poll::Ready(self.buffers().heads.count_bytes(&buffer.filled()[before..]))
     }
 }
 
@@ -196,7 +196,7 @@ impl ClientInfo {
     }
 
     /// The serial number and the validity period of this request's client certificate.
-    pub(super) fn presented(extensions: &Extensions) -> Option<Arc<PeerCertificate>> {
+    pub(super) fn peer_certificate(extensions: &Extensions) -> Option<Arc<PeerCertificate>> {
         extensions.get::<ClientInfo>()?.presented.clone()
     }
 

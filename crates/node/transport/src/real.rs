@@ -157,7 +157,7 @@ async fn bind_when_available(
 
 /// The server of the peer port.
 pub fn peer_server() -> Server<PortLayers> {
-    server(None)
+    server_builder(None)
         .initial_stream_window_size(PEER_WINDOW_BYTES)
         .initial_connection_window_size(2 * PEER_WINDOW_BYTES)
 }
@@ -165,10 +165,10 @@ pub fn peer_server() -> Server<PortLayers> {
 /// A server for clients, which accepts gRPC and the Connect protocol. `message_bytes_max` limits
 /// their messages.
 pub fn public_server(message_bytes_max: usize) -> Server<PortLayers> {
-    server(Some(message_bytes_max)).initial_connection_window_size(WINDOW_BYTES)
+    server_builder(Some(message_bytes_max)).initial_connection_window_size(WINDOW_BYTES)
 }
 
-fn server(message_bytes_max: Option<usize>) -> Server<PortLayers> {
+fn server_builder(message_bytes_max: Option<usize>) -> Server<PortLayers> {
     let public = message_bytes_max.is_some();
     Server::builder()
         .accept_http1(public)
@@ -308,7 +308,7 @@ pub fn caller_address(extensions: &Extensions) -> Option<IpAddr> {
 
 /// The certificate that the client of a request has presented.
 pub fn caller_certificate(extensions: &Extensions) -> Option<Arc<PeerCertificate>> {
-    ClientInfo::presented(extensions)
+    ClientInfo::peer_certificate(extensions)
 }
 
 /// Allows only callers with a node's certificate to call `service`. Without TLS, the network itself
@@ -363,7 +363,7 @@ pub async fn serve_http(
     }
 }
 
-/// The process-wide recorder, installed on first use.
+/// The process-wide Prometheus recorder, installed on first use.
 fn recorder() -> &'static PrometheusHandle {
     static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
     // The buckets range from a sync on a fast disk (0.1 ms) to a call during a failover (seconds).
@@ -393,7 +393,7 @@ fn recorder() -> &'static PrometheusHandle {
     })
 }
 
-/// Installs the recorder before anything is counted.
+/// Installs the Prometheus recorder. Call this before any metric is recorded.
 pub fn install_recorder() {
     recorder();
 }
@@ -407,7 +407,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_start_waits_for_an_address_but_not_for_a_port_in_use() {
-        // Reserved for documentation (RFC 5737), so no machine has it.
+        // This address is reserved for documentation (RFC 5737), so no machine has it.
         let missing = "192.0.2.1:7101".parse().unwrap();
         let (began, timeout) = (Instant::now(), Duration::from_millis(300));
         let error = bind_when_available("client", missing, timeout).await.unwrap_err();

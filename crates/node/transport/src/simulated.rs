@@ -247,7 +247,7 @@ impl Default for Health {
 }
 
 impl Health {
-    /// Ignores the state.
+    /// Does nothing: the simulation has no health service.
     pub fn set(&self, _serving: bool) {}
 
     /// Does nothing: there are no health watches.

@@ -32,7 +32,7 @@ use super::{TransportError, otlp};
 const QUEUE_LENGTH_MAX: usize = 4_096;
 /// A message is sent once it has this many spans. It is then much smaller than 4 MiB, the limit of
 /// most collectors.
-const MESSAGE_SPANS: usize = 2_048;
+const SPANS_PER_MESSAGE: usize = 2_048;
 /// A message with fewer spans is sent after this time.
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 /// The timeout for connecting to the collector.
@@ -155,7 +155,7 @@ async fn next_requests(queue: &mut mpsc::Receiver<RequestSpans>) -> Option<Vec<R
     let due = Instant::now() + BATCH_WINDOW;
     let mut spans = first.count();
     let mut requests = vec![first];
-    while spans < MESSAGE_SPANS
+    while spans < SPANS_PER_MESSAGE
         && let Ok(Some(next)) = timeout_at(due, queue.recv()).await
     {
         spans += next.count();
@@ -192,12 +192,12 @@ struct ExportTask {
 impl ExportTask {
     async fn run(mut self, mut queue: mpsc::Receiver<RequestSpans>) {
         while let Some(requests) = next_requests(&mut queue).await {
-            self.deliver(&requests).await;
+            self.send_with_retries(&requests).await;
         }
     }
 
     /// Sends a message, and retries while the collector is unreachable.
-    async fn deliver(&mut self, requests: &[RequestSpans]) {
+    async fn send_with_retries(&mut self, requests: &[RequestSpans]) {
         let spans: usize = requests.iter().map(RequestSpans::count).sum();
         let message = otlp::export_request(&self.resource, requests);
         let give_up = Instant::now() + RETRY_WINDOW;
@@ -211,7 +211,7 @@ impl ExportTask {
             if is_last {
                 self.dropped.add(spans);
             }
-            self.warn(&format!("{}: {}", code_name(status.code()), status.message()));
+            self.log_warning(&format!("{}: {}", code_name(status.code()), status.message()));
             self.reconnect().await;
             if is_last {
                 return;
@@ -237,19 +237,19 @@ impl ExportTask {
         let rejected = usize::try_from(partial.rejected_spans).unwrap_or(0);
         if rejected > 0 {
             self.dropped.add(rejected);
-            self.warn(&format!(
+            self.log_warning(&format!(
                 "the collector rejected spans: {}",
                 partial.error_message
             ));
         } else if self.dropped.0.load(Ordering::Relaxed) > 0 {
-            self.warn("the collector is too slow, or was unreachable");
+            self.log_warning("the collector is too slow, or was unreachable");
         }
     }
 
     /// Reconnects after an error, and reads the CA certificate again, which may have been renewed.
     async fn reconnect(&mut self) {
         let section = self.section.clone();
-        // In a thread for blocking work, because a network file system may not answer.
+        // Runs on a thread for blocking work, because a network file system may hang.
         let endpoint = tokio::task::spawn_blocking(move || endpoint(&section)).await;
         if let Ok(Ok(Some(endpoint))) = endpoint {
             self.client = client(&endpoint);
@@ -257,7 +257,7 @@ impl ExportTask {
     }
 
     /// Logs why spans do not arrive, at most once per [`WARN_INTERVAL`].
-    fn warn(&mut self, why: &str) {
+    fn log_warning(&mut self, why: &str) {
         if self.warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
             return;
         }

@@ -43,9 +43,9 @@ struct TlsState {
     section: TlsSection,
     needs: CertRequirements,
     in_use: RwLock<Arc<LoadedCertificates>>,
-    /// The file contents from the last reload, if they are not in use yet.
+    /// The contents of the certificate files at the last reload, if they are not in use yet.
     seen: Mutex<Option<Result<PemFiles, String>>>,
-    /// Why newer files are not in use.
+    /// Why the changed certificate files were not loaded.
     refused: Mutex<Option<String>>,
     revoked: RevokedSerials,
     expiring: ExpiringCerts,
@@ -147,7 +147,7 @@ impl LoadedCertificates {
         let for_port = |audience, protocols: &[&str]| {
             let clients = client_authority.as_ref().filter(|_| audience != Audience::Peers);
             let trusted: Vec<_> = authority.iter().chain(clients).collect();
-            let verifier = verifier(&own, &trusted, audience, section)?;
+            let verifier = client_verifier(&own, &trusted, audience, section)?;
             let mut config = server_config(&own, &key, verifier.clone())?;
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
             let config = Arc::new(config);
@@ -184,7 +184,7 @@ fn root_store(authorities: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
 }
 
 /// The verifier for client certificates from the `trusted` CAs. The nodes' CA must come first.
-fn verifier(
+fn client_verifier(
     own: &Certificates,
     trusted: &[&Certificates],
     audience: Audience,
@@ -272,7 +272,7 @@ impl Tls {
         }))))
     }
 
-    fn in_use(&self) -> Arc<LoadedCertificates> {
+    fn current_certificates(&self) -> Arc<LoadedCertificates> {
         self.0.in_use.read().clone()
     }
 
@@ -281,7 +281,7 @@ impl Tls {
     /// `at_once` if an operator asks for it.
     pub async fn reload(&self, at_once: bool) -> Reload {
         let tls = self.clone();
-        // In a thread for blocking work, because a network file system may not answer.
+        // Runs on a thread for blocking work, because a network file system may hang.
         let result = tokio::task::spawn_blocking(move || tls.reload_if_changed(at_once))
             .await
             .unwrap_or_else(|error| Reload::Refused(error.to_string()));
@@ -296,7 +296,7 @@ impl Tls {
     }
 
     fn reload_if_changed(&self, at_once: bool) -> Reload {
-        let in_use = self.in_use();
+        let in_use = self.current_certificates();
         let found = PemFiles::read(&self.0.section);
         let mut seen = self.0.seen.lock();
         if found.as_ref().is_ok_and(|files| *files == in_use.files) {
@@ -335,7 +335,7 @@ impl Tls {
 
     /// Why other nodes or clients will reject this node's certificate, one sentence per reason.
     pub fn certificate_errors(&self) -> Vec<String> {
-        self.errors_of(&self.in_use())
+        self.errors_of(&self.current_certificates())
     }
 
     fn errors_of(&self, loaded: &LoadedCertificates) -> Vec<String> {
@@ -352,7 +352,7 @@ impl Tls {
 
     /// The serial number of this node's certificate.
     pub fn serial_number(&self) -> Option<SerialNumber> {
-        self.in_use().serial_number()
+        self.current_certificates().serial_number()
     }
 
     /// Replaces the set of certificates that connections with other nodes refuse. Returns whether
@@ -394,12 +394,12 @@ impl Tls {
     /// A message for each host where clients are told to connect and that the node's certificate
     /// does not name.
     pub fn unnamed_hosts(&self) -> Vec<String> {
-        self.in_use().own.host_warnings(&self.0.needs)
+        self.current_certificates().own.host_warnings(&self.0.needs)
     }
 
     /// The earliest expiry in each certificate file in use.
     pub fn expiries(&self) -> Vec<Expiry> {
-        let in_use = self.in_use();
+        let in_use = self.current_certificates();
         let authority = in_use.authority.as_ref();
         let expiries = [
             in_use.own.expiry("cert"),
@@ -415,7 +415,7 @@ impl Tls {
     /// A warning if no client CA is currently valid. Such a file is loaded anyway, because the
     /// previous one may have a CA that must no longer be trusted.
     pub fn clients_locked_out(&self) -> Option<String> {
-        let in_use = self.in_use();
+        let in_use = self.current_certificates();
         let file = in_use.client_authority.as_ref()?;
         let is_valid = |one| validity_of(one).contains(&UnixTime::now());
         (!file.chain.iter().any(is_valid)).then(|| format!("{} has no CA that is valid now", file.what))
@@ -478,7 +478,7 @@ impl Tls {
 
     /// The current TLS configuration for a port with this audience.
     pub(super) fn for_server(&self, audience: Audience) -> Arc<PortConfig> {
-        let in_use = self.in_use();
+        let in_use = self.current_certificates();
         match audience {
             Audience::Public => in_use.public.clone(),
             Audience::Peers => in_use.peers.clone(),
@@ -488,7 +488,7 @@ impl Tls {
 
     /// Adds TLS to a connection to another node, with the certificates that are in use now.
     pub(super) fn add_tls(&self, endpoint: Endpoint) -> Result<Endpoint, String> {
-        let in_use = self.in_use();
+        let in_use = self.current_certificates();
         let config = ClientTlsConfig::new()
             .domain_name(self.peer_name())
             .identity(Identity::from_pem(&in_use.files.certificate, &in_use.files.key));

@@ -14,7 +14,8 @@ pub struct Token {
     /// The caller that the token identifies.
     pub caller: Caller,
     expires: Millis,
-    /// Can be upgraded as long as the issuer publishes the key that has signed the token.
+    /// A weak reference that stays alive as long as the issuer publishes the key that signed the
+    /// token.
     trust: Weak<()>,
 }
 

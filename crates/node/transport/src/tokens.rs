@@ -52,7 +52,7 @@ impl BadSignatureCount {
 }
 
 impl Tokens {
-    /// `None`: there are no issuers.
+    /// Creates a token verifier for these issuers. `None`: there are no issuers.
     ///
     /// # Errors
     /// If a file with keys or an address cannot be used.
@@ -101,7 +101,7 @@ impl Tokens {
     }
 
     fn verify(&self, text: &[u8], wrong: &BadSignatureCount, now: Millis) -> Result<Token, Problem> {
-        let claims = Claims::unverified(text)?;
+        let claims = Claims::decode_unverified(text)?;
         let header = jsonwebtoken::decode_header(text).ok();
         let Some(header) = header.filter(|header| header.alg.family() != AlgorithmFamily::Hmac) else {
             return Err(invalid(
@@ -166,7 +166,7 @@ fn signing_key(
 ) -> Result<Arc<Key>, Problem> {
     let keys = issuer.keys_for(header);
     if keys.is_empty() {
-        return Err(issuer.unknown_key_error(claims.issued()));
+        return Err(issuer.unknown_key_error(claims.issued_at()));
     }
     if wrong.add(0) >= WRONG_SIGNATURES_MAX {
         let why =
@@ -178,7 +178,8 @@ fn signing_key(
         .find(|key| signatures::is_valid(text, header.alg, &key.public));
     signer.ok_or_else(|| {
         wrong.add(1);
-        // The issuer may have a new key under the same ID, or under none.
+        // Fetch the issuer's keys again: it may have a new key with the same key ID, or without an
+        // ID.
         issuer.request_fetch();
         invalid("signature", "has a wrong signature")
     })

@@ -34,7 +34,8 @@ pub enum Basis {
     Acknowledged(Deadline),
 }
 
-/// What a change has decided: the rows to write, if any, and the value for its caller.
+/// The result of a read-modify-write's decision: the rows to write, if any, and the value for its
+/// caller.
 pub struct Decision<T> {
     mutation: Option<Mutation>,
     needed: Option<(Feature, Deadline)>,
@@ -69,9 +70,9 @@ impl<T> Decision<T> {
 
 /// The result of a change.
 pub struct Changed<T> {
-    /// The value of the last decision.
+    /// The value that the last attempt's [`Decision`] returned.
     pub value: T,
-    /// The log index at which the rows are as decided.
+    /// A log index at which the rows are in the decided state.
     pub index: u64,
     /// Whether the last decision wrote rows.
     pub is_written: bool,

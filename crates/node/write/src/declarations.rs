@@ -42,11 +42,11 @@ pub async fn check(
     after: &RealmConfig,
     deadline: Deadline,
 ) -> Result<(), Failure> {
-    const FIXED_WHILE_DECLARED: &str = "cannot change while the collection is declared; choose a new name, or drop \
+    const IMMUTABLE_RULE_ERROR: &str = "cannot change while the collection is declared; choose a new name, or drop \
         the collection and declare it again once it has no items";
-    const ITEMS_LEFT: &str = "needs a collection without items, but a dropped one of this name still has some; \
+    const ITEMS_LEFT_ERROR: &str = "needs a collection without items, but a dropped one of this name still has some; \
         choose a new name, or declare it as it was and delete them";
-    const ITEMS_WITHOUT_EXPIRY: &str =
+    const NO_EXPIRY_ERROR: &str =
         "cannot be withdrawn or dropped while items may never expire; delete them first";
     let refuse =
         |name, field, why| Err(Rejection::Invalid(vec![collection_violation(name, field, why)]).into());
@@ -60,15 +60,15 @@ pub async fn check(
         let of_realm = rules.of_realm.is_some();
         match realm.config.collections.get(name) {
             Some(before) if before.of_realm.is_some() != of_realm => {
-                return refuse(name, "owner", FIXED_WHILE_DECLARED);
+                return refuse(name, "owner", IMMUTABLE_RULE_ERROR);
             }
             Some(before) if before.sessions != rules.sessions => {
-                return refuse(name, "sessions", FIXED_WHILE_DECLARED);
+                return refuse(name, "sessions", IMMUTABLE_RULE_ERROR);
             }
             Some(before) if before.unique_keys != rules.unique_keys => {
-                return refuse(name, "unique_keys", FIXED_WHILE_DECLARED);
+                return refuse(name, "unique_keys", IMMUTABLE_RULE_ERROR);
             }
-            None if has_own(name) && !of_realm => return refuse(name, "owner", ITEMS_LEFT),
+            None if has_own(name) && !of_realm => return refuse(name, "owner", ITEMS_LEFT_ERROR),
             None if rules.unique_keys || of_realm => new.push((name, rules)),
             _ => {}
         }
@@ -83,7 +83,7 @@ pub async fn check(
     let is_withdrawn =
         |name: &&String| is_declared(&realm.config, name) && !is_declared(after, name) && has_own(name);
     if let Some(name) = realm.config.collections.keys().find(is_withdrawn) {
-        return refuse(name, "no_personal_data", ITEMS_WITHOUT_EXPIRY);
+        return refuse(name, "no_personal_data", NO_EXPIRY_ERROR);
     }
     if new.is_empty() {
         return Ok(());
@@ -99,11 +99,11 @@ pub async fn check(
     let census = census?;
     new.into_iter()
         .try_for_each(|(name, rules)| match rules.of_realm.is_some() {
-            true if census.used.contains(name) => refuse(name, "owner", ITEMS_LEFT),
+            true if census.used.contains(name) => refuse(name, "owner", ITEMS_LEFT_ERROR),
             false if rules.sessions && census.unstamped.contains(name) => {
-                refuse(name, "sessions", ITEMS_LEFT)
+                refuse(name, "sessions", ITEMS_LEFT_ERROR)
             }
-            false if census.unclaimed.contains(name) => refuse(name, "unique_keys", ITEMS_LEFT),
+            false if census.unclaimed.contains(name) => refuse(name, "unique_keys", ITEMS_LEFT_ERROR),
             _ => Ok(()),
         })
 }

@@ -24,7 +24,7 @@ use crate::jobs::{Answer, Done};
 /// How many times a request is evaluated before it fails because of contention.
 pub(crate) const EVALUATIONS_MAX: u32 = 6;
 
-/// Why a request has no plan.
+/// Why the evaluation of a request produced no planned writes.
 pub(crate) enum NoPlan {
     /// An earlier call has executed the request, with this answer.
     Replayed(Box<Answer>),
@@ -115,7 +115,7 @@ pub(crate) fn require_rights(
 
 /// Refuses the plan of a caller whose writes an operator has stopped. A retry of an earlier request
 /// has no plan, and so still gets its result. Internal requests have no request ID, and are exempt.
-pub(crate) fn refuse_stopped(rules: &AccessRules, request: &Request) -> Result<(), Problem> {
+pub(crate) fn refuse_stopped_caller(rules: &AccessRules, request: &Request) -> Result<(), Problem> {
     let caller = request.caller.as_str();
     if !rules.stopped.contains_key(caller)
         || request.request_id.is_none()

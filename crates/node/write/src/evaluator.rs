@@ -112,10 +112,10 @@ impl EvaluationResult {
     }
 }
 
-/// An empty reading, which tracks the rows that the evaluation of this request needs.
+/// Creates the tracker of the rows that the evaluation of this request reads.
 pub(super) fn reading_for(request: &Request) -> Reading<EvaluationResult> {
     Reading::new(match &request.operation {
-        // These read many rows of one column family, which are then fetched together.
+        // These operations read many rows of one column family, which are then fetched together.
         Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => Likely::Absent,
         other if other.transaction().is_some() || other.creates() => Likely::Absent,
         _ => Likely::Present,
@@ -159,7 +159,7 @@ impl Evaluator {
         Ok(evaluator)
     }
 
-    /// Reads the current time, for the following evaluations.
+    /// Refreshes the time that the following evaluations use.
     pub(super) fn read_clock(&mut self) {
         (self.wall, self.doubt) = self.shard.time_estimate(self.state.stamp, self.recorded_doubt_ms);
         let stamp = evaluation::current_stamp(self.state.stamp, self.wall);

@@ -66,7 +66,7 @@ impl ReportedLevels {
         reports.insert(node, report);
     }
 
-    fn of(&self, node: NodeId) -> Option<LevelReport> {
+    fn last_report(&self, node: NodeId) -> Option<LevelReport> {
         let reports = self.0.lock();
         reports.get(&node).copied()
     }
@@ -78,7 +78,7 @@ pub async fn ensure(writer: &Writer, feature: Feature, deadline: Deadline) -> Re
         return Ok(());
     }
     let level = feature.level();
-    require_initial(&writer.shard, feature)?;
+    require_initial_feature(&writer.shard, feature)?;
     // Boxed. Otherwise every change would reserve memory for these rare steps.
     Box::pin(wait_for_support(writer, level, Duration::MAX, deadline)).await?;
     Box::pin(raise(&writer.shard, level, deadline)).await
@@ -98,12 +98,12 @@ pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadli
     if shard.has(feature) {
         return Ok(());
     }
-    require_initial(shard, feature)
+    require_initial_feature(shard, feature)
 }
 
 /// Fails unless the cluster was created with this feature. Before the bootstrap is complete, a new
 /// cluster looks like one of the first release, so that case gets its own error.
-fn require_initial(shard: &Shard, feature: Feature) -> Result<(), Failure> {
+fn require_initial_feature(shard: &Shard, feature: Feature) -> Result<(), Failure> {
     if !realms::is_bootstrapped(shard, &*shard.group.view())? {
         return Err(realms::not_bootstrapped());
     }
@@ -167,7 +167,7 @@ pub fn pending(writer: &Writer) -> Option<PendingUpgrade> {
 fn shortest_uptime(writer: &Writer) -> Duration {
     let members = writer.shard.group.members().into_keys();
     members
-        .filter_map(|node| writer.reported_levels.of(node))
+        .filter_map(|node| writer.reported_levels.last_report(node))
         .map(|report| report.uptime + report.at.elapsed())
         .fold(writer.node.started.elapsed(), Duration::min)
 }
@@ -198,7 +198,7 @@ async fn wait_for_support(
         if is_certain || give_up.left() < POLL_INTERVAL {
             return Err(unfinished_error(&lacking));
         }
-        // Triggers an early round of reports.
+        // Triggers an early poll of the other members, which report their feature levels.
         writer.shard.group.doubt();
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -211,7 +211,7 @@ fn members_lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<N
     others
         .filter(|node| *node != writer.node.id())
         .map(|node| {
-            let report = writer.reported_levels.of(node);
+            let report = writer.reported_levels.last_report(node);
             (node, report.filter(|report| report.at.elapsed() <= age_max))
         })
         .filter(|(_, report)| report.is_none_or(|report| report.level < level))

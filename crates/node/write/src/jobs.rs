@@ -87,7 +87,7 @@ impl Job {
     }
 
     /// Sends the answers, with `index` as the log index at which they took effect.
-    pub(crate) fn finish_at(self, index: u64, answers: Vec<Answer>) {
+    pub(crate) fn answer_at_index(self, index: u64, answers: Vec<Answer>) {
         let at_index = |answer: Answer| answer.map(|done| Done { index, ..done });
         self.finish(answers.into_iter().map(at_index).collect());
     }
@@ -102,7 +102,7 @@ impl Job {
 /// A mutation that belongs to no request, queued for the sequencer.
 pub(crate) struct RawMutation {
     pub(crate) mutation: Mutation,
-    /// The result of checking the mutation's guards.
+    /// The result of checking the mutation's guards (its preconditions on rows).
     pub(crate) guards: Reading<Result<Option<u32>, String>>,
     /// The only term in which the mutation may be proposed.
     pub(crate) term: u64,

@@ -87,7 +87,7 @@ impl Writer {
         }
     }
 
-    /// How many items requests have asked to write since this node started.
+    /// The number of items that requests have asked to write since this node started.
     pub fn items_written(&self) -> u64 {
         self.items_written.load(Ordering::Relaxed)
     }

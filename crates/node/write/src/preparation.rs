@@ -70,7 +70,7 @@ pub(super) async fn evaluate(
                 evaluator.compute(&requests[from..to], &mut early.readings[from..to]);
             };
             if is_bulk {
-                // Boxed. Otherwise every change would reserve memory for it.
+                // Boxed, so that ordinary writes do not reserve memory for the bulk path's future.
                 (state, ()) = Box::pin(budget.run(budget.priority(), state, compute)).await;
             } else {
                 compute(&mut state);

@@ -17,9 +17,9 @@ use crate::jobs::{Job, RawMutation};
 
 /// A mutation with more writes than this, such as a step of an index build, is queued with the
 /// imports.
-const BULK_WRITES: usize = 64;
+const BULK_WRITE_THRESHOLD: usize = 64;
 
-/// An item of the queue.
+/// A unit of work that waits for the sequencer.
 pub(crate) enum QueueItem {
     Job(Box<Job>),
     RawMutation(Box<RawMutation>),
@@ -29,7 +29,7 @@ impl QueueItem {
     fn is_import(&self) -> bool {
         match self {
             QueueItem::Job(job) => job.is_import(),
-            QueueItem::RawMutation(rows) => rows.mutation.writes.len() > BULK_WRITES,
+            QueueItem::RawMutation(rows) => rows.mutation.writes.len() > BULK_WRITE_THRESHOLD,
         }
     }
 
@@ -124,7 +124,7 @@ pub(crate) struct QueueReceiver {
     single: mpsc::UnboundedReceiver<TimedItem>,
     imports: mpsc::UnboundedReceiver<TimedItem>,
     length: Arc<AtomicUsize>,
-    /// How many other writes are taken before the next import items.
+    /// How many other writes are dequeued before the next import items.
     others_due: usize,
 }
 

@@ -61,8 +61,8 @@ use crate::{Writer, evaluation, proposal};
 /// How often to check for a quorum while entries are in flight.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest pause. Without a quorum, the other entry never commits, and the sequencer must
-/// resume to refuse requests.
+/// The longest time that the sequencer pauses for a separate log entry. Without a quorum, that
+/// entry never commits, and the sequencer must resume to refuse requests.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// An evaluated item, with the answers that it gets if its entry is applied.
@@ -132,7 +132,8 @@ pub async fn run(writer: Arc<Writer>) {
             }
             SequencerEvent::QueueItem(None) => return,
             SequencerEvent::QueueItem(Some(first)) => {
-                // Tells the log clock's ticks to back off while this entry is built.
+                // The count of pending writes makes the log clock tick less often while this entry
+                // is built.
                 writer.queue.note_evaluated(evaluated + 1);
                 // Yields, so that other tasks can add to the queue first.
                 tokio::task::yield_now().await;
@@ -142,28 +143,29 @@ pub async fn run(writer: Arc<Writer>) {
         };
         if is_over {
             chain.end();
-            // The unproposed entry was evaluated on top of the ended chain, so it is invalid.
+            // The unproposed entry was evaluated on top of entries that are no longer in flight, so
+            // it is invalid.
             if let Some(entry) = next.take() {
-                requeue(&writer, entry);
+                requeue_entry(&writer, entry);
             }
         }
         if let Some(entry) = next.take_if(|entry| chain.may_propose(entry)) {
-            propose(&writer, &mut chain, entry).await;
+            propose_to_raft(&writer, &mut chain, entry).await;
         }
         writer
             .queue
             .note_evaluated(next.as_ref().map_or(0, Entry::evaluations));
         if let Some(wanted) = wanted.take_if(|_| next.is_none() && chain.outcomes.is_empty()) {
-            pause(wanted).await;
+            pause_sequencer(wanted).await;
         }
     }
 }
 
 /// Pauses while another task proposes a separate log entry.
-async fn pause(wanted: PauseRequest) {
+async fn pause_sequencer(wanted: PauseRequest) {
     reached!("sequencer.paused");
     let (guard, resumed) = oneshot::channel();
-    // If that task has given up, the guard is dropped at once.
+    // If the task that asked for the pause has given up, the guard is dropped at once.
     drop(wanted.send(guard));
     drop(tokio::time::timeout(PAUSE_MAX, resumed).await);
 }
@@ -221,7 +223,7 @@ fn begin_entry<'c>(writer: &'c Arc<Writer>, chain: &mut Chain) -> Result<Entry<'
 }
 
 /// Requeues the items of an entry that was not proposed.
-fn requeue(writer: &Writer, entry: Entry<'_>) {
+fn requeue_entry(writer: &Writer, entry: Entry<'_>) {
     reached!("sequencer.entry-given-up");
     for prepared in entry.into_prepared() {
         match prepared {
@@ -234,8 +236,8 @@ fn requeue(writer: &Writer, entry: Entry<'_>) {
     }
 }
 
-/// Proposes an entry.
-async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
+/// Proposes a finished entry to Raft, after the entries that are in flight.
+async fn propose_to_raft(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
     let FinishedEntry {
         term,
         base,
@@ -254,18 +256,18 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
     // no effect, and its requests are evaluated again.
     let changes_nothing = !has_moved_clock && prepared.iter().all(EvaluatedItem::writes_nothing);
     if changes_nothing && writer.shard.group.state().digest == base {
-        EvaluatedItem::enter(&prepared, Stage::Confirm);
+        EvaluatedItem::enter_stage(&prepared, Stage::Confirm);
         tokio::spawn(confirm_answers(writer.clone(), prepared, tally, term));
         return;
     }
-    EvaluatedItem::enter(&prepared, Stage::Commit);
+    EvaluatedItem::enter_stage(&prepared, Stage::Commit);
     let outcome = if prepared.iter().all(EvaluatedItem::is_job) && unlucky!("sequencer.entry-refused") {
         injected_refusal().boxed()
     } else {
         let encoded = EncodedCommand(command::encode(&command));
         writer.shard.group.propose_in_order(encoded, term).await
     };
-    let settle = chain.add(
+    let settle = chain.append_entry(
         term,
         tip,
         written,
@@ -298,10 +300,11 @@ async fn answer_entry(
             ..
         })
     );
-    // Settled first, so that requeued requests are not evaluated on this chain again.
+    // Record the outcome first, so that requeued requests are not evaluated on top of a failed
+    // entry.
     settle(is_applied);
     if is_applied {
-        tally.count();
+        tally.record_metrics();
     } else if result.is_ok() {
         tally.count_as_failed();
     }
@@ -327,7 +330,7 @@ async fn confirm_answers(writer: Arc<Writer>, prepared: Vec<EvaluatedItem>, tall
     };
     let confirmed = writer.shard.group.read_barrier(deadline).await;
     match &confirmed {
-        Ok(point) if point.term == Some(term) => tally.count(),
+        Ok(point) if point.term == Some(term) => tally.record_metrics(),
         Ok(_) => tally.count_as_failed(),
         Err(_) => {}
     }
@@ -338,7 +341,7 @@ async fn confirm_answers(writer: Arc<Writer>, prepared: Vec<EvaluatedItem>, tall
         match &confirmed {
             Ok(point) if point.term == Some(term) => {
                 reached!("sequencer.answer-confirmed");
-                job.finish_at(point.index, answers);
+                job.answer_at_index(point.index, answers);
             }
             Ok(_) => evaluate_again(&writer, job),
             Err(error) => job.fail(Failure::no_leader(error)),
@@ -375,7 +378,7 @@ fn fail_item(waiting: QueueItem, failure: &Failure) {
 
 impl EvaluatedItem {
     /// Moves the timelines of these requests to `stage`.
-    fn enter(all: &[EvaluatedItem], stage: Stage) {
+    fn enter_stage(all: &[EvaluatedItem], stage: Stage) {
         for prepared in all {
             if let EvaluatedItem::Job { job, .. } = prepared {
                 job.timeline.enter(stage);
@@ -404,7 +407,7 @@ impl EvaluatedItem {
                 changes,
                 answers,
             } => match proposal_outcome(result.clone()) {
-                Ok(ProposalOutcome::Applied { index }) => job.finish_at(index, answers),
+                Ok(ProposalOutcome::Applied { index }) => job.answer_at_index(index, answers),
                 Ok(ProposalOutcome::Conflict) => evaluate_again(writer, job),
                 Err(failure) if changes => job.fail(failure),
                 // The requests had no effect, whatever happened to the entry.

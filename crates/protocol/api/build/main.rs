@@ -22,12 +22,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let public = proto_files(&root.join("holdfast/v1"))?;
     let internal = proto_files(&root.join("holdfast/internal/v1"))?;
 
-    let api = compile(&root, &public)?;
+    let api = compile_protos(&root, &public)?;
     std::fs::write(out.join("public.bin"), api.file_descriptor_set().encode_to_vec())?;
     std::fs::write(out.join("methods.rs"), methods::generate(&api.descriptor_pool())?)?;
     let everything = out.join("everything.bin");
     let all: Vec<PathBuf> = public.into_iter().chain(internal).collect();
-    let compiled = compile(&root, &all)?;
+    let compiled = compile_protos(&root, &all)?;
     std::fs::write(&everything, compiled.file_descriptor_set().encode_to_vec())?;
     let with_secrets = secrets::marked_messages(&compiled.descriptor_pool())?;
     std::fs::write(out.join("secrets.rs"), secrets::generate(&with_secrets))?;
@@ -76,13 +76,16 @@ fn encoded_server(generated: &str) -> Result<String, Box<dyn Error>> {
 /// Makes the public servers count the items of a request before they decode it. This edits the
 /// generated code, because madsim's generator has no option for the codec.
 fn limit_items(generated: &Path) -> Result<(), Box<dyn Error>> {
-    const PLAIN: &str = "tonic::server::Grpc::new(codec)";
-    const LIMITED: &str = "tonic::server::Grpc::new(crate::item_limits::Limited(codec))";
+    const PLAIN_CODEC: &str = "tonic::server::Grpc::new(codec)";
+    const LIMITED_CODEC: &str = "tonic::server::Grpc::new(crate::item_limits::Limited(codec))";
     let code = std::fs::read_to_string(generated)?;
-    if !code.contains(PLAIN) {
-        return Err(format!("the generated servers no longer contain `{PLAIN}`").into());
+    if !code.contains(PLAIN_CODEC) {
+        return Err(format!("the generated servers no longer contain `{PLAIN_CODEC}`").into());
     }
-    Ok(std::fs::write(generated, code.replace(PLAIN, LIMITED))?)
+    Ok(std::fs::write(
+        generated,
+        code.replace(PLAIN_CODEC, LIMITED_CODEC),
+    )?)
 }
 
 /// The .proto files of a directory, sorted. Cargo reruns this script when one of them changes.
@@ -100,7 +103,7 @@ fn proto_files(directory: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
 }
 
 /// Compiles these files and everything they import.
-fn compile(root: &Path, files: &[PathBuf]) -> Result<protox::Compiler, Box<dyn Error>> {
+fn compile_protos(root: &Path, files: &[PathBuf]) -> Result<protox::Compiler, Box<dyn Error>> {
     let mut compiler = protox::Compiler::new([root])?;
     compiler
         .include_source_info(true)

@@ -16,12 +16,12 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
     let mut batchable = String::new();
     for (number, method) in methods.enumerate() {
         let wrong = |why| format!("{}: {why}; see method_rules.proto", method.full_name());
-        let rules = Rules::of(method.options(), "method_rules", api).map_err(wrong)?;
+        let rules = RuleOptions::of(method.options(), "method_rules", api).map_err(wrong)?;
         code += &method_constant(&method, &rules, number).map_err(wrong)?;
         code += &rpc_impl(&method);
         let _ = write!(all, "&{}, ", method.name().to_shouty_snake_case());
         if !is_stream(&method) {
-            unary += &macro_row(&method, &rules.variant("route").map_err(wrong)?);
+            unary += &macro_row(&method, &rules.variant_name("route").map_err(wrong)?);
         }
         if rules.is_batchable() {
             let (service, name) = (method.parent_service(), method.name().to_snake_case());
@@ -50,15 +50,16 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
 }
 
 /// The code of the static `Method` for this method.
-fn method_constant(method: &MethodDescriptor, rules: &Rules, number: usize) -> Result<String, String> {
+fn method_constant(method: &MethodDescriptor, rules: &RuleOptions, number: usize) -> Result<String, String> {
     let service = method.parent_service();
-    let port = Rules::of(service.options(), "service_rules", method.parent_pool())?.variant("port")?;
+    let port =
+        RuleOptions::of(service.options(), "service_rules", method.parent_pool())?.variant_name("port")?;
     let (deadline, deadline_max) = (rules.number("deadline_s")?, rules.number("deadline_s_max")?);
     if deadline > deadline_max {
         return Err("`deadline_s` is above `deadline_s_max`".to_owned());
     }
-    let (effect, route) = (rules.variant("effect")?, rules.variant("route")?);
-    let (permit, audit) = (rules.variant("permit")?, rules.variant("audit")?);
+    let (effect, route) = (rules.variant_name("effect")?, rules.variant_name("route")?);
+    let (permit, audit) = (rules.variant_name("permit")?, rules.variant_name("audit")?);
     let callers = callers_variant(rules, method.parent_pool())?;
     let is_batchable = rules.is_batchable();
     let is_single = !is_stream(method) && !method.name().starts_with("Batch");
@@ -80,7 +81,7 @@ fn method_constant(method: &MethodDescriptor, rules: &Rules, number: usize) -> R
 }
 
 /// The code of the `Callers` variant for a method's roles.
-fn callers_variant(rules: &Rules, api: &DescriptorPool) -> Result<String, String> {
+fn callers_variant(rules: &RuleOptions, api: &DescriptorPool) -> Result<String, String> {
     let known = api
         .get_enum_by_name("holdfast.v1.Role")
         .ok_or("the API has no roles")?;
@@ -185,15 +186,15 @@ fn is_stream(method: &MethodDescriptor) -> bool {
 }
 
 /// The value of the option `method_rules` or `service_rules`.
-struct Rules(DynamicMessage);
+struct RuleOptions(DynamicMessage);
 
-impl Rules {
+impl RuleOptions {
     fn of(options: DynamicMessage, name: &str, api: &DescriptorPool) -> Result<Self, String> {
         let extension = api.get_extension_by_name(&format!("holdfast.v1.{name}"));
         let set = extension.filter(|extension| options.has_extension(extension));
         let rules = set.and_then(|extension| options.get_extension(&extension).as_message().cloned());
         rules
-            .map(Rules)
+            .map(RuleOptions)
             .ok_or(format!("the option `({name})` is missing"))
     }
 
@@ -212,7 +213,7 @@ impl Rules {
     }
 
     /// The name that prost gives to the value of an enum field.
-    fn variant(&self, name: &str) -> Result<String, String> {
+    fn variant_name(&self, name: &str) -> Result<String, String> {
         let number = self.field(name)?.as_enum_number();
         let field = self.0.fields().find(|(field, _)| field.name() == name);
         let value = match (field.map(|(field, _)| field.kind()), number) {

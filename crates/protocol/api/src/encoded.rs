@@ -83,7 +83,7 @@ mod tests {
         }
     }
 
-    fn assert_same<R: Message + Default>(names: &[&str], rest: R, plain: &R) {
+    fn assert_same_encoding<R: Message + Default>(names: &[&str], rest: R, plain: &R) {
         let accounts = names.iter().map(|name| account(name).encode_to_vec().into());
         let accounts = accounts.collect();
         let encoded = Encoded { accounts, rest };
@@ -102,7 +102,7 @@ mod tests {
             account: Some(account("a")),
             ..rest.clone()
         };
-        assert_same(&["a"], rest, &plain);
+        assert_same_encoding(&["a"], rest, &plain);
 
         let rest = v1::BatchGetAccountsResponse {
             not_found_names: vec!["c".into()],
@@ -112,6 +112,6 @@ mod tests {
             accounts: vec![account("b"), account("a")],
             ..rest.clone()
         };
-        assert_same(&["b", "a"], rest, &plain);
+        assert_same_encoding(&["b", "a"], rest, &plain);
     }
 }

@@ -101,7 +101,7 @@ impl ItemCounts {
                 decode_varint(&mut value)?;
                 let content = &value[..value.len() - bytes.len()];
                 self.add_field(&field, content, in_item)
-                    .map_err(|why| why.within(&field))?;
+                    .map_err(|why| why.in_field(&field))?;
             }
         }
         Ok(())
@@ -132,7 +132,7 @@ impl ItemCounts {
 fn count_item(counted: &mut usize, max: usize, what: &str) -> Result<(), DecodeFailure> {
     *counted += 1;
     if *counted > max {
-        return Err(DecodeFailure::because(format!(
+        return Err(DecodeFailure::with_reason(format!(
             "the request has more than {max} {what}"
         )));
     }
@@ -149,14 +149,14 @@ struct DecodeFailure {
 }
 
 impl DecodeFailure {
-    fn because(why: String) -> Self {
+    fn with_reason(why: String) -> Self {
         DecodeFailure {
             path: String::new(),
             why,
         }
     }
 
-    fn within(mut self, field: &FieldDescriptor) -> Self {
+    fn in_field(mut self, field: &FieldDescriptor) -> Self {
         self.path += &format!("{}.{}: ", field.parent_message().name(), field.name());
         self
     }
@@ -166,7 +166,7 @@ impl From<DecodeError> for DecodeFailure {
     fn from(error: DecodeError) -> Self {
         let said = error.to_string();
         let why = said.split_once(": ").map_or(&*said, |(_, why)| why);
-        DecodeFailure::because(why.to_owned())
+        DecodeFailure::with_reason(why.to_owned())
     }
 }
 
@@ -185,12 +185,12 @@ mod tests {
     use crate::v1;
 
     /// The message that a caller gets, if the request is refused.
-    fn refusal<M: Name>(bytes: &[u8]) -> Option<String> {
+    fn refusal_text<M: Name>(bytes: &[u8]) -> Option<String> {
         let why = check_counts::<M>(bytes).err()?;
         Some(Problem::from_transport(&Status::invalid_argument(why.to_string())).message)
     }
 
-    fn import(items: usize, account: &v1::Account) -> Option<String> {
+    fn import_refusal(items: usize, account: &v1::Account) -> Option<String> {
         let item = v1::ImportItem {
             account: Some(account.clone()),
             ..v1::ImportItem::default()
@@ -200,7 +200,7 @@ mod tests {
         let request = v1::ImportAccountsRequest {
             payload: Some(payload),
         };
-        refusal::<v1::ImportAccountsRequest>(&request.encode_to_vec())
+        refusal_text::<v1::ImportAccountsRequest>(&request.encode_to_vec())
     }
 
     fn with_identifiers(count: usize) -> v1::Account {
@@ -213,18 +213,18 @@ mod tests {
     #[test]
     fn a_list_that_is_far_too_long_is_refused_with_its_field() {
         let empty = v1::Account::default();
-        assert_eq!(import(OUTER_ITEMS_MAX, &empty), None);
+        assert_eq!(import_refusal(OUTER_ITEMS_MAX, &empty), None);
         assert_eq!(
-            import(OUTER_ITEMS_MAX + 1, &empty).unwrap(),
+            import_refusal(OUTER_ITEMS_MAX + 1, &empty).unwrap(),
             "batch.items: cannot be read: the request has more than 10000 items"
         );
     }
 
     #[test]
     fn the_lists_within_items_are_added_up() {
-        assert_eq!(import(1_000, &with_identifiers(200)), None);
+        assert_eq!(import_refusal(1_000, &with_identifiers(200)), None);
         assert_eq!(
-            import(1_000, &with_identifiers(201)).unwrap(),
+            import_refusal(1_000, &with_identifiers(201)).unwrap(),
             "batch.items.account.identifiers: cannot be read: the request has more than 200000 items \
              within other items"
         );
@@ -237,7 +237,7 @@ mod tests {
             labels: labels.collect(),
             ..v1::Account::default()
         };
-        assert_eq!(import(1, &account), None);
+        assert_eq!(import_refusal(1, &account), None);
     }
 
     #[test]
@@ -249,27 +249,29 @@ mod tests {
         let change = v1::BatchedChange {
             change: Some(v1::batched_change::Change::Create(create)),
         };
-        // The item of `changes` claims to have four bytes.
+        // The length prefix of this element of `changes` says four bytes.
         let bytes = [vec![2 << 3 | 2, 4], change.encode_to_vec()].concat();
         assert_eq!(
-            refusal::<v1::BatchChangeAccountsRequest>(&bytes).unwrap(),
+            refusal_text::<v1::BatchChangeAccountsRequest>(&bytes).unwrap(),
             "changes: cannot be read: buffer underflow"
         );
     }
 
     #[test]
     fn no_request_contains_its_own_type() {
-        fn visit(message: &MessageDescriptor, around: &[MessageDescriptor]) {
+        fn assert_not_recursive(message: &MessageDescriptor, around: &[MessageDescriptor]) {
             assert!(!around.contains(message), "{}", message.full_name());
             let around = [around, std::slice::from_ref(message)].concat();
             for field in message.fields() {
                 if let Kind::Message(inner) = field.kind() {
-                    visit(&inner, &around);
+                    assert_not_recursive(&inner, &around);
                 }
             }
         }
         for service in TYPES.services() {
-            service.methods().for_each(|method| visit(&method.input(), &[]));
+            service
+                .methods()
+                .for_each(|method| assert_not_recursive(&method.input(), &[]));
         }
     }
 }

@@ -34,9 +34,9 @@ pub struct Method {
     pub is_stream: bool,
     /// The port that serves the method.
     pub port: Port,
-    /// What a retry of a request does.
+    /// What the method changes, which decides whether a retry is safe.
     pub effect: Effect,
-    /// Which node answers.
+    /// Which node executes the method's calls.
     pub route: Route,
     /// The admission control permit that a call needs.
     pub permit: Permit,
@@ -92,7 +92,7 @@ pub enum Callers {
 }
 
 impl Callers {
-    /// Whether this role is enough.
+    /// Whether a caller with this role may call the method.
     pub fn include(self, role: Role) -> bool {
         match self {
             Callers::All => true,

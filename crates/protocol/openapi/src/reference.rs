@@ -22,14 +22,14 @@ const GENERATED_NOTICE: &str =
 /// If a reason or an alarm has no advice, or if the API lacks something that a page needs.
 pub(crate) fn pages(api: &DescriptorPool) -> Result<Vec<(String, String)>, String> {
     let mut pages = vec![
-        ("methods.md".to_owned(), services::index(api)),
+        ("methods.md".to_owned(), services::index_page(api)),
         ("types.md".to_owned(), fields::types_page(api)),
         ("roles.md".to_owned(), roles::page()),
         ("errors.md".to_owned(), problems::reasons_page(api)?),
         ("alarms.md".to_owned(), problems::alarms_page(api)?),
     ];
     for service in api.services() {
-        pages.push((text::page_file(service.name()), services::page(&service)?));
+        pages.push((text::page_file(service.name()), services::service_page(&service)?));
     }
     let marked = pages
         .into_iter()

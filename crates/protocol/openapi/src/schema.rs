@@ -49,17 +49,17 @@ impl Schemas {
         if !self.made.contains_key(message.name()) {
             // This placeholder ends the recursion if the message contains itself.
             self.made.insert(message.name().to_owned(), Value::Null);
-            let schema = self.message(message);
+            let schema = self.message_schema(message);
             self.made.insert(message.name().to_owned(), schema);
         }
         reference(message.name())
     }
 
-    fn message(&mut self, message: &MessageDescriptor) -> Value {
+    fn message_schema(&mut self, message: &MessageDescriptor) -> Value {
         let mut properties = Map::new();
         let mut required = Vec::new();
         for field in message.fields() {
-            let mut schema = self.field(&field);
+            let mut schema = self.field_schema(&field);
             if has_behavior(&field, REQUIRED) && self.in_responses.contains(message.full_name()) {
                 let about = schema["description"].as_str().unwrap_or_default();
                 schema["description"] = format!("{about}\n\nRequired in requests.").into();
@@ -91,14 +91,14 @@ impl Schemas {
         schema
     }
 
-    fn field(&mut self, field: &FieldDescriptor) -> Value {
+    fn field_schema(&mut self, field: &FieldDescriptor) -> Value {
         let mut schema = match field.kind() {
             Kind::Message(entry) if field.is_map() => {
-                let values = self.kind(&entry.map_entry_value_field().kind());
+                let values = self.kind_schema(&entry.map_entry_value_field().kind());
                 json!({ "type": "object", "additionalProperties": values })
             }
-            kind if field.is_list() => json!({ "type": "array", "items": self.kind(&kind) }),
-            kind => self.kind(&kind),
+            kind if field.is_list() => json!({ "type": "array", "items": self.kind_schema(&kind) }),
+            kind => self.kind_schema(&kind),
         };
         schema["description"] = comment(&field.parent_file(), field.path()).into();
         if has_behavior(field, OUTPUT_ONLY) {
@@ -107,7 +107,7 @@ impl Schemas {
         schema
     }
 
-    fn kind(&mut self, kind: &Kind) -> Value {
+    fn kind_schema(&mut self, kind: &Kind) -> Value {
         match kind {
             Kind::Bool => json!({ "type": "boolean" }),
             Kind::String => json!({ "type": "string" }),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 /// a wrong address would go unnoticed for too long.
 const WAIT_FOR_READY_S_MAX: u64 = 30;
 
-/// The config. Methods with the same deadline and retries share an entry.
+/// The gRPC service config as JSON. Methods with the same deadline and retries share an entry.
 pub(crate) fn document() -> Value {
     let mut groups: BTreeMap<(u64, bool), Vec<Value>> = BTreeMap::new();
     for method in methods::ALL {

@@ -45,7 +45,7 @@ pub fn limit(from: Place, to: Place, kbit_per_s: Option<NonZeroU64>) {
 
 impl Links {
     /// Queues a frame, and returns when it will have been sent. `None`: the link has no limit.
-    fn queue(&mut self, link: (Place, Place), bytes: usize) -> Option<Instant> {
+    fn queue_frame(&mut self, link: (Place, Place), bytes: usize) -> Option<Instant> {
         let kbit_per_s = self.kbit_per_s.get(&link).copied().or(self.usual_kbit_per_s)?;
         let now = Instant::now();
         let busy_until = self.busy_until.entry(link).or_insert(now);
@@ -62,7 +62,7 @@ pub(crate) async fn transmit(from: Place, to: Place, bytes: usize) {
             sleep(network::RETRANSMIT_DELAY).await;
         }
         let frame = FRAME_BYTES.min(bytes - sent);
-        match LINKS.with_borrow_mut(|links| links.queue((from, to), frame)) {
+        match LINKS.with_borrow_mut(|links| links.queue_frame((from, to), frame)) {
             None => return,
             Some(at) if at >= Instant::now() + SLEEP_MIN => sleep_until(at).await,
             Some(_) => {}

@@ -75,7 +75,7 @@ impl<F: Interceptor> Grpc<Channel, F> {
         Ok(())
     }
 
-    /// One request, one response.
+    /// Makes a unary call: one request, one response.
     ///
     /// # Errors
     /// The error of the server or the network.
@@ -104,7 +104,7 @@ impl<F: Interceptor> Grpc<Channel, F> {
         with_deadline(deadline, call).await
     }
 
-    /// Many requests, one response.
+    /// Makes a client-streaming call: many requests, one response.
     ///
     /// # Errors
     /// The error of the server or the network.
@@ -131,7 +131,7 @@ impl<F: Interceptor> Grpc<Channel, F> {
         with_deadline(deadline, call).await
     }
 
-    /// One request, many responses.
+    /// Makes a server-streaming call: one request, many responses.
     ///
     /// # Errors
     /// The error of the server or the network.
@@ -157,7 +157,7 @@ impl<F: Interceptor> Grpc<Channel, F> {
         with_deadline(deadline, call).await
     }
 
-    /// Many requests, many responses.
+    /// Makes a bidirectional streaming call: many requests, many responses.
     ///
     /// # Errors
     /// The error of the server or the network.

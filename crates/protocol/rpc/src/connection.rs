@@ -35,8 +35,8 @@ pub(crate) struct Connection {
     server_end: CloseFlag,
     /// Set once the server takes no new calls.
     draining: AtomicBool,
-    /// Whether one of the machines has lost power. Data that has met a cut link is then lost,
-    /// because it is not sent again.
+    /// Whether one of the machines has lost power. Data that was sent into a cut link is then lost,
+    /// because it is not retransmitted.
     severed: AtomicBool,
 }
 
@@ -128,7 +128,7 @@ impl CloseFlag {
     }
 }
 
-/// One of the two processes.
+/// The client's or the server's side of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
     Client,

@@ -25,9 +25,9 @@ pub(crate) type Accepted = (EndGuard, mpsc::UnboundedReceiver<Call>);
 /// A message as the listener sees it when it is sent. It may not arrive.
 #[derive(Debug, Clone)]
 pub struct SentMessage {
-    /// The sender.
+    /// The machine that sends the message.
     pub from: Place,
-    /// The receiver.
+    /// The machine that the message is sent to.
     pub to: Place,
     /// The method called.
     pub path: PathAndQuery,

@@ -24,7 +24,7 @@ pub(crate) struct Call {
     pub(crate) answers: Sender<ResponseFrame>,
     /// Set once the caller has stopped waiting for a response.
     pub(crate) caller: Arc<CloseFlag>,
-    /// Time of arrival, or `None` if the call met a cut link and has to be sent again.
+    /// The time of arrival, or `None` if the link was cut and the call has to be retransmitted.
     pub(crate) arrives: Option<Instant>,
 }
 
@@ -53,19 +53,19 @@ impl Drop for CallerGuard {
     }
 }
 
-/// The sending end.
+/// The sending end of one direction of a simulated call.
 pub(crate) struct Sender<T> {
     connection: Arc<Connection>,
-    /// The side that sends.
+    /// The side of the connection (client or server) that sends.
     side: Side,
     latest: Instant,
     into: mpsc::Sender<(T, Option<Instant>)>,
 }
 
-/// The receiving end.
+/// The receiving end of one direction of a simulated call.
 pub(crate) struct Receiver<T> {
     connection: Arc<Connection>,
-    /// The side that sends.
+    /// The side of the connection (client or server) that sends.
     side: Side,
     out: mpsc::Receiver<(T, Option<Instant>)>,
 }
@@ -173,7 +173,7 @@ pub(crate) fn strip_status(status: &Status) -> Status {
 }
 
 /// A request as the server sees it.
-pub(crate) fn request<T>(metadata: MetadataMap, message: T) -> Request<T> {
+pub(crate) fn server_request<T>(metadata: MetadataMap, message: T) -> Request<T> {
     Request::from_parts(metadata, Extensions::new(), message)
 }
 

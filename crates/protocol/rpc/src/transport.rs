@@ -22,7 +22,7 @@ pub use server::Server;
 
 pub mod server;
 
-/// An error outside any call.
+/// A transport error that does not belong to a call.
 #[derive(Debug)]
 pub struct Error {
     source: StdError,

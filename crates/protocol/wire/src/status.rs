@@ -36,7 +36,7 @@ pub use transport::MESSAGE;
 /// The trailer that tells gRPC libraries when to retry, in milliseconds (gRFC A6).
 const PUSHBACK_TRAILER: &str = "grpc-retry-pushback-ms";
 
-/// Maximum size of the violations of a problem, bytes.
+/// The maximum total size of the field violations in one error, in bytes.
 pub const VIOLATIONS_BYTES_MAX: usize = 3 * 1024;
 
 /// A failure with its metadata, before it becomes a gRPC status.
@@ -46,7 +46,7 @@ pub struct Problem {
     pub reason: Reason,
     /// Whether the request may have taken effect.
     pub outcome: OutcomeView,
-    /// A sentence for people. No personal data.
+    /// A human-readable message, without personal data.
     pub message: String,
     /// Further facts for `ErrorInfo.metadata`. The keys are documented with the reason.
     pub metadata: BTreeMap<String, String>,
@@ -184,11 +184,11 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
                 "this verification code has expired, or a later change of the account has ended it; create a new one",
             ),
             Refusal::RestrictionNotFound | Refusal::LegalHoldNotFound | Refusal::LegalHold => {
-                lifecycle::refused(refusal)
+                lifecycle::refusal_problem(refusal)
             }
             Refusal::RealmMirrored => mirror::realm_is_mirrored(),
             Refusal::IdentifierUnavailable { kind, index } => identifier_taken(operation, *kind, *index),
-            Refusal::Item { index, obstacle } => items::refused(*obstacle, *index, operation),
+            Refusal::Item { index, obstacle } => items::step_refusal(*obstacle, *index, operation),
             Refusal::InPart { part, refusal } => items::part_refused(*part, refusal, operation),
             Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden(*obstacle),
             Refusal::LimitExceeded { what, limit, actual } => {
@@ -203,8 +203,8 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
         }
     }
 
-    /// The problem behind a status. `None` if the status does not come from Holdfast, or has a
-    /// reason of a newer release.
+    /// Parses a gRPC status into a [`Problem`]. `None` if the status does not come from Holdfast,
+    /// or has a reason of a newer release.
     pub fn of_status(status: &Status) -> Option<Self> {
         let view = ErrorView::of(status)?;
         let reason = view.known_reason();
@@ -221,7 +221,7 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
         })
     }
 
-    /// A read that found no account, or a purged one.
+    /// The error for a read that found no account, or a purged one.
     pub fn not_readable(state: Option<AccountState>) -> Self {
         match state {
             Some(_) => Problem::new(Reason::AccountPurged, "this account was purged"),
@@ -229,7 +229,7 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
         }
     }
 
-    /// The change was proposed, but its outcome is unknown.
+    /// The error for a change that was proposed, but whose outcome is unknown.
     pub fn outcome_unknown() -> Self {
         Problem::new(
             Reason::OutcomeUnknown,
@@ -483,7 +483,7 @@ fn state_text(operation: &Operation, state: AccountState) -> String {
     )
 }
 
-/// The problem for an identifier that is not available. The message contains its position and kind,
+/// The error for an identifier that is not available. The message contains its position and kind,
 /// which the caller knows, but not the value, because messages end up in logs.
 fn identifier_taken(operation: &Operation, kind: IdentifierKind, index: u32) -> Problem {
     let message = format!("identifier {index} ({}) is not available", kind.name());
@@ -499,7 +499,7 @@ fn identifier_taken(operation: &Operation, kind: IdentifierKind, index: u32) -> 
     }
 }
 
-/// The problem for an identifier that the request needs and the account lacks.
+/// The error for an identifier that the request needs and the account lacks.
 fn missing_identifier(operation: &Operation, index: u32) -> Problem {
     let (kind, message) = match operation {
         Operation::Identifier(IdentifierOperation::Release(identifier)) => (

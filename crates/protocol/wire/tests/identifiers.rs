@@ -7,7 +7,7 @@ use holdfast_wire::v1;
 
 use crate::support::wrong_fields;
 
-const NAME: &str = "realms/default/accounts/ann";
+const ACCOUNT_NAME: &str = "realms/default/accounts/ann";
 const REQUEST_ID: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 
 fn email() -> Option<v1::IdentifierReference> {
@@ -20,7 +20,7 @@ fn email() -> Option<v1::IdentifierReference> {
 
 fn create_request() -> v1::CreateVerificationCodeRequest {
     v1::CreateVerificationCodeRequest {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         identifier: email(),
         method: "email_link".into(),
         ttl: None,
@@ -34,7 +34,7 @@ fn create_request() -> v1::CreateVerificationCodeRequest {
 fn codes_and_what_they_are_made_from_appear_in_no_text() {
     const CODE: &str = "hunter2hunter2";
     let redeem = v1::RedeemVerificationCodeRequest {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         code: CODE.into(),
         request_id: REQUEST_ID.into(),
         context: None,
@@ -106,7 +106,7 @@ fn an_identifier_moves_within_its_realm() {
             from_account: from_account.into(),
         };
         mutations::change_identifiers(v1::ChangeIdentifiersRequest {
-            name: NAME.into(),
+            name: ACCOUNT_NAME.into(),
             changes: vec![v1::IdentifierChange {
                 change: Some(v1::identifier_change::Change::Move(moved)),
             }],
@@ -144,6 +144,6 @@ fn what_was_found_says_whose_it_is_and_until_when() {
         quarantined.availability(),
         v1::IdentifierAvailability::Quarantined
     );
-    assert_eq!(quarantined.name, NAME);
+    assert_eq!(quarantined.name, ACCOUNT_NAME);
     assert_eq!(quarantined.quarantine_end_time.map(|end| end.seconds), Some(5));
 }

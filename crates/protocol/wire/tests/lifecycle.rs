@@ -8,12 +8,12 @@ use holdfast_wire::v1::add_restriction_request::End;
 
 use crate::support::wrong_fields;
 
-const NAME: &str = "realms/default/accounts/ann";
+const ACCOUNT_NAME: &str = "realms/default/accounts/ann";
 const REQUEST_ID: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
 
 fn restriction(end: Option<End>) -> v1::AddRestrictionRequest {
     v1::AddRestrictionRequest {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         code: "fraud".into(),
         end,
         case_reference: "4711".into(),
@@ -74,7 +74,7 @@ fn wrong_fields_are_named() {
 fn both_accounts_of_a_merge_are_in_one_realm() {
     let merge = |merged_account: &str| {
         lifecycle::merge_accounts(v1::MergeAccountsRequest {
-            name: NAME.into(),
+            name: ACCOUNT_NAME.into(),
             merged_account: merged_account.into(),
             request_id: REQUEST_ID.into(),
             context: None,
@@ -98,7 +98,7 @@ fn both_accounts_of_a_merge_are_in_one_realm() {
 fn an_update_keeps_the_terms_that_it_names() {
     let request = v1::UpdateAccountRequest {
         account: Some(v1::Account {
-            name: NAME.into(),
+            name: ACCOUNT_NAME.into(),
             restrictions: vec![
                 v1::Restriction {
                     code: "fraud".into(),

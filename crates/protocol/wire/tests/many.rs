@@ -28,7 +28,7 @@ fn lookup_request(identifiers: Vec<v1::IdentifierReference>) -> v1::BatchLookupA
     }
 }
 
-fn delete(name: &str) -> v1::BatchedChange {
+fn delete_change(name: &str) -> v1::BatchedChange {
     let delete = v1::DeleteAccountRequest {
         name: name.into(),
         request_id: REQUEST_ID.into(),
@@ -59,9 +59,9 @@ fn a_malformed_item_does_not_refuse_the_others() {
     assert_eq!(wrong_fields(read.identifiers[2].clone()), ["identifier.kind"]);
 
     let changes = batch::changes(change_request(vec![
-        delete("realms/default/accounts/ann"),
-        delete("realms/other/accounts/ann"),
-        delete("ann"),
+        delete_change("realms/default/accounts/ann"),
+        delete_change("realms/other/accounts/ann"),
+        delete_change("ann"),
         v1::BatchedChange::default(),
     ]));
     let changes = changes.unwrap();
@@ -75,7 +75,7 @@ fn a_batch_is_refused_as_a_whole_if_it_is_empty_or_too_long() {
     for count in [0, BATCH_ITEMS_MAX + 1] {
         let read = batch::look_up_accounts(lookup_request(vec![email("a@b.example"); count]));
         assert_eq!(wrong_fields(read), ["identifiers"]);
-        let changes = vec![delete("realms/default/accounts/ann"); count];
+        let changes = vec![delete_change("realms/default/accounts/ann"); count];
         let Err(Rejection::Invalid(wrong)) = batch::changes(change_request(changes)) else {
             panic!("{count} changes")
         };

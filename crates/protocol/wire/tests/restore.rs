@@ -87,7 +87,7 @@ fn an_ordinary_import_never_undoes_a_deletion() {
     ] {
         assert_eq!(wrong_fields(read_item(false, in_state(state))), ["account.state"]);
     }
-    // A state of a later release.
+    // An account state that only a later release knows.
     let unknown = v1::Account {
         state: 99,
         ..v1::Account::default()

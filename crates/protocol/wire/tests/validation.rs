@@ -16,7 +16,7 @@ use holdfast_wire::v1;
 use crate::support::wrong_fields;
 
 const REQUEST_ID: &str = "01890a5d-ac96-774b-bcce-b302099a8057";
-const NAME: &str = "realms/default/accounts/a";
+const ACCOUNT_NAME: &str = "realms/default/accounts/a";
 
 fn email(value: &str) -> v1::Identifier {
     v1::Identifier {
@@ -104,7 +104,7 @@ fn names_must_have_their_form() {
         assert_eq!(wrong_fields(reads::get_account(request)), ["name"], "{bad:?}");
     }
     let good = v1::GetAccountRequest {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         ..v1::GetAccountRequest::default()
     };
     assert_eq!(reads::get_account(good).unwrap().account.as_str(), "a");
@@ -114,7 +114,7 @@ fn names_must_have_their_form() {
 fn request_ids_are_uuids_of_version_7() {
     for bad in ["", "x", "67e55044-10b1-426f-9247-bb680e5fe0c8"] {
         let request = v1::DeleteAccountRequest {
-            name: NAME.into(),
+            name: ACCOUNT_NAME.into(),
             request_id: bad.into(),
             ..Default::default()
         };
@@ -197,7 +197,7 @@ fn a_bad_account_is_described_in_full() {
 }
 
 /// The violations of an update with this mask, whose account has an invalid restriction.
-fn wrong_with_mask(paths: Vec<String>) -> Vec<String> {
+fn mask_violations(paths: Vec<String>) -> Vec<String> {
     let restriction = v1::Restriction {
         expire_time: Some(prost_types::Timestamp {
             seconds: 0,
@@ -207,7 +207,7 @@ fn wrong_with_mask(paths: Vec<String>) -> Vec<String> {
     };
     wrong_fields(mutations::update_account(v1::UpdateAccountRequest {
         account: Some(v1::Account {
-            name: NAME.into(),
+            name: ACCOUNT_NAME.into(),
             restrictions: vec![restriction],
             ..Default::default()
         }),
@@ -219,14 +219,14 @@ fn wrong_with_mask(paths: Vec<String>) -> Vec<String> {
 
 #[test]
 fn a_repeated_mask_path_is_read_once() {
-    let repeated = |path: &str, times| wrong_with_mask(vec![path.to_owned(); times]);
+    let repeated = |path: &str, times| mask_violations(vec![path.to_owned(); times]);
     assert_eq!(repeated("", 1_000), ["update_mask.paths[0]"]);
     assert_eq!(repeated("restrictions", 1_000), repeated("restrictions", 1));
 }
 
 #[test]
 fn a_mask_with_too_many_different_paths_has_one_violation() {
-    let different = |count: usize| wrong_with_mask((0..count).map(|at| at.to_string()).collect());
+    let different = |count: usize| mask_violations((0..count).map(|at| at.to_string()).collect());
     assert_eq!(different(64).len(), 64);
     assert_eq!(different(65), ["update_mask.paths"]);
 }
@@ -235,7 +235,7 @@ fn a_mask_with_too_many_different_paths_has_one_violation() {
 fn unknown_mask_paths_are_named_and_known_ones_clear() {
     let request = v1::UpdateAccountRequest {
         account: Some(v1::Account {
-            name: NAME.into(),
+            name: ACCOUNT_NAME.into(),
             locale: "de".into(),
             ..Default::default()
         }),
@@ -272,7 +272,7 @@ fn unknown_mask_paths_are_named_and_known_ones_clear() {
 #[test]
 fn a_field_that_no_mask_names_is_refused() {
     let account = v1::Account {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         etag: "3".into(),
         revision: 3,
         display_name: "Ann".into(),
@@ -308,7 +308,7 @@ fn a_field_that_no_mask_names_is_refused() {
     }
     mutations::update_account(request(account, mask(&["display_name"]))).unwrap();
     let only_named = v1::Account {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         ..Default::default()
     };
     mutations::update_account(request(only_named, None)).unwrap();
@@ -335,7 +335,7 @@ fn only_a_look_up_asks_for_identifiers_that_may_log_in() {
     };
     let changes = [Change::Remove(reference), Change::Replace(replacement)];
     let request = v1::ChangeIdentifiersRequest {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         changes: changes
             .map(|change| v1::IdentifierChange { change: Some(change) })
             .into(),
@@ -361,7 +361,7 @@ fn identifier_changes_are_read_one_by_one() {
     };
     let change = |change| v1::IdentifierChange { change };
     let request = |changes| v1::ChangeIdentifiersRequest {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         changes,
         request_id: REQUEST_ID.into(),
         ..Default::default()
@@ -425,7 +425,7 @@ fn identifier_changes_are_read_one_by_one() {
 fn consistency_defaults_to_linearizable_and_is_checked() {
     let read = |consistency| {
         reads::get_account(v1::GetAccountRequest {
-            name: NAME.into(),
+            name: ACCOUNT_NAME.into(),
             consistency,
             ..v1::GetAccountRequest::default()
         })
@@ -528,14 +528,19 @@ fn a_batch_names_each_account_once_in_one_realm() {
         })
     };
     assert_eq!(
-        batch(&[NAME, "realms/default/accounts/b"])
+        batch(&[ACCOUNT_NAME, "realms/default/accounts/b"])
             .unwrap()
             .accounts
             .len(),
         2
     );
     assert_eq!(
-        wrong_fields(batch(&[NAME, "?", "realms/other/accounts/b", NAME])),
+        wrong_fields(batch(&[
+            ACCOUNT_NAME,
+            "?",
+            "realms/other/accounts/b",
+            ACCOUNT_NAME
+        ])),
         ["names[1]", "names[2]", "names[3]"]
     );
     let many: Vec<String> = (0..101)
@@ -757,7 +762,7 @@ fn a_stream_of_changes_says_what_is_wrong_with_its_filter_and_start() {
         ["parent"]
     );
     let page = v1::ListAccountChangesRequest {
-        name: NAME.into(),
+        name: ACCOUNT_NAME.into(),
         page_size: -1,
         page_token: "x".into(),
         ..Default::default()

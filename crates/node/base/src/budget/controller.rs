@@ -18,11 +18,12 @@ use super::Budget;
 pub const PERIOD: Duration = Duration::from_millis(200);
 /// After this many periods without a request, the node is idle.
 const IDLE_PERIODS: u32 = 5;
-/// While bulk work runs, one in this many periods is a probe at the minimum width.
+/// While bulk work runs, it is throttled to the minimum in one of this many periods, to measure the
+/// baseline latency.
 const PROBE_PERIODS: u32 = 25;
-/// The initial width on a node that serves requests.
+/// The initial width (allowed concurrency of bulk steps) on a node that serves requests.
 const WIDTH_INITIAL: f64 = 0.5;
-/// The minimum width: bulk work always gets this fraction of the time.
+/// The minimum width (allowed concurrency): bulk work always gets this fraction of the time.
 pub(super) const WIDTH_MIN: f64 = 0.05;
 /// The target ratio of request latency to its baseline.
 const SLOWDOWN_TARGET: f64 = 1.7;
@@ -54,7 +55,7 @@ impl Latencies {
     }
 
     /// Takes the request count and the mean cube root of each counter. `None`: no requests.
-    fn take(&self) -> impl Iterator<Item = Option<(f64, f64)>> {
+    fn take_means(&self) -> impl Iterator<Item = Option<(f64, f64)>> {
         self.0.iter().map(|kind| {
             let both = kind.swap(0, Ordering::Relaxed);
             let count = f64::from(both as u32);
@@ -76,9 +77,9 @@ pub struct Conditions {
 pub struct Controller {
     /// The baseline latency for each counter in [`Latencies`].
     baseline: Vec<Option<f64>>,
-    /// The width that request latency allows, before the other limits.
+    /// The concurrency of bulk work that request latency allows, before other limits apply.
     width: f64,
-    /// Whether the last period ran at the minimum width.
+    /// Whether bulk work was throttled to the minimum in the last period.
     was_minimum: bool,
     busy_periods: u32,
     idle_periods: u32,
@@ -99,12 +100,12 @@ impl Default for Controller {
 }
 
 impl Controller {
-    /// Ends a period, and sets the width for the next one.
+    /// Ends a measurement period, and sets the allowed concurrency of bulk work for the next one.
     pub fn adjust_width(&mut self, budget: &Budget, conditions: Conditions) {
         let period = std::mem::replace(&mut self.since, Instant::now())
             .elapsed()
             .max(PERIOD);
-        let used = budget.used.lock().take() / period.as_secs_f64();
+        let used = budget.used.lock().take_seconds() / period.as_secs_f64();
         let width = self.next_width(&budget.latencies, used, budget.cores as f64, conditions);
         budget.width.store(width.to_bits(), Ordering::Relaxed);
     }
@@ -112,7 +113,7 @@ impl Controller {
     /// Computes the next width. `used` is the average number of steps that were running.
     fn next_width(&mut self, latencies: &Latencies, used: f64, cores: f64, conditions: Conditions) -> f64 {
         let is_unused = used < WIDTH_MIN && !self.was_minimum;
-        // Lanes with a deadline use more than the minimum.
+        // Bulk work with a deadline runs with more than the minimum concurrency.
         let is_baseline_period = is_unused || (self.was_minimum && used < WIDTH_INITIAL);
         let slowdown = self.slowdown(latencies, is_baseline_period);
         let was_probe = self.busy_periods == PROBE_PERIODS;
@@ -128,7 +129,8 @@ impl Controller {
             _ if is_unused => (self.width * 1.25).min(WIDTH_INITIAL),
             Some(slowdown) if !was_probe => {
                 let change = (SLOWDOWN_TARGET / slowdown).clamp(WIDTH_FACTOR_MAX.recip(), WIDTH_FACTOR_MAX);
-                // Only a width that was actually used is known to be harmless.
+                // Only the concurrency that bulk work actually used is known not to slow down
+                // requests.
                 self.width.min(used.max(WIDTH_MIN) * WIDTH_FACTOR_MAX) * change
             }
             _ => self.width,
@@ -156,7 +158,7 @@ impl Controller {
         } else {
             (0.25, 0.25)
         };
-        for (seen, baseline) in latencies.take().zip(&mut self.baseline) {
+        for (seen, baseline) in latencies.take_means().zip(&mut self.baseline) {
             let Some((count, average)) = seen else { continue };
             if is_baseline_period {
                 let baseline = baseline.get_or_insert(average);
@@ -201,7 +203,7 @@ mod tests {
 
     /// The width after some periods in which requests take `ms`. Bulk work uses the fraction
     /// `share` of the width.
-    fn width_after(steering: &mut Controller, periods: usize, ms: u64, share: f64) -> f64 {
+    fn width_after_periods(steering: &mut Controller, periods: usize, ms: u64, share: f64) -> f64 {
         let latencies = Latencies::new();
         (0..periods).fold(steering.width, |width, _| {
             latencies.add(0, Duration::from_millis(ms));
@@ -211,12 +213,12 @@ mod tests {
 
     #[test]
     fn the_width_comes_back_soon_after_a_disturbance() {
-        // An erasure compaction uses no width while it pauses after a long step.
+        // An erasure compaction uses none of its budget while it pauses after a long step.
         for (share, periods) in [(1.0, 6), (0.0, 12)] {
             let mut steering = Controller::default();
-            width_after(&mut steering, 5, 5, 0.0);
-            assert_eq!(width_after(&mut steering, 5, 100, 1.0), WIDTH_MIN);
-            let width = width_after(&mut steering, periods, 5, share);
+            width_after_periods(&mut steering, 5, 5, 0.0);
+            assert_eq!(width_after_periods(&mut steering, 5, 100, 1.0), WIDTH_MIN);
+            let width = width_after_periods(&mut steering, periods, 5, share);
             assert!(width >= WIDTH_INITIAL, "{share}: {width}");
         }
     }
@@ -224,13 +226,13 @@ mod tests {
     #[test]
     fn one_slow_probe_does_not_make_slow_requests_usual() {
         let mut steering = Controller::default();
-        width_after(&mut steering, 5, 5, 0.0);
+        width_after_periods(&mut steering, 5, 5, 0.0);
         assert_eq!(
-            width_after(&mut steering, PROBE_PERIODS as usize, 5, 1.0),
+            width_after_periods(&mut steering, PROBE_PERIODS as usize, 5, 1.0),
             WIDTH_MIN
         );
-        let before = width_after(&mut steering, 1, 20, WIDTH_MIN / 2.0);
-        assert!(width_after(&mut steering, 3, 20, 1.0) < before / 2.0);
+        let before = width_after_periods(&mut steering, 1, 20, WIDTH_MIN / 2.0);
+        assert!(width_after_periods(&mut steering, 3, 20, 1.0) < before / 2.0);
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl BusyTime {
     }
 
     /// Adds the step time since the last call, minus the time of `allowed` concurrent steps.
-    fn advance(&mut self, allowed: f64) -> &mut Self {
+    fn accumulate(&mut self, allowed: f64) -> &mut Self {
         let now = Instant::now();
         self.seconds += (self.running as f64 - allowed) * (now - self.since).as_secs_f64();
         self.since = now;
@@ -48,15 +48,15 @@ impl BusyTime {
     }
 
     /// Returns the accumulated seconds, and resets them.
-    pub(super) fn take(&mut self) -> f64 {
-        std::mem::take(&mut self.advance(0.0).seconds)
+    pub(super) fn take_seconds(&mut self) -> f64 {
+        std::mem::take(&mut self.accumulate(0.0).seconds)
     }
 }
 
 /// The throttle for one kind of bulk work.
 pub struct Lane {
     width_min: f64,
-    /// The upper limit of the width. An idle node ignores it.
+    /// The upper limit of this lane's width (its concurrency). An idle node ignores the limit.
     width_max: f64,
     /// The cap on the debt, in seconds. A longer step was blocked, for example by an election.
     debt_max: f64,
@@ -67,7 +67,7 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// A lane for work without a deadline.
+    /// A throttle for bulk work that has no deadline.
     pub fn deferrable() -> Self {
         Lane {
             width_min: WIDTH_MIN,
@@ -98,7 +98,7 @@ impl Lane {
         }
     }
 
-    /// Caps this lane's width. An idle node ignores the cap.
+    /// Caps this lane's width (its concurrency). An idle node ignores the cap.
     pub(super) fn cap(self, width: f64) -> Self {
         Lane {
             width_max: width.max(self.width_min),
@@ -111,9 +111,9 @@ impl Lane {
         let (mut width, mut debt) = (budget.width(), self.debt.lock());
         if width.is_finite() {
             width = width.clamp(self.width_min, self.width_max);
-            debt.seconds = debt.advance(width).seconds.clamp(-CREDIT_S_MAX, self.debt_max);
+            debt.seconds = debt.accumulate(width).seconds.clamp(-CREDIT_S_MAX, self.debt_max);
         } else {
-            debt.take();
+            debt.take_seconds();
         }
         then(&mut debt, width)
     }
@@ -130,7 +130,7 @@ impl Budget {
     /// Waits until this lane may take its next step.
     pub async fn turn<'b>(&'b self, lane: &'b Lane) -> Turn<'b> {
         if super::is_urgent() {
-            return self.begin(None);
+            return self.begin_turn(None);
         }
         let _first = lane.queue.lock().await;
         let begin_or_rest = |debt: &mut BusyTime, width: f64| {
@@ -149,14 +149,14 @@ impl Budget {
             reached!("budget.step-waited");
             drop(tokio::time::timeout(rest, lane.ended.notified()).await);
         }
-        self.begin(Some(lane))
+        self.begin_turn(Some(lane))
     }
 
     /// A [`Turn`] that no lane throttles, to prepare a step while the previous one runs. `None`:
     /// the budget is too tight for that.
     pub fn early_turn(&self) -> Option<Turn<'_>> {
         let has_room = self.width() >= PREPARE_AHEAD_WIDTH && self.used.lock().running < self.steps_max();
-        has_room.then(|| self.begin(None))
+        has_room.then(|| self.begin_turn(None))
     }
 
     /// The limit of concurrent steps. More would only use memory.
@@ -164,15 +164,15 @@ impl Budget {
         self.cores + 3
     }
 
-    fn begin<'b>(&'b self, lane: Option<&'b Lane>) -> Turn<'b> {
-        self.used.lock().advance(0.0).running += 1;
+    fn begin_turn<'b>(&'b self, lane: Option<&'b Lane>) -> Turn<'b> {
+        self.used.lock().accumulate(0.0).running += 1;
         Turn { budget: self, lane }
     }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.budget.used.lock().advance(0.0).running -= 1;
+        self.budget.used.lock().accumulate(0.0).running -= 1;
         if let Some(lane) = self.lane {
             lane.with_debt(self.budget, |debt, _| debt.running -= 1);
             lane.ended.notify_one();
@@ -198,7 +198,7 @@ mod tests {
             }
         };
         futures::future::join_all((0..4).map(&task)).await;
-        let seconds = budget.used.lock().take();
+        let seconds = budget.used.lock().take_seconds();
         (seconds / began.elapsed().as_secs_f64() * 20.0).round() / 20.0
     }
 

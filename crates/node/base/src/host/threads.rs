@@ -46,7 +46,7 @@ pub fn yield_cpu() {
     }
 }
 
-/// One short computation of a step.
+/// One short computation of bulk work, to run on a pool thread.
 type Job = Box<dyn FnOnce() + Send>;
 
 /// The two thread pools. The threads exit when this is dropped.
@@ -86,7 +86,7 @@ impl Threads {
         let running = self.tasks.enter();
         let job: Job = Box::new(move || {
             let read = read(&mut state);
-            // This fails if the caller no longer waits.
+            // Sending fails if the caller no longer waits for the result.
             let _ = sender.send((state, read));
             drop(running);
         });
@@ -95,7 +95,7 @@ impl Threads {
             Priority::Normal => &self.normal,
         };
         if let Err(mpsc::SendError(job)) = threads.send(job) {
-            // No thread could be started.
+            // No pool thread could be started, so the job runs on the caller's thread.
             job();
         }
         result.await.expect("a step of bulk work has panicked")
@@ -151,15 +151,15 @@ mod tests {
     async fn only_reads_that_can_wait_have_a_low_priority() {
         let reads = Threads::start(1, Tasks::default());
         let own = thread_niceness();
-        let (state, low) = reads.run(Priority::Low, 1, add_one).await;
+        let (state, low) = reads.run(Priority::Low, 1, increment_state).await;
         assert_eq!((state, low), (2, (own + NICE_INCREMENT).min(19)));
-        let (state, normal) = reads.run(Priority::Normal, state, add_one).await;
+        let (state, normal) = reads.run(Priority::Normal, state, increment_state).await;
         assert_eq!((state, normal), (3, own));
         assert_eq!(thread_niceness(), own, "the caller keeps its priority");
     }
 
     /// Changes the state, and returns the nice value of the thread.
-    fn add_one(state: &mut i32) -> i32 {
+    fn increment_state(state: &mut i32) -> i32 {
         *state += 1;
         thread_niceness()
     }
@@ -175,7 +175,7 @@ mod tests {
             })
         };
         assert!(stream.await.unwrap_err().is_panic());
-        assert_eq!(reads.run(Priority::Low, 1, add_one).await.0, 2);
+        assert_eq!(reads.run(Priority::Low, 1, increment_state).await.0, 2);
     }
 
     #[tokio::test(flavor = "multi_thread")]

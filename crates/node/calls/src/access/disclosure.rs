@@ -105,7 +105,8 @@ impl DisclosurePolicy {
             .then_some(DisclosurePolicy { by_name, limit })
     }
 
-    /// Counts and audits the accounts of a read. Fails if they exceed the caller's allowance.
+    /// Counts and audits the accounts that a read returns. Fails if they exceed the caller's daily
+    /// limit.
     pub fn charge(self, calls: &Calls, call: &Call, method: &Method, names: &[&str]) -> Result<(), Failure> {
         if let Some(limit) = self.limit {
             let taken = calls
@@ -136,7 +137,7 @@ impl DisclosurePolicy {
             calls
                 .audit
                 .allowances
-                .add(allowance_holder(call), accounts, Instant::now());
+                .count_accounts(allowance_holder(call), accounts, Instant::now());
         }
         audit::accounts_disclosed(calls, call, method, accounts, self.by_name);
     }

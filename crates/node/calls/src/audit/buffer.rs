@@ -34,7 +34,7 @@ impl RecordBatch {
         self.records >= BATCH_RECORDS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
 
-    /// The records of each kind.
+    /// Groups the batch's audit records by their kind.
     pub(super) fn by_kind(self) -> BTreeMap<AuditKind, Vec<AuditGroup>> {
         let mut kinds: BTreeMap<AuditKind, Vec<AuditGroup>> = BTreeMap::new();
         for ((kind, call), entries) in self.groups {
@@ -91,7 +91,7 @@ impl RecordBuffer {
 mod tests {
     use super::*;
 
-    fn add_read(collected: &mut RecordBuffer, caller: &str, account: &str) {
+    fn add_read_record(collected: &mut RecordBuffer, caller: &str, account: &str) {
         let call = AuditedCall {
             caller: caller.into(),
             ..AuditedCall::default()
@@ -114,7 +114,7 @@ mod tests {
             ("a", "bob"),
             ("a", "ann"),
         ] {
-            add_read(&mut collected, caller, account);
+            add_read_record(&mut collected, caller, account);
         }
         let (mut parts, lost) = collected.take();
         assert_eq!((parts.len(), parts[0].records, lost), (1, 4, 0));
@@ -132,14 +132,14 @@ mod tests {
     fn memory_is_limited_and_losses_are_counted() {
         let mut collected = RecordBuffer::default();
         for number in 0..BATCH_RECORDS_MAX * BATCHES_MAX + 5 {
-            add_read(&mut collected, "a", &number.to_string());
+            add_read_record(&mut collected, "a", &number.to_string());
         }
         let (parts, lost) = collected.take();
         assert_eq!((parts.len(), lost), (BATCHES_MAX, 5));
         assert!(parts.iter().all(|part| part.records == BATCH_RECORDS_MAX));
         assert_eq!(collected.take().1, 0);
         for _ in 0..3 {
-            add_read(&mut collected, "a", &"long".repeat(BATCH_BYTES_MAX / 4));
+            add_read_record(&mut collected, "a", &"long".repeat(BATCH_BYTES_MAX / 4));
         }
         assert_eq!(collected.take().0.len(), 3);
     }

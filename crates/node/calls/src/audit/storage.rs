@@ -28,7 +28,7 @@ impl OnLeader<Calls> for AuditStep {
         feature_level::ensure(&calls.writer, feature.unwrap_or(Feature::AuditLog), call.deadline).await?;
         let stored = calls.writer.change("the audit log", Basis::Applied, |view| {
             Ok(Decision::write(
-                mutation_for(&calls.shard, view, &self)?,
+                batch_mutation(&calls.shard, view, &self)?,
                 AuditReply {},
             ))
         });
@@ -41,7 +41,7 @@ fn kind_of(part: &AuditPart) -> Option<AuditKind> {
 }
 
 /// The mutation that stores a batch of records.
-fn mutation_for(
+fn batch_mutation(
     shard: &Shard,
     view: &Arc<dyn View>,
     step: &AuditStep,

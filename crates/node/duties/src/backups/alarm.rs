@@ -45,7 +45,8 @@ pub fn condition(backups: &Backups) -> Option<Condition> {
         let why = why.map_or("no node keeps up with the log".into(), Problem::to_string);
         found.push(format!("{until}: {why}"));
     } else if let Some(why) = state.log_problem.as_ref().filter(|why| why.needs_operator()) {
-        // Other nodes may hide this until it is this node's turn.
+        // Report this error now, although other nodes may keep the archive up to date until it is
+        // this node's turn.
         found.push(why.to_string());
     }
     if state

@@ -17,8 +17,8 @@ use super::{Problem, current_key, open_place};
 use crate::TICK;
 use crate::backups::Backups;
 
-/// A file ends once it has this many bytes, before compression.
-const FILE_BYTES: usize = 32 << 20;
+/// A file of the log archive is closed once it has this many bytes, before compression.
+const LOG_FILE_BYTES: usize = 32 << 20;
 /// If this node's log lacks the next entry, it waits this many intervals for another node to
 /// archive the entry. Then it leaves a gap in the archive.
 const INTERVALS_BEFORE_A_GAP: u32 = 10;
@@ -41,15 +41,16 @@ pub async fn archive_log(backups: Arc<Backups>) {
     loop {
         archiver.track_voters();
         if archiver.is_poll_due() {
-            let polled = archiver.poll().await;
+            let polled = archiver.poll_archive().await;
             backups.archive.note_log_problem(polled.err());
         }
         tokio::time::sleep(TICK).await;
     }
 }
 
-/// Archives all that a stopping node has applied. It waits for no turn, and has no rate limit.
-pub(crate) async fn finish_log(backups: &Backups, place: &Place) -> Result<(), Problem> {
+/// Archives all log entries that a stopping node has applied, without waiting for the node's turn
+/// and without a rate limit.
+pub(crate) async fn archive_final_log(backups: &Backups, place: &Place) -> Result<(), Problem> {
     let Some(section) = &backups.node.config.backup else {
         return Ok(());
     };
@@ -66,7 +67,7 @@ pub(crate) async fn finish_log(backups: &Backups, place: &Place) -> Result<(), P
         return Ok(());
     }
     let mut continued = Ok(());
-    if archiver.find_end(Duration::ZERO).await? {
+    if archiver.find_archive_end(Duration::ZERO).await? {
         continued = archiver.continue_archive(RateLimiter::new(f64::INFINITY)).await;
     }
     // A locked bucket refuses the file if another node has just written it.
@@ -96,11 +97,11 @@ struct Archiver<'c> {
     stalled_updated: Option<Instant>,
     /// When the last check began.
     last_poll: Option<Instant>,
-    /// The voters, as of the last second.
+    /// The IDs of the voters, refreshed every second.
     voters: Vec<NodeId>,
     /// Whether this node must archive now, out of turn, because the voters have changed.
     is_urgent: bool,
-    /// How many new files in a row had another key than this node's.
+    /// How many consecutive new archive files were encrypted with a key other than this node's.
     files_with_other_key: u32,
 }
 
@@ -164,7 +165,7 @@ impl<'c> Archiver<'c> {
     }
 
     /// The age of the newest archived entry, if there are later ones. A new archive is due at once.
-    fn age(&self) -> Option<Duration> {
+    fn backlog_age(&self) -> Option<Duration> {
         let age = self.backups.backlog_age()?;
         Some(if self.end.is_some() { age } else { Duration::MAX })
     }
@@ -179,16 +180,16 @@ impl<'c> Archiver<'c> {
         let is_hopeless = state.log_problem.as_ref().is_some_and(Problem::needs_operator);
         drop(state);
         let is_due = |age| self.is_urgent || self.turn().has_begun(age, self.stalled + since);
-        since >= RETRY_PAUSE && !is_hopeless && self.age().is_some_and(is_due)
+        since >= RETRY_PAUSE && !is_hopeless && self.backlog_age().is_some_and(is_due)
     }
 
     /// Checks how far the log is archived, and continues the archive if it is this node's turn.
-    async fn poll(&mut self) -> Result<(), Problem> {
+    async fn poll_archive(&mut self) -> Result<(), Problem> {
         self.last_poll = Some(Instant::now());
-        if unlucky!("backup.place-out-of-reach") || !self.find_end(LEDGER_TIMEOUT).await? {
+        if unlucky!("backup.place-out-of-reach") || !self.find_archive_end(LEDGER_TIMEOUT).await? {
             return Ok(());
         }
-        let age = self.age().unwrap_or_default();
+        let age = self.backlog_age().unwrap_or_default();
         if self.is_urgent || self.turn().allows_writing(age, self.stalled) {
             let pace = RateLimiter::new(self.section.rate_mb_max as f64);
             self.continue_archive(pace).await?;
@@ -199,7 +200,7 @@ impl<'c> Archiver<'c> {
 
     /// Finds the end of the archive, and checks that this node may continue it. `false`: it cannot
     /// tell yet. A new archive waits for its ledger for at most `first_ledger`.
-    async fn find_end(&mut self, first_ledger: Duration) -> Result<bool, Problem> {
+    async fn find_archive_end(&mut self, first_ledger: Duration) -> Result<bool, Problem> {
         let stalled_updated = self.stalled_updated.take();
         if self.backups.shard.group.bootstrap_id().is_none() {
             return Ok(false);
@@ -211,9 +212,9 @@ impl<'c> Archiver<'c> {
         }
         let applied = self.backups.shard.group.applied_index();
         let end = self.archive.newest(self.end.as_ref(), applied).await?;
-        self.backups.archive.note_newest(end.as_ref());
+        self.backups.archive.note_newest_file(end.as_ref());
         if let Some(end) = end.as_ref().filter(|_| !self.is_same_history)
-            && !self.compare_end(end, is_reserved).await?
+            && !self.compare_last_entry(end, is_reserved).await?
         {
             return Ok(false);
         }
@@ -229,14 +230,14 @@ impl<'c> Archiver<'c> {
             self.stalled += stalled_updated.map_or(Duration::ZERO, |time| time.elapsed());
         }
         self.stalled_updated = Some(Instant::now());
-        self.note_end();
+        self.note_archive_end();
         self.check_key(is_new).await?;
         Ok(true)
     }
 
     /// Checks that the last archived entry is the one in this node's log. Terms do not prove that:
     /// another history has the same ones. `false`: this node cannot tell yet.
-    async fn compare_end(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
+    async fn compare_last_entry(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
         let group = &self.backups.shard.group;
         if group.applied_index() < end.last {
             if group.read_barrier(Instant::now() + BARRIER_WAIT).await.is_err() {
@@ -259,7 +260,8 @@ impl<'c> Archiver<'c> {
             true => Err(Problem::OtherHistory(end.last)),
             false => Ok(true),
         };
-        // The entry is purged, or it is the first one, which each initial member writes for itself.
+        // The entry cannot be compared: it was purged from the log, or it is the first entry, which
+        // each initial member writes for itself.
         if own.first() > end.last || end.last == 0 {
             return by_time;
         }
@@ -289,7 +291,7 @@ impl<'c> Archiver<'c> {
         let encryption = match self.end.as_ref().filter(|_| !self.is_mine) {
             None => None,
             Some(end) => match self.archive.encryption(end).await {
-                // The file is deleted once a full backup has its entries.
+                // A damaged archive file is deleted once a full backup covers its entries.
                 Err(BackupError::DamagedLog { .. }) => None,
                 Err(error) if error.affects_one_backup() => None,
                 read => read?,
@@ -308,7 +310,7 @@ impl<'c> Archiver<'c> {
         Ok(())
     }
 
-    fn note_end(&self) {
+    fn note_archive_end(&self) {
         if let Some(end) = &self.end {
             self.log.set_archived(end.last);
             self.backups.archive.note_archived(end, self.is_mine);
@@ -321,17 +323,17 @@ impl<'c> Archiver<'c> {
         self.backups.archive.note_digest(applied, state.digest);
         while !self.backups.node.fatal.has_failed() {
             let next = self.end.as_ref().map_or(0, |end| end.last + 1);
-            let Some(mut part) = self.log.read(next, FILE_BYTES).await? else {
+            let Some(mut part) = self.log.read(next, LOG_FILE_BYTES).await? else {
                 break;
             };
-            self.check_next(&part, next)?;
+            self.check_continuity(&part, next)?;
             // An entry that sets the clock gets a file of its own, so that a restore finds it by
             // the file's name.
             let clock_setting = part.clock_setting();
             if let Some(index) = clock_setting {
                 part.end_at(index.saturating_sub(1).max(part.first()));
             }
-            let has_more = part.bytes() >= FILE_BYTES || clock_setting.is_some();
+            let has_more = part.bytes() >= LOG_FILE_BYTES || clock_setting.is_some();
             let digest = self.backups.archive.last_digest(part.first(), part.last().index);
             match digest {
                 // The file ends at the last entry whose digest is known. A restore compares the
@@ -342,9 +344,9 @@ impl<'c> Archiver<'c> {
                 None if has_more => {}
                 None => break,
             }
-            self.store(&part, digest.map(|(_, digest)| digest)).await?;
+            self.store_part(&part, digest.map(|(_, digest)| digest)).await?;
             crash_point!("backup.log-stored").await;
-            self.note_end();
+            self.note_archive_end();
             pace.copied(part.bytes()).await;
             if !has_more {
                 break;
@@ -354,7 +356,7 @@ impl<'c> Archiver<'c> {
     }
 
     /// Checks that these entries continue the archive, whose next entry is `next`.
-    fn check_next(&self, part: &LogPart, next: u64) -> Result<(), Problem> {
+    fn check_continuity(&self, part: &LogPart, next: u64) -> Result<(), Problem> {
         let Some(end) = &self.end else { return Ok(()) };
         if part.first() > next {
             if self.stalled < self.interval() * INTERVALS_BEFORE_A_GAP {
@@ -371,7 +373,7 @@ impl<'c> Archiver<'c> {
         Ok(())
     }
 
-    async fn store(&mut self, part: &LogPart, state_digest: Option<[u8; 16]>) -> Result<(), Problem> {
+    async fn store_part(&mut self, part: &LogPart, state_digest: Option<[u8; 16]>) -> Result<(), Problem> {
         let last = part.last();
         let time = part.time().or(self.end.as_ref().map(|end| end.time));
         let file = LogFile {

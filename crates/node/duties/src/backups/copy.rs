@@ -27,11 +27,11 @@ use super::alarm::track_restorability;
 use super::due::Schedule;
 use crate::backups::Backups;
 
-/// The name of the kept view.
+/// The name under which the engine keeps the snapshot of a backup, so that the backup can resume.
 const VIEW_NAME: &str = "scheduled";
 
 /// Makes and continues the backups of this node.
-pub(super) struct Copier<'c> {
+pub(super) struct BackupCopier<'c> {
     backups: &'c Backups,
     section: &'c BackupSection,
     place: &'c Place,
@@ -46,14 +46,14 @@ pub(super) struct Copier<'c> {
     progressed: Instant,
 }
 
-impl<'c> Copier<'c> {
+impl<'c> BackupCopier<'c> {
     pub(super) fn new(
         backups: &'c Backups,
         section: &'c BackupSection,
         place: &'c Place,
         tick: Duration,
     ) -> Self {
-        Copier {
+        BackupCopier {
             backups,
             section,
             place,
@@ -65,7 +65,7 @@ impl<'c> Copier<'c> {
     }
 
     /// Makes a backup of the present state.
-    pub(super) async fn make(&mut self, key: Option<&Key>) -> Result<Manifest, Problem> {
+    pub(super) async fn make_backup(&mut self, key: Option<&Key>) -> Result<Manifest, Problem> {
         let shard = &self.backups.shard;
         let mut kept = None;
         if !std::mem::take(&mut self.has_lost_view) {
@@ -76,14 +76,14 @@ impl<'c> Copier<'c> {
         }
         let is_kept = kept.is_some();
         let (export, source) = self.export(kept.unwrap_or_else(|| shard.group.view()), is_kept)?;
-        let reserved = self.place.reserve(&scheduled_name(self.now())).await?;
+        let reserved = self.place.reserve(&scheduled_name(self.backup_time())).await?;
         let writer = Writer::begin(&reserved, source, key);
-        self.copy(export, &reserved, writer).await
+        self.copy_state(export, &reserved, writer).await
     }
 
     /// Completes a backup that this node has begun earlier. `None`: there is none that it can
     /// continue, or a later one is complete.
-    pub(super) async fn resume(
+    pub(super) async fn resume_backup(
         &mut self,
         schedule: &mut Schedule<'_>,
         key: Option<&Key>,
@@ -92,14 +92,14 @@ impl<'c> Copier<'c> {
         // location fails. The view has accounts that were purged since, so it is released in the
         // end.
         if self.progressed.elapsed() >= IDLE_MAX {
-            self.release().await;
+            self.release_view().await;
             return Ok(None);
         }
         let view = self.backups.shard.engine.kept_views().open(VIEW_NAME).await;
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
-            let (newest, unfinished) = schedule.newest(self.now()).await?;
-            let next = schedule.after(newest, key, [self.now(); 2]).await?;
+            let (newest, unfinished) = schedule.newest(self.backup_time()).await?;
+            let next = schedule.next_after(newest, key, [self.backup_time(); 2]).await?;
             track_restorability(self.backups, next.is_needed_by_archive());
             for name in unfinished {
                 let progress = self.place.fail_fast().progress(&name, key).await?;
@@ -113,16 +113,16 @@ impl<'c> Copier<'c> {
                 tracing::info!(name, copied_bytes, "an interrupted backup is continued");
                 let reserved = self.place.take_over(&name).await?;
                 let writer = Writer::resume(&reserved, progress, key);
-                return self.copy(export, &reserved, writer).await.map(Some);
+                return self.copy_state(export, &reserved, writer).await.map(Some);
             }
         }
-        self.release().await;
+        self.release_view().await;
         Ok(None)
     }
 
     /// The time for a backup's name and manifest, in whole seconds. It orders the backups, so it
     /// leaves out unconfirmed clock jumps, which may be undone.
-    pub(super) fn now(&self) -> Millis {
+    pub(super) fn backup_time(&self) -> Millis {
         let shard = &self.backups.shard;
         // A row that cannot be read has stopped the node.
         let recorded_ms = shard.unconfirmed_ms(&*shard.group.view()).unwrap_or_default();
@@ -134,7 +134,7 @@ impl<'c> Copier<'c> {
         let Backups { node, shard, .. } = self.backups;
         let export = shard.group.export_state(view)?.ok_or(Problem::NoState)?;
         let source = Source {
-            create_time: time_text(self.now()),
+            create_time: time_text(self.backup_time()),
             cluster_id: node.cluster_id().to_string(),
             node_id: node.id(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -152,7 +152,7 @@ impl<'c> Copier<'c> {
     }
 
     /// Writes the rest of a backup. After a failure, it keeps what can be continued.
-    async fn copy(
+    async fn copy_state(
         &mut self,
         export: StateExport,
         reserved: &Reservation<'_>,
@@ -195,11 +195,11 @@ impl<'c> Copier<'c> {
             reached!("backup.discarded");
             reserved.discard().await;
         }
-        self.release().await;
+        self.release_view().await;
         made
     }
 
-    async fn release(&mut self) {
+    async fn release_view(&mut self) {
         self.may_resume = false;
         if let Err(error) = self.backups.shard.engine.kept_views().release(VIEW_NAME).await {
             tracing::warn!(%error, "the state that was kept for a backup takes disk space for another day");

@@ -16,40 +16,41 @@ use tokio::time::Instant;
 
 /// Number of headers of log files that are read at the same time.
 const READS: usize = 16;
-/// How far the log is examined is stored after this many files.
+/// The progress of checking the archived log is stored after this many files.
 const EXAMINED_FILES: usize = if cfg!(test) { 2 } else { sizes::EXAMINED_FILES };
 /// A backup that is further in the future than this was made while the clocks were wrong.
 const AHEAD_MS_MAX: u64 = 300_000;
-/// Pause between two lists of the whole archive.
-const LIST_ALL: Duration = Duration::from_secs(86_400);
+/// How often all files of the log archive are listed, to find lost ones.
+const RELIST_PAUSE: Duration = Duration::from_secs(86_400);
 
 /// What is known about the next full backup.
-pub(super) enum Next {
-    /// It is due.
-    Due(Why),
-    /// It is being made, perhaps by another node.
-    InProgress(Why),
-    /// It is not due yet, because this one is recent.
+pub(super) enum NextBackup {
+    /// A full backup is due, for this reason.
+    Due(DueReason),
+    /// A full backup is being made, perhaps by another node.
+    InProgress(DueReason),
+    /// No full backup is due yet, because the backup with this manifest is recent.
     After(Box<Manifest>),
 }
 
 /// Why a full backup is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Why {
-    /// The cluster has none. The backups of the cluster that it was restored from do not count.
+pub(super) enum DueReason {
+    /// The cluster has no full backup. Backups of the cluster that it was restored from do not
+    /// count.
     First,
-    /// There is no recent one.
+    /// The newest full backup is too old.
     Time,
-    /// The archived log has a gap after the newest one.
+    /// The archived log has a gap after the newest full backup.
     Gap,
-    /// The present key alone does not restore the newest state.
+    /// The current backup key alone cannot restore the newest state.
     Key,
 }
 
-impl Next {
+impl NextBackup {
     /// Whether the newest archived entries cannot be restored until that backup is complete.
     pub(super) fn is_needed_by_archive(&self) -> bool {
-        matches!(self, Next::Due(why) | Next::InProgress(why) if matches!(why, Why::First | Why::Gap))
+        matches!(self, NextBackup::Due(why) | NextBackup::InProgress(why) if matches!(why, DueReason::First | DueReason::Gap))
     }
 }
 
@@ -58,29 +59,30 @@ pub(super) struct Schedule<'p> {
     place: &'p Place,
     cluster: &'p str,
     interval_ms: u64,
-    /// An incomplete backup counts as interrupted if it shows no sign of life for this long.
+    /// An incomplete backup counts as interrupted if its heartbeat has not changed for this long.
     silence: Duration,
     /// The incomplete backup that is being watched.
-    watched: Option<Watched>,
-    log: Option<LogAfter>,
+    watched: Option<WatchedBackup>,
+    log: Option<LogSinceBackup>,
 }
 
 /// What is known about the archived log after a backup.
-struct LogAfter {
+struct LogSinceBackup {
     backup: String,
     examined: Option<KeyCheckMark>,
-    /// The number of files that were examined since that was stored.
+    /// The number of log files that were checked since the progress was last stored.
     unstored_files: usize,
     /// When all files were last listed, without a gap among them.
     listed: Option<Instant>,
 }
 
-struct Watched {
+struct WatchedBackup {
     name: String,
     heartbeat: Option<Bytes>,
     /// Since when the heartbeat has not changed, by this node's own clock.
     since: Instant,
-    /// How much longer the writer is waited for, because it can continue after a restart.
+    /// How much longer to wait for the node that writes the backup, which can resume after a
+    /// restart.
     grace: Duration,
 }
 
@@ -108,7 +110,7 @@ impl<'p> Schedule<'p> {
                     return Ok((Some(manifest), unfinished));
                 }
                 Err(BackupError::Unfinished { .. }) => unfinished.push(name),
-                // The backup of another cluster, or none.
+                // This is another cluster's backup, or not a backup at all.
                 Ok(_) | Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => {}
                 Err(error) if error.affects_one_backup() => {}
                 Err(error) => return Err(error),
@@ -118,29 +120,29 @@ impl<'p> Schedule<'p> {
     }
 
     /// Checks the backup location. `sure` is `now` without unconfirmed clock leaps.
-    pub(super) async fn next(
+    pub(super) async fn next_backup(
         &mut self,
         key: Option<&Key>,
         now: Millis,
         sure: Millis,
-    ) -> Result<Next, BackupError> {
+    ) -> Result<NextBackup, BackupError> {
         // If this check fails, the writer may not reach the location either. So the wait restarts.
         let watched = self.watched.take();
         let (newest, unfinished) = self.newest(now).await?;
-        let next = self.after(newest, key, [now, sure]).await?;
-        // Older ones were given up when the newest was begun.
-        if let (Next::Due(why), Some(name)) = (&next, unfinished.into_iter().next())
-            && self.may_be_alive(name, watched, key).await?
+        let next = self.next_after(newest, key, [now, sure]).await?;
+        // Older incomplete backups were abandoned when the newest one began.
+        if let (NextBackup::Due(why), Some(name)) = (&next, unfinished.into_iter().next())
+            && self.may_be_running(name, watched, key).await?
         {
-            return Ok(Next::InProgress(*why));
+            return Ok(NextBackup::InProgress(*why));
         }
         Ok(next)
     }
 
-    async fn may_be_alive(
+    async fn may_be_running(
         &mut self,
         name: String,
-        watched: Option<Watched>,
+        watched: Option<WatchedBackup>,
         key: Option<&Key>,
     ) -> Result<bool, BackupError> {
         let heartbeat = match self.place.heartbeat(&name).await {
@@ -165,7 +167,7 @@ impl<'p> Schedule<'p> {
                 "a scheduled backup was interrupted, so this node makes another"
             );
         }
-        self.watched = Some(Watched {
+        self.watched = Some(WatchedBackup {
             name,
             heartbeat,
             since,
@@ -174,30 +176,31 @@ impl<'p> Schedule<'p> {
         Ok(is_alive)
     }
 
-    /// What follows the newest complete backup. Incomplete backups do not count.
-    pub(super) async fn after(
+    /// Whether the newest complete backup makes another one due. Incomplete backups do not count.
+    pub(super) async fn next_after(
         &mut self,
         newest: Option<Manifest>,
         key: Option<&Key>,
         times: [Millis; 2],
-    ) -> Result<Next, BackupError> {
+    ) -> Result<NextBackup, BackupError> {
         let Some(newest) = newest else {
-            return Ok(Next::Due(Why::First));
+            return Ok(NextBackup::Due(DueReason::First));
         };
         let shard = newest.shard()?;
-        // A backup that only an unconfirmed leap made due would be named after the day before it.
+        // Ignore unconfirmed clock jumps here. A backup that only such a jump made due would get a
+        // name with the date from before the jump.
         let is_recent = |time: Millis| {
             let is_at = |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(AHEAD_MS_MAX);
             times.iter().any(is_at)
         };
         if !shard.time().is_some_and(is_recent) {
-            return Ok(Next::Due(Why::Time));
+            return Ok(NextBackup::Due(DueReason::Time));
         }
         if !Encryption::is_with(newest.encryption.as_ref(), key) {
-            return Ok(Next::Due(Why::Key));
+            return Ok(NextBackup::Due(DueReason::Key));
         }
         let why = self.examine_log(&newest.name, shard.log_index, key).await?;
-        Ok(why.map_or_else(|| Next::After(Box::new(newest)), Next::Due))
+        Ok(why.map_or_else(|| NextBackup::After(Box::new(newest)), NextBackup::Due))
     }
 
     /// Why the archived log after this backup, whose last entry is `index`, calls for another one.
@@ -206,10 +209,10 @@ impl<'p> Schedule<'p> {
         backup: &str,
         index: u64,
         key: Option<&Key>,
-    ) -> Result<Option<Why>, BackupError> {
+    ) -> Result<Option<DueReason>, BackupError> {
         let log = match self.log.take().filter(|log| log.backup == backup) {
             Some(log) => log,
-            None => LogAfter {
+            None => LogSinceBackup {
                 backup: backup.to_owned(),
                 examined: KeyCheckMark::read(self.place, backup).await,
                 unstored_files: 0,
@@ -225,7 +228,7 @@ impl<'p> Schedule<'p> {
         let archive = &LogArchive::new(self.place, self.cluster);
         let mut found = None;
         if let Some(until) = &until
-            && log.listed.is_some_and(|listed| listed.elapsed() < LIST_ALL)
+            && log.listed.is_some_and(|listed| listed.elapsed() < RELIST_PAUSE)
         {
             found = Some(Continuation::after(
                 until.last,
@@ -239,7 +242,7 @@ impl<'p> Schedule<'p> {
                 let all = Continuation::after(index, &archive.files().await?);
                 log.listed = all.gap.is_none().then(Instant::now);
                 if all.gap.is_some() {
-                    return Ok(Some(Why::Gap));
+                    return Ok(Some(DueReason::Gap));
                 }
                 all.files
             }
@@ -253,9 +256,9 @@ impl<'p> Schedule<'p> {
             let found: Result<Vec<_>, _> = stream::iter(reads).buffered(READS).boxed().try_collect().await;
             match found {
                 Ok(found) if found.iter().all(|found| Encryption::is_with(found.as_ref(), key)) => {}
-                Ok(_) => return Ok(Some(Why::Key)),
-                // No restore gets past this file.
-                Err(BackupError::DamagedLog { .. }) => return Ok(Some(Why::Gap)),
+                Ok(_) => return Ok(Some(DueReason::Key)),
+                // A restore cannot replay the log beyond this damaged file.
+                Err(BackupError::DamagedLog { .. }) => return Ok(Some(DueReason::Gap)),
                 Err(error) if error.affects_one_backup() => {}
                 Err(error) => return Err(error),
             }
@@ -291,8 +294,8 @@ mod tests {
         let silence = Duration::from_secs(60);
         let mut schedule = Schedule::new(&place, "1", DAY_MS, silence);
         assert!(matches!(
-            schedule.next(None, NOW, NOW).await,
-            Ok(Next::InProgress(Why::First))
+            schedule.next_backup(None, NOW, NOW).await,
+            Ok(NextBackup::InProgress(DueReason::First))
         ));
 
         schedule.watched.as_mut().unwrap().since -= silence;
@@ -303,15 +306,15 @@ mod tests {
             never = reserved.keep_alive(Duration::from_millis(200)) => match never {},
         }
         assert!(matches!(
-            schedule.next(None, NOW, NOW).await,
-            Ok(Next::InProgress(Why::First))
+            schedule.next_backup(None, NOW, NOW).await,
+            Ok(NextBackup::InProgress(DueReason::First))
         ));
 
-        // A last write may still have been under way.
+        // The backup's last write may still have been in progress.
         for _ in 0..2 {
             schedule.watched.as_mut().unwrap().since -= silence;
-            if let Next::Due(why) = schedule.next(None, NOW, NOW).await.unwrap() {
-                return assert_eq!(why, Why::First);
+            if let NextBackup::Due(why) = schedule.next_backup(None, NOW, NOW).await.unwrap() {
+                return assert_eq!(why, DueReason::First);
             }
         }
         panic!("no backup is due");
@@ -348,7 +351,7 @@ mod tests {
     }
 
     /// Archives the entry with this index.
-    async fn archive(place: &Place, index: u64, key: &Key) -> LogFile {
+    async fn archive_entry(place: &Place, index: u64, key: &Key) -> LogFile {
         let content = LogContent {
             previous_term: 1,
             state_digest: None,
@@ -376,17 +379,17 @@ mod tests {
         let manifest = manifest(&new);
         let mut schedule = Schedule::new(&place, "1", DAY_MS, Duration::ZERO);
         let mut why = async |key| match schedule
-            .after(Some(manifest.clone()), key, [NOW; 2])
+            .next_after(Some(manifest.clone()), key, [NOW; 2])
             .await
             .unwrap()
         {
-            Next::Due(why) => Some(why),
+            NextBackup::Due(why) => Some(why),
             _ => None,
         };
-        assert_eq!(why(Some(&old)).await, Some(Why::Key));
-        assert_eq!(why(None).await, Some(Why::Key));
-        for (index, key, expected) in [(1, &old, None), (2, &new, None), (3, &old, Some(Why::Key))] {
-            archive(&place, index, key).await;
+        assert_eq!(why(Some(&old)).await, Some(DueReason::Key));
+        assert_eq!(why(None).await, Some(DueReason::Key));
+        for (index, key, expected) in [(1, &old, None), (2, &new, None), (3, &old, Some(DueReason::Key))] {
+            archive_entry(&place, index, key).await;
             assert_eq!(why(Some(&new)).await, expected, "{index}");
         }
     }
@@ -403,25 +406,25 @@ mod tests {
         let old = folder
             .path()
             .join("log-1")
-            .join(archive(&place, 2, &key).await.name());
-        archive(&place, 3, &key).await;
+            .join(archive_entry(&place, 2, &key).await.name());
+        archive_entry(&place, 3, &key).await;
         assert_eq!(why(&mut start()).await, None);
 
-        // A node that starts would notice this if it read the file again.
+        // A restarted node would notice this damage if it read the file again.
         std::fs::write(&old, "damaged").unwrap();
         let mut schedule = start();
         assert_eq!(why(&mut schedule).await, None);
 
         std::fs::remove_file(&old).unwrap();
-        archive(&place, 4, &key).await;
+        archive_entry(&place, 4, &key).await;
         assert_eq!(why(&mut schedule).await, None);
-        *schedule.log.as_mut().unwrap().listed.as_mut().unwrap() -= LIST_ALL;
-        assert_eq!(why(&mut schedule).await, Some(Why::Gap));
+        *schedule.log.as_mut().unwrap().listed.as_mut().unwrap() -= RELIST_PAUSE;
+        assert_eq!(why(&mut schedule).await, Some(DueReason::Gap));
 
         // A gap among the new files is found at once.
-        archive(&place, 2, &key).await;
+        archive_entry(&place, 2, &key).await;
         assert_eq!(why(&mut schedule).await, None);
-        archive(&place, 6, &key).await;
-        assert_eq!(why(&mut schedule).await, Some(Why::Gap));
+        archive_entry(&place, 6, &key).await;
+        assert_eq!(why(&mut schedule).await, Some(DueReason::Gap));
     }
 }

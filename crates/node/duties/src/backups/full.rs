@@ -16,57 +16,59 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use super::alarm::track_restorability;
-use super::copy::Copier;
-use super::due::{Next, Schedule, Why};
+use super::copy::BackupCopier;
+use super::due::{DueReason, NextBackup, Schedule};
 use super::{Problem, current_key, full_interval, open_place};
 use crate::backups::Backups;
 
-/// Pause after the start, and the longest tick. At each tick, this node checks whether it archives
-/// the log and whether the key has changed, or gives a sign of life while it makes a backup.
-const TICK_MAX: Duration = Duration::from_secs(10);
-/// An incomplete backup counts as interrupted after this many ticks without a sign of life.
-const SILENT_TICKS: u32 = 4;
+/// The delay after the start, and the longest interval between two ticks. At each tick, this node
+/// checks whether it archives the log and whether the key has changed. During a backup, it writes a
+/// heartbeat instead.
+const TICK_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// An incomplete backup counts as interrupted after this many ticks without a heartbeat.
+const MISSED_HEARTBEATS_MAX: u32 = 4;
 /// Pause between two checks for whether a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
-/// Pause between two deletions of what has expired, unless there is a new backup. If full backups
-/// are rare, the one before the last expires long before the next is made.
+/// The interval between two deletions of expired backups, unless there is a new backup. If full
+/// backups are rare, the one before the last expires long before the next is made.
 const DELETE: Duration = Duration::from_secs(86_400);
-/// Pause after a failure.
+/// The pause before a failed backup is retried.
 const RETRY: Duration = Duration::from_secs(60);
 /// How long the cluster may take to record a backup.
-const RECORD: Duration = Duration::from_secs(30);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes a full backup whenever one is due, while this node archives the log.
 pub async fn make_full_backups(backups: Arc<Backups>) {
     let Some(section) = &backups.node.config.backup else {
         return;
     };
-    let tick = TICK_MAX.min(Duration::from_secs(section.log_interval_seconds));
+    let tick = TICK_INTERVAL_MAX.min(Duration::from_secs(section.log_interval_seconds));
     let retries = RetryPolicy::default()
         .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is retried"));
     let place = open_place(&backups, section, Priority::Scheduled)
         .await
         .with_retries(retries);
-    // A check is retried anyway, and its failure raises the alarm.
+    // Fail fast: the check for a due backup is retried anyway, and its failure raises the alarm.
     let brief = place.fail_fast();
     let cluster = backups.node.cluster_id().to_string();
     let interval_ms = full_interval(section).as_secs() * 1_000;
-    let mut maker = Maker {
+    let mut maker = BackupMaker {
         backups: &backups,
         section,
         place: &place,
-        schedule: Schedule::new(&brief, &cluster, interval_ms, tick * SILENT_TICKS),
-        copier: Copier::new(&backups, section, &place, tick),
+        schedule: Schedule::new(&brief, &cluster, interval_ms, tick * MISSED_HEARTBEATS_MAX),
+        copier: BackupCopier::new(&backups, section, &place, tick),
         deleted: None,
     };
-    // When to check next, unless the key no longer has this fingerprint.
+    // When to check next whether a backup is due. A key with another fingerprint causes a check at
+    // once.
     let mut planned: Option<(Instant, Option<String>)> = None;
-    tokio::time::sleep(TICK_MAX - tick).await;
+    tokio::time::sleep(TICK_INTERVAL_MAX - tick).await;
     loop {
         tokio::time::sleep(tick).await;
         let is_archiver = backups.archive.lock().is_archiver;
         let has_work = is_archiver || maker.copier.may_resume;
-        // Without a leader, the state may be old.
+        // Without a leader, this node's state may be too stale to back up.
         if !has_work || backups.shard.group.confirmed_leader().is_none() {
             let mut state = backups.archive.lock();
             (state.full_problem, state.deletion_problem) = (None, None);
@@ -94,17 +96,17 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
     }
 }
 
-struct Maker<'c> {
+struct BackupMaker<'c> {
     backups: &'c Arc<Backups>,
     section: &'c BackupSection,
     place: &'c Place,
     schedule: Schedule<'c>,
-    copier: Copier<'c>,
-    /// When this node has last deleted all that had expired, since the newest backup.
+    copier: BackupCopier<'c>,
+    /// When this node last deleted all expired backups. `None`: not since the newest backup.
     deleted: Option<Instant>,
 }
 
-impl Maker<'_> {
+impl BackupMaker<'_> {
     /// Continues this node's backup, or makes one if it is due. Returns the pause until the next
     /// check.
     async fn back_up_if_due(&mut self, key: Option<&Key>, is_archiver: bool) -> Result<Duration, Problem> {
@@ -113,28 +115,29 @@ impl Maker<'_> {
             return Ok(Duration::ZERO);
         }
         if self.copier.may_resume
-            && let Some(made) = self.copier.resume(&mut self.schedule, key).await?
+            && let Some(made) = self.copier.resume_backup(&mut self.schedule, key).await?
         {
-            self.note(&made, None);
-            record(&self.backups.calls, &made).await;
+            self.note_backup(&made, None);
+            record_backup(&self.backups.calls, &made).await;
         }
         if !is_archiver {
             return Ok(Duration::ZERO);
         }
-        let (now, sure) = (self.backups.shard.steady_now(), self.copier.now());
-        let next = self.schedule.next(key, now, sure).await?;
+        let (now, sure) = (self.backups.shard.steady_now(), self.copier.backup_time());
+        let next = self.schedule.next_backup(key, now, sure).await?;
         track_restorability(self.backups, next.is_needed_by_archive());
         let (newest, pause) = match next {
-            Next::InProgress(_) => return Ok(Duration::ZERO),
-            // The node that made it may have failed before the cluster knew of it.
-            Next::After(newest) => (*newest, CHECK_INTERVAL),
-            Next::Due(why) => {
-                let made = self.copier.make(key).await?;
-                self.note(&made, Some(why));
+            NextBackup::InProgress(_) => return Ok(Duration::ZERO),
+            // The node that made this backup may have failed before it recorded the backup in the
+            // cluster.
+            NextBackup::After(newest) => (*newest, CHECK_INTERVAL),
+            NextBackup::Due(why) => {
+                let made = self.copier.make_backup(key).await?;
+                self.note_backup(&made, Some(why));
                 // The last log file with the old key may end after this backup's state.
                 (
                     made,
-                    if why == Why::Key {
+                    if why == DueReason::Key {
                         Duration::ZERO
                     } else {
                         CHECK_INTERVAL
@@ -142,17 +145,17 @@ impl Maker<'_> {
                 )
             }
         };
-        record(&self.backups.calls, &newest).await;
+        record_backup(&self.backups.calls, &newest).await;
         if self.section.keep_days > 0 && self.deleted.is_none_or(|deleted| deleted.elapsed() >= DELETE) {
-            let problem = self.delete_old().await;
+            let problem = self.delete_expired().await;
             self.deleted = problem.is_none().then(Instant::now);
             self.backups.archive.lock().deletion_problem = problem;
         }
         Ok(pause)
     }
 
-    /// Notes a complete backup. One that was continued has no `why`.
-    fn note(&mut self, made: &Manifest, why: Option<Why>) {
+    /// Notes that a backup is complete. `why` is `None` for a backup that was resumed.
+    fn note_backup(&mut self, made: &Manifest, why: Option<DueReason>) {
         reached!("backup.full-complete");
         tracing::info!(
             name = made.name,
@@ -164,8 +167,8 @@ impl Maker<'_> {
         track_restorability(self.backups, false);
     }
 
-    /// Deletes what has expired. Returns why some of it is still there.
-    async fn delete_old(&self) -> Option<String> {
+    /// Deletes expired backups. Returns the reason if some of them could not be deleted.
+    async fn delete_expired(&self) -> Option<String> {
         let (shard, cluster) = (&self.backups.shard, self.backups.node.cluster_id().to_string());
         let (Ok(now), Ok(stages)) = (
             shard.sure_time(&*shard.group.view()),
@@ -197,7 +200,7 @@ impl Maker<'_> {
 
 /// Tells the cluster about a backup, so that its age can be watched. A failure does not make the
 /// backup useless, and the next check retries this.
-async fn record(calls: &Calls, manifest: &Manifest) {
+async fn record_backup(calls: &Calls, manifest: &Manifest) {
     let state_time = manifest.shard().ok().and_then(ShardCopy::time);
     let step = BackupStep {
         backup: Some(v1::Backup {
@@ -206,7 +209,7 @@ async fn record(calls: &Calls, manifest: &Manifest) {
             size_bytes: manifest.bytes(),
         }),
     };
-    let call = Call::internal(RECORD);
+    let call = Call::internal(RECORD_TIMEOUT);
     if let Err(failure) = Box::pin(router::route(calls, &step, &call, None)).await {
         tracing::warn!(
             name = manifest.name,

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use holdfast_types::NodeId;
 
-/// The shortest time between two turns. It lets the earlier node store a file.
-const STEP_MIN: Duration = Duration::from_secs(2);
+/// The shortest time between two nodes' turns to archive the log. It lets the earlier node store a
+/// file.
+const TURN_SPACING_MIN: Duration = Duration::from_secs(2);
 
 /// This node's turn to continue the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,7 @@ impl Turn {
         let is_voter = voters.contains(&me);
         let order = |id: NodeId| (leader == Some(id), id);
         let earlier = voters.iter().filter(|id| !is_voter || order(**id) < order(me));
-        let step = STEP_MIN.max(interval / 5 / voters.len().max(1) as u32);
+        let step = TURN_SPACING_MIN.max(interval / 5 / voters.len().max(1) as u32);
         let delay = step * earlier.count() as u32;
         Turn {
             is_voter,
@@ -69,7 +70,7 @@ mod tests {
     fn every_voter_has_its_turn_within_the_interval() {
         for (count, interval) in [(1, MINUTE), (2, MINUTE), (5, MINUTE), (7, 60 * MINUTE)] {
             let voters = Vec::from_iter(1..=count);
-            let age = interval - STEP_MIN;
+            let age = interval - TURN_SPACING_MIN;
             for me in &voters {
                 let turn = Turn::new(*me, Some(1), &voters, interval);
                 assert!(turn.allows_writing(age, age), "{me} of {count}");

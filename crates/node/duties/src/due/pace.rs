@@ -22,7 +22,7 @@ pub(super) struct CleanupPacer {
     written: u64,
     /// The debt: how many items must still be removed to keep up with the writes.
     owed: usize,
-    /// The number of cleanups in the last step, and of the items that they removed.
+    /// The number of cleanups in the last step, and the number of items that they removed.
     cleanups: usize,
     items: usize,
     /// The most log entries that a deadline gets in the next step. This follows the writes
@@ -42,7 +42,7 @@ impl CleanupPacer {
     }
 
     /// Begins a step, and returns how many cleanups are urgent. `None`: a normal step keeps up.
-    pub(super) fn begin(&mut self, written: u64) -> Option<usize> {
+    pub(super) fn begin_step(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
         let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_WRITE));
         self.owed = self.owed.saturating_add(more).min(DEBT_MAX);
@@ -58,7 +58,7 @@ impl CleanupPacer {
     }
 
     /// Records what the step has done. A cleanup that removes nothing counts as one item.
-    pub(super) fn end(&mut self, cleanups: usize, items: usize) {
+    pub(super) fn end_step(&mut self, cleanups: usize, items: usize) {
         (self.cleanups, self.items) = (cleanups, items.max(cleanups));
         self.owed = self.owed.saturating_sub(self.items);
     }
@@ -69,12 +69,12 @@ mod tests {
     use super::*;
 
     /// The cleanups of six steps, if `came` items are written during each.
-    fn steps(came: u64, items_per_cleanup: usize) -> [Option<usize>; 6] {
+    fn step_sizes(came: u64, items_per_cleanup: usize) -> [Option<usize>; 6] {
         let mut pace = CleanupPacer::new(0);
         [1, 2, 3, 4, 5, 6].map(|step| {
-            let urgent = pace.begin(step * came);
+            let urgent = pace.begin_step(step * came);
             let cleanups = urgent.unwrap_or(CHANGES_PER_ENTRY);
-            pace.end(cleanups, cleanups * items_per_cleanup);
+            pace.end_step(cleanups, cleanups * items_per_cleanup);
             urgent
         })
     }
@@ -83,7 +83,7 @@ mod tests {
     fn one_deadline_gets_many_entries_only_under_a_lasting_load() {
         let entries = |written: [u64; 5]| {
             let mut pace = CleanupPacer::new(0);
-            written.map(|written| pace.begin(written).map(|_| pace.entries).unwrap())
+            written.map(|written| pace.begin_step(written).map(|_| pace.entries).unwrap())
         };
         assert_eq!(entries([5_000, 5_020, 5_040, 5_060, 5_080]), [2, 1, 1, 1, 1]);
         assert_eq!(entries([640, 1_280, 1_920, 2_560, 3_200]), [2, 4, 8, 10, 10]);
@@ -91,10 +91,10 @@ mod tests {
 
     #[test]
     fn steps_follow_the_writes() {
-        assert_eq!(steps(15, 1), [None; 6]);
-        // The debt that the first steps leave is paid by later ones.
-        assert_eq!(steps(200, 1), [64, 128, 256, 512, 1_024, 416].map(Some));
-        assert_eq!(steps(200, 100), [64, 4, 4, 4, 4, 4].map(Some));
-        assert_eq!(steps(1 << 40, 0)[5], Some(CLEANUPS_MAX));
+        assert_eq!(step_sizes(15, 1), [None; 6]);
+        // Later steps catch up on the removals that the first steps left undone.
+        assert_eq!(step_sizes(200, 1), [64, 128, 256, 512, 1_024, 416].map(Some));
+        assert_eq!(step_sizes(200, 100), [64, 4, 4, 4, 4, 4].map(Some));
+        assert_eq!(step_sizes(1 << 40, 0)[5], Some(CLEANUPS_MAX));
     }
 }

@@ -25,7 +25,7 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
     let mut pace = CleanupPacer::new(calls.writer.items_written());
     let (mut until, mut after) = (None, None);
     loop {
-        let urgent = pace.begin(calls.writer.items_written());
+        let urgent = pace.begin_step(calls.writer.items_written());
         let count = urgent.unwrap_or(CHANGES_PER_ENTRY).min(DUE_MAX);
         let read = task.read(move |input| {
             let until = until.unwrap_or(input.sure_time);
@@ -37,7 +37,7 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
         after = Some(last.position.clone());
         let entries: Vec<Vec<Request>> = due
             .chunks(CHANGES_PER_ENTRY)
-            .map(|due| due.iter().map(request).collect())
+            .map(|due| due.iter().map(expiry_request).collect())
             .collect();
         let batches = stream::iter(entries).map(|requests| expire_batch(calls, task, requests));
         budget::urgent_if(
@@ -45,11 +45,11 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
             batches.buffered(ENTRIES_MAX).try_collect::<()>(),
         )
         .await?;
-        pace.end(due.len(), due.len());
+        pace.end_step(due.len(), due.len());
     }
 }
 
-fn request(due: &DueSession) -> Request {
+fn expiry_request(due: &DueSession) -> Request {
     let operation = Operation::ExpireSession {
         place: due.key.item.place.clone(),
         deadline: due.key.deadline,

@@ -19,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const COMPACTION_WINDOW: Duration = Duration::from_secs(12 * 3_600);
 const BYTES_PER_SECOND_MIN: f64 = 20e6;
 
-/// Runs an erasure compaction if the leader has ordered a new one.
+/// Runs an erasure compaction if the leader has requested a new one.
 pub async fn run(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let order = privacy.stages()?.order();
     if order.number <= privacy.shard.group.cleaned() {

@@ -13,7 +13,7 @@ use holdfast_storage::schema::give_up::{self, Progress};
 use holdfast_storage::schema::keys::{self, Keys, WrappedKey};
 use holdfast_wire::status::Reason;
 
-use super::keys::{key_error, store};
+use super::keys::{key_error, store_keys};
 use crate::runner::{ScanStep, Task};
 
 const ROTATE_HINT: &str = "`holdfast key rotate --root-key-lost` saves them under a new root key";
@@ -35,7 +35,7 @@ pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure>
     let wrapped = root.wrap(&[receipt_key.seed().clone(), DataKey::random()]).await;
     let wrapped = wrapped.map_err(|error| key_error(error.to_string()))?;
     stored.value.give_up(&receipt_key, wrapped, shard.steady_now());
-    store(writer, &stored, term).await
+    store_keys(writer, &stored, term).await
 }
 
 /// Fails with an explanation if this node may still be able to decrypt the secrets.

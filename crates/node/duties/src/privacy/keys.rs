@@ -25,12 +25,12 @@ use crate::runner::Task;
 /// How long a leader without keys waits for another member to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The key rows of a new cluster. They have keys only if this node has a root key.
+/// The rows for a new cluster's encryption keys. They hold keys only if this node has a root key.
 pub(crate) async fn initial_keys(shard: &Shard) -> Result<Mutation, Failure> {
     let (mut stored, mut visit) = (shard.read_applied(keys::read)?, shard.read_applied(visit::read)?);
     let mut mutation = Mutation::default();
     if shard.keys.root().is_ok() {
-        propose_first(shard, &mut stored.value).await?;
+        propose_first_keys(shard, &mut stored.value).await?;
         stored.value.keys = std::mem::take(&mut stored.value.proposed);
         stored.value.resealed = true;
         mutation = stored.mutation();
@@ -40,7 +40,7 @@ pub(crate) async fn initial_keys(shard: &Shard) -> Result<Mutation, Failure> {
     Ok(mutation)
 }
 
-async fn propose_first(shard: &Shard, stored: &mut Keys) -> Result<(), Failure> {
+async fn propose_first_keys(shard: &Shard, stored: &mut Keys) -> Result<(), Failure> {
     let proposed = propose(shard, stored, &v1::RotateKeysRequest::default()).await;
     let why = proposed
         .as_ref()
@@ -109,7 +109,7 @@ async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysReques
     Ok(())
 }
 
-/// Begins a rotation, and returns its generation.
+/// Begins a key rotation, and returns the generation of the new keys.
 pub async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> Result<u64, Failure> {
     let term = proposal::leader_term(&writer.shard)?;
     let mut stored = writer.shard.read_applied(keys::read)?;
@@ -127,11 +127,11 @@ pub async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> Result<
         return Err(Failure::new(Reason::RootKeyMissing, why));
     }
     propose(&writer.shard, &mut stored.value, request).await?;
-    store(writer, &stored, term).await
+    store_keys(writer, &stored, term).await
 }
 
 /// Stores keys that a caller has asked for, and returns their generation.
-pub(super) async fn store(writer: &Writer, stored: &Record<Keys>, term: u64) -> Result<u64, Failure> {
+pub(super) async fn store_keys(writer: &Writer, stored: &Record<Keys>, term: u64) -> Result<u64, Failure> {
     match writer.mutate(stored.mutation(), term).await? {
         true => Ok(stored.value.generation),
         false => Err(Failure::new(
@@ -152,8 +152,8 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
     let has_realm = shard
         .read_applied(|view| realm::read(view, realms::DEFAULT))?
         .is_some();
-    if stored.stamp.is_none() && has_realm && privacy.has_level() && shard.keys.root().is_ok() {
-        propose_first(shard, &mut stored.value).await?;
+    if stored.stamp.is_none() && has_realm && privacy.has_erasure_feature() && shard.keys.root().is_ok() {
+        propose_first_keys(shard, &mut stored.value).await?;
         return privacy.writer.mutate(stored.mutation(), term).await.map(drop);
     }
     let is_stuck = shard.keys.is_locked(&stored.value) && shard.keys.progress().problem.is_some();

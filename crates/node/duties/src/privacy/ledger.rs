@@ -21,8 +21,8 @@ use crate::backups::read_key;
 
 /// The longest pause before a failed copy of the ledger is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// The backups are checked once in this many intervals, and whenever more erasures have become
-/// clean or the ledger was repaired.
+/// The backups are checked for erased data once in this many ledger intervals. They are also
+/// checked after an erasure compaction, and after a repair of the ledger.
 const INTERVALS_PER_CHECK: u32 = 20;
 
 /// Copies the ledger periodically while this node leads, if a backup location is configured for it.
@@ -34,7 +34,8 @@ pub async fn run(privacy: Arc<Privacy>) {
     let (mut predecessors, mut replaced_by) = (Predecessors::default(), String::new());
     // When the ledger was last copied, and the erasure number that was requested then.
     let mut copied: Option<(Instant, u64)> = None;
-    // When the backups were last checked, and the erasure number that was clean then.
+    // When the backups were last checked, and the last erasure that all members had compacted by
+    // then.
     let mut examined: Option<(Instant, u64)> = None;
     let is_due = |last: Option<(Instant, u64)>, number, pause| {
         last.is_none_or(|(at, then)| then != number || at.elapsed() >= pause)
@@ -48,7 +49,7 @@ pub async fn run(privacy: Arc<Privacy>) {
                 .read_applied(|view| realm::read(view, realms::DEFAULT)),
             Ok(Some(_))
         );
-        if proposal::leader_term(&privacy.shard).is_err() || !privacy.has_level() || !has_realm {
+        if proposal::leader_term(&privacy.shard).is_err() || !privacy.has_erasure_feature() || !has_realm {
             (copied, examined, copier) = (None, None, LedgerCopier::new(interval));
             continue;
         }
@@ -80,7 +81,7 @@ pub async fn run(privacy: Arc<Privacy>) {
         let (Some(place), Ok(())) = (&place, result) else {
             continue;
         };
-        if let Err(error) = check_relatives(&privacy, place, &stages, &mut predecessors).await {
+        if let Err(error) = check_related_clusters(&privacy, place, &stages, &mut predecessors).await {
             tracing::warn!(%error, "the ledgers of the clusters before this one cannot be checked");
         }
         if config.backup.is_some()
@@ -88,8 +89,8 @@ pub async fn run(privacy: Arc<Privacy>) {
             && is_due(examined, stages.clean, interval * INTERVALS_PER_CHECK)
         {
             examined = Some((Instant::now(), stages.clean));
-            let why = mark_final(&privacy, place, &stages).await.err();
-            privacy.note(
+            let why = mark_erasures_final(&privacy, place, &stages).await.err();
+            privacy.set_obstacle(
                 Stage::Final,
                 why.map(|why| format!("no more erasures become final: {why}")),
             );
@@ -116,14 +117,14 @@ fn update_alarm(privacy: &Privacy, error: Option<&BackupError>) {
         }
         Some(error) => Some(format!("the ledger of erasures cannot be checked: {error}")),
     };
-    privacy.note(Stage::Recorded, why);
+    privacy.set_obstacle(Stage::Recorded, why);
 }
 
 async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier) -> Result<(), BackupError> {
     let shard = &privacy.shard;
     let key = shard.node.config.ledger_key_file().map(read_key).transpose()?;
     let is_reserved = shard.check_location(place).await?;
-    // The view is at least as new as this time.
+    // Read the log clock first, so that the view is at least as new as that time.
     let (log_clock, view) = (shard.group.state().stamp.millis(), shard.group.view());
     let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());
     let copied = copier.copy(&ledger, &*view, log_clock, key.as_ref()).await;
@@ -152,7 +153,7 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
 }
 
 /// Copies the ledger a last time when a node shuts down, whether it leads or not.
-pub(crate) async fn finish(shard: &Shard, place: &Place) -> Result<(), BackupError> {
+pub(crate) async fn copy_final_ledger(shard: &Shard, place: &Place) -> Result<(), BackupError> {
     let config = &shard.node.config;
     shard.check_location(place).await?;
     if !shard.has(Feature::Erasures) {
@@ -179,7 +180,7 @@ fn report_repairs(copier: &mut LedgerCopier) -> bool {
 }
 
 /// Raises an alarm if a related cluster has continued to erase after this one was restored.
-async fn check_relatives(
+async fn check_related_clusters(
     privacy: &Privacy,
     place: &Place,
     stages: &Stages,
@@ -198,13 +199,13 @@ async fn check_relatives(
              --erasures-of {old}` with the directory of this cluster's leader. A copy for tests needs a backup location of its own instead"
         )
     });
-    privacy.note(Stage::Repeated, why);
+    privacy.set_obstacle(Stage::Repeated, why);
     Ok(())
 }
 
 /// Marks clean erasures as final once the backup location has no data from before their compaction
 /// order. Reverts that if older data has appeared there.
-async fn mark_final(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
+async fn mark_erasures_final(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
     let cluster_id = privacy.shard.node.cluster_id().to_string();
     let found = OldestData::read(place, &cluster_id)
         .await

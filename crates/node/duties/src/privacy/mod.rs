@@ -53,7 +53,7 @@ struct CompactionProgress {
     obstacle: Option<String>,
 }
 
-/// A stage of an erasure that an obstacle can block.
+/// A stage of an erasure, for reporting what blocks it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     /// Re-applying the erasures of the cluster that this one was restored from.
@@ -75,7 +75,7 @@ impl Privacy {
         }
     }
 
-    fn has_level(&self) -> bool {
+    fn has_erasure_feature(&self) -> bool {
         self.shard.has(Feature::Erasures)
     }
 
@@ -83,7 +83,7 @@ impl Privacy {
         Ok(self.shard.read_applied(schema::ledger::stages)?.value)
     }
 
-    fn note(&self, stage: Stage, obstacle: Option<String>) {
+    fn set_obstacle(&self, stage: Stage, obstacle: Option<String>) {
         let mut all = self.obstacles.lock();
         match obstacle {
             Some(why) => all.insert(stage, why),
@@ -109,7 +109,7 @@ impl Privacy {
             pass_ratio: pass.ratio,
             pass_obstacle: pass.obstacle.unwrap_or_default(),
             leader_obstacles: self.obstacles().into_values().collect(),
-            oldest_unclean_time: self.oldest_unclean().map(time::timestamp),
+            oldest_unclean_time: self.oldest_unclean_erasure().map(time::timestamp),
             key_generation: keys.generation,
             key_problem: keys.concern().unwrap_or_default(),
             keys_in_memory: self.shard.read_applied(schema::keys::read).is_ok_and(|stored| {
@@ -144,7 +144,7 @@ impl Privacy {
     }
 
     /// The time of the oldest erasure whose data is still in some member's files.
-    fn oldest_unclean(&self) -> Option<Millis> {
+    fn oldest_unclean_erasure(&self) -> Option<Millis> {
         let next = self.stages().ok()?.clean + 1;
         // Checked first, so that the audit column family is read only if the entry exists.
         let read = |view: &dyn View| match schema::ledger::last(view)? >= next {
@@ -164,7 +164,7 @@ impl Privacy {
                 what,
             })
         };
-        let oldest = self.oldest_unclean();
+        let oldest = self.oldest_unclean_erasure();
         let age_ms = oldest.map_or(0, |oldest| self.shard.steady_now().0.saturating_sub(oldest.0));
         metrics::gauge!(ERASURE_UNCLEAN_SECONDS).set(Duration::from_millis(age_ms).as_secs_f64());
         let mut obstacles = self.obstacles();
@@ -203,7 +203,7 @@ impl Privacy {
                 .read_applied(schema::keys::has_secrets)
                 .unwrap_or_default()
         {
-            let advice = match (self.has_level(), self.shard.keys.root().is_ok()) {
+            let advice = match (self.has_erasure_feature(), self.shard.keys.root().is_ok()) {
                 (_, false) => "make one with `holdfast key create`, and name it in [root_key] on every node",
                 (false, true) => "they are sealed once the upgrade is final",
                 (true, true) => "they are sealed once every member has the root key",

@@ -23,8 +23,8 @@ use crate::{all_realms, item_cleanup, ratio_before};
 
 const DAY_MS: u64 = 86_400_000;
 /// The most accounts that a step examines, and the most that it changes.
-const EXAMINED_MAX: usize = 4_096;
-const CHANGED_MAX: usize = 32;
+const STEP_ACCOUNTS_MAX: usize = 4_096;
+const STEP_CHANGES_MAX: usize = 32;
 /// The position is stored after this many steps that change nothing.
 const UNSTORED_STEPS_MAX: u32 = 100;
 
@@ -55,7 +55,7 @@ pub fn find(
             .expired
             .extend(expired.map(|expired| (account.value.id.clone(), expired)));
         found.examined += 1;
-        if found.examined >= EXAMINED_MAX || found.expired.len() >= found_max {
+        if found.examined >= STEP_ACCOUNTS_MAX || found.expired.len() >= found_max {
             found.last = Some(account.value.id);
             break;
         }
@@ -82,10 +82,10 @@ fn has_retention_rules(realm: &Realm) -> bool {
     realm.deletion.is_none() && realm.config.mirrored().is_none() && realm.config.retention.has_rules()
 }
 
-/// Progress that is not stored yet.
+/// The progress of a retention scan that is not stored yet.
 #[derive(Clone)]
 enum UnstoredProgress {
-    /// The progress of this many steps that only read.
+    /// The scan's progress after this many steps that changed no account.
     Read(Retaining, u32),
     /// The progress of a step that has changed accounts.
     Changed(Retaining),
@@ -138,11 +138,11 @@ fn next_step(
     row.value.last_account.clone_from(&progress.last_account);
     if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
         *unstored = Some(UnstoredProgress::Read(progress, steps + 1));
-        return Ok(Some(ScanStep::default().reaching(ratio)));
+        return Ok(Some(ScanStep::default().with_progress(ratio)));
     }
     if !chosen.is_empty() {
         *unstored = Some(UnstoredProgress::Changed(progress.clone()));
-        rewind(&mut progress, before);
+        rewind_scan(&mut progress, before);
     }
     row.value = progress;
     let request = |(account, change)| {
@@ -169,7 +169,7 @@ fn begin_scan(progress: &mut Retaining, day: u64, revision: u64) {
 }
 
 /// Moves the scan back to an earlier position, and keeps the daily counts.
-fn rewind(progress: &mut Retaining, position: String) {
+fn rewind_scan(progress: &mut Retaining, position: String) {
     // With the current revision, an empty position would mean that the scan is complete.
     if position.is_empty() {
         progress.revision = 0;
@@ -183,7 +183,7 @@ fn guarded_mutation(row: &Record<Retaining>, realm: &Versioned<Realm>) -> Mutati
     mutation
 }
 
-/// Whether the limits allow no more changes on this day.
+/// Whether the daily limits of the retention rules allow no more changes today.
 fn is_at_limit(rules: &Retention, progress: &Retaining) -> bool {
     let has_room = progress.changed < rules.accounts_per_day_max;
     let may_remove = match rules.attribute_removals_per_day_max {
@@ -194,7 +194,7 @@ fn is_at_limit(rules: &Retention, progress: &Retaining) -> bool {
     !may_delete && (!may_remove || rules.attributes_ms.is_empty())
 }
 
-/// Counts a change, if its limit allows it.
+/// Counts an account change against its daily limit, unless the limit is reached.
 fn count_change(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy) -> bool {
     let (used, limit) = match (change, rules.attribute_removals_per_day_max) {
         (accounts::Privacy::ExpireAttributes, limit @ 1..) => (&mut progress.attribute_removals, limit),
@@ -222,7 +222,8 @@ fn choose_changes(
                 progress.is_behind = true;
                 return Ok(chosen);
             }
-            // An account whose deletion has to wait still loses its attributes in time.
+            // If the daily limit delays an account's deletion, its expired attributes are still
+            // removed.
             let has_attributes = !accounts::expired_attributes(rules, &account.value, sure_time).is_empty();
             let due = [
                 matches!(expired, Expired::Account(_)).then_some(accounts::Privacy::Retain),
@@ -235,7 +236,7 @@ fn choose_changes(
             chosen.extend(change.map(|change| (account.value.id.clone(), change)));
         }
         account.value.id.as_str().clone_into(&mut progress.last_account);
-        if examined >= EXAMINED_MAX || chosen.len() >= CHANGED_MAX {
+        if examined >= STEP_ACCOUNTS_MAX || chosen.len() >= STEP_CHANGES_MAX {
             return Ok(chosen);
         }
     }

@@ -17,10 +17,10 @@ use super::{Privacy, Stage, advance};
 use crate::TICK;
 use crate::runner::{ScanStep, Task};
 
-/// The most compaction orders that are stored until they are final.
-const ORDERS_MAX: usize = 400;
+/// The most requests for an erasure compaction that are stored while their erasures are not final.
+const COMPACTION_ORDERS_MAX: usize = 400;
 
-/// Runs a round if one is due.
+/// If a compaction round is due, prepares it and tells the members to run an erasure compaction.
 pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let (shard, stages) = (&privacy.shard, privacy.stages()?);
     let number = shard.read_applied(ledger::last)?;
@@ -46,7 +46,7 @@ pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Fail
             .read(move |input| redaction::rows_are_left(&input.view, number, input.state.stamp.millis()))
             .await?;
         let why = "the items of purged accounts, or the rows of a purged realm, are still being deleted";
-        privacy.note(Stage::Ordered, rows_are_left.then(|| why.to_owned()));
+        privacy.set_obstacle(Stage::Ordered, rows_are_left.then(|| why.to_owned()));
         if !rows_are_left {
             break;
         }
@@ -64,10 +64,11 @@ pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Fail
     };
     let ordered = advance(&privacy.writer, |stages| {
         if stages.order().number < number {
-            // The last final order is kept, to detect older backups that reappear.
+            // The last finalized compaction order is kept, to detect older backups that reappear.
             stages.orders.retain(|earlier| earlier.number >= stages.settled);
-            // The erasures of the dropped order become final with those of the new one.
-            if stages.orders.len() >= ORDERS_MAX {
+            // Drop a compaction order if there are too many. Its erasures become final with those
+            // of the new order.
+            if stages.orders.len() >= COMPACTION_ORDERS_MAX {
                 stages.orders.pop();
             }
             stages.orders.push(order);
@@ -87,7 +88,7 @@ pub async fn confirm_clean(privacy: &Privacy) -> Result<(), Failure> {
     let stages = privacy.stages()?;
     let ordered = stages.order().number;
     if ordered <= stages.clean {
-        privacy.note(Stage::Clean, None);
+        privacy.set_obstacle(Stage::Clean, None);
         return Ok(());
     }
     let Some(mut members) = privacy.poll_members().await else {
@@ -110,7 +111,7 @@ pub async fn confirm_clean(privacy: &Privacy) -> Result<(), Failure> {
             )
         });
     let late: Vec<String> = late.collect();
-    privacy.note(Stage::Clean, (!late.is_empty()).then(|| late.join("; ")));
+    privacy.set_obstacle(Stage::Clean, (!late.is_empty()).then(|| late.join("; ")));
     let clean = members.iter().map(clean_of).min().unwrap_or(0).min(ordered);
     if clean > stages.clean {
         advance(&privacy.writer, |stages| stages.clean = stages.clean.max(clean)).await?;

@@ -11,7 +11,7 @@ use crate::runner::{ScanStep, Task};
 
 /// Runs the scan until there is nothing left to do.
 pub async fn scan_rows(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
-    if !privacy.has_level()
+    if !privacy.has_erasure_feature()
         || task
             .shard
             .read_applied(|view| realm::read(view, realms::DEFAULT))?
@@ -32,7 +32,7 @@ pub async fn scan_rows(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
         Ok(step.map(|(mutation, last)| {
             reached!("visit.step-taken");
             *after = last;
-            ScanStep::write(mutation).reaching(ratio)
+            ScanStep::write(mutation).with_progress(ratio)
         }))
     });
     visited.await.map(drop)

@@ -25,7 +25,7 @@ const TRANSIENT_GRACE: Duration = Duration::from_secs(10);
 pub(super) struct Report {
     name: &'static str,
     pub(super) rounds: u64,
-    round: Round,
+    round: RoundProgress,
     succeeded: Option<Millis>,
     last_error: Option<(String, Millis)>,
     /// The times of the first and the last error in the current series of failures.
@@ -35,7 +35,7 @@ pub(super) struct Report {
 }
 
 #[derive(Default)]
-struct Round {
+struct RoundProgress {
     /// The time of the last step, or the end of a planned pause. `None`: no round is in progress.
     active: Option<Instant>,
     steps: u64,
@@ -63,13 +63,13 @@ impl Report {
         self.round.active = Some(Instant::now() + time);
     }
 
-    pub(super) fn step(&mut self, ratio: Option<f64>) {
+    pub(super) fn record_step(&mut self, ratio: Option<f64>) {
         metrics::counter!(DUTY_STEPS_TOTAL, "duty" => self.name).increment(1);
         self.pause(Duration::ZERO);
         self.round.steps += 1;
         self.round.ratio = ratio.or(self.round.ratio);
-        // A step does not end the series at once, because a round may restart and fail at the same
-        // row.
+        // A successful step does not end the series of failures at once, because a round may
+        // restart and fail at the same row.
         self.failing.take_if(|(_, last)| last.elapsed() > FAILURE_TIMEOUT);
     }
 
@@ -181,7 +181,7 @@ mod tests {
         for minute in 0..=5 {
             assert_eq!(report.why_stuck(), None);
             report.begin_round();
-            report.step(None);
+            report.record_step(None);
             report.fail(Failure::new(Reason::DiskFull, "no room"), Millis(minute));
             report.end_round(Millis(minute));
             sleep(MINUTE).await;
@@ -190,7 +190,7 @@ mod tests {
         // The alarm clears before a long round has ended.
         report.begin_round();
         sleep(5 * MINUTE).await;
-        report.step(None);
+        report.record_step(None);
         assert_eq!(report.why_stuck(), None);
     }
 

@@ -164,7 +164,7 @@ async fn start_consensus(
     Ok(Group::start(config, engine.clone(), writer, fatal.clone()).await?)
 }
 
-/// Builds the layers of a node, each on those below it.
+/// Builds the layers of a node from the bottom up.
 fn build_layers(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
     let shard = Arc::new(shard);
     let writer = Arc::new(Writer::new(&shard));

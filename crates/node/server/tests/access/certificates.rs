@@ -165,7 +165,7 @@ async fn a_node_with_a_revoked_certificate_neither_calls_nor_is_called() {
     })
     .await;
     let applied = |world: &AccessCluster, node| world.secured.cluster.nodes[&node].group().applied_index();
-    // By then, both nodes have known the revocation for some time.
+    // After this sleep, both nodes have known the revocation for some time.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let withheld = applied(&world, 1);
     let (cert, key) = (
@@ -224,7 +224,8 @@ async fn a_certificate_raises_an_alarm_before_it_expires_and_an_error_that_says_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_port_can_require_a_certificate_and_a_role() {
-    let world = AccessCluster::with_rules_and(|config| config.tls.as_mut().unwrap().metrics = true).await;
+    let world =
+        AccessCluster::with_rules_and_config(|config| config.tls.as_mut().unwrap().metrics = true).await;
     let port = world.secured.cluster.configs[&1].listen_metrics();
     let status = async |caller: Option<&str>, path: &str| {
         let identity = caller.map(|caller| &world.identities[caller]);

@@ -8,7 +8,7 @@ use holdfast_wire::v1::realm_service_client::RealmServiceClient;
 use holdfast_wire::v1::search_accounts_request::Query;
 use tonic::Status;
 
-use super::{AccessCluster, context_with, missing_role};
+use super::{AccessCluster, context_with_reason, missing_role};
 use crate::common::http::send_request;
 use crate::common::{create, eventually, reason, request_id};
 
@@ -113,7 +113,7 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
         parent: "realms/default".into(),
         identifier: "ann@example.com".into(),
         credential_kinds: vec![v1::CredentialKind::PasswordHash.into()],
-        context: context_with("Ann Example phoned"),
+        context: context_with_reason("Ann Example phoned"),
         ..v1::GetLoginRecordRequest::default()
     };
     let mut credentials = CredentialServiceClient::new(world.client_port(1, "door"));
@@ -128,7 +128,7 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
         name: name.clone(),
         case_reference: "case-1".into(),
         request_id: request_id(),
-        context: context_with("Example v. Shop"),
+        context: context_with_reason("Example v. Shop"),
         read_mask: None,
     };
     lifecycle.place_legal_hold(hold).await.unwrap();
@@ -143,7 +143,7 @@ async fn holds_and_purges_are_recorded_and_a_purge_hides_the_other_reasons() {
     let purge = v1::PurgeAccountRequest {
         name: name.clone(),
         request_id: request_id(),
-        context: context_with("request 17"),
+        context: context_with_reason("request 17"),
         ..v1::PurgeAccountRequest::default()
     };
     lifecycle.purge_account(purge).await.unwrap();
@@ -190,7 +190,8 @@ async fn a_purge_after_the_grace_period_is_recorded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_and_searches_are_recorded_and_only_exporters_get_all_accounts() {
-    let world = AccessCluster::with_rules_and(|config| config.access.listed_accounts_per_day_max = 4).await;
+    let world =
+        AccessCluster::with_rules_and_config(|config| config.access.listed_accounts_per_day_max = 4).await;
     world.add_five_accounts().await;
     // The same pages can be read again and again.
     for _ in 0..3 {
@@ -217,7 +218,8 @@ async fn lists_and_searches_are_recorded_and_only_exporters_get_all_accounts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn support_gets_few_accounts_by_any_method_and_each_is_recorded() {
-    let world = AccessCluster::with_rules_and(|config| config.access.support_accounts_per_day_max = 3).await;
+    let world =
+        AccessCluster::with_rules_and_config(|config| config.access.support_accounts_per_day_max = 3).await;
     world.add_five_accounts().await;
     assert_eq!(
         missing_role(&world.search("desk", None).await.unwrap_err()),

@@ -107,7 +107,7 @@ impl AccessCluster {
     }
 
     /// The result of a read with this token: `ok`, or the cause or else the reason of its error.
-    async fn read_with(&self, channel: &Channel, token: &str) -> String {
+    async fn read_with_token(&self, channel: &Channel, token: &str) -> String {
         let request = v1::GetAccountRequest {
             name: self.account.clone(),
             ..Default::default()
@@ -123,12 +123,12 @@ impl AccessCluster {
 
     async fn wait_for_result(&self, expected: &str, channel: &Channel, token: &str) {
         eventually(expected, || async {
-            self.read_with(channel, token).await == expected
+            self.read_with_token(channel, token).await == expected
         })
         .await;
     }
 
-    fn client_with(&self, token: TokenSource) -> Client {
+    fn client_with_token(&self, token: TokenSource) -> Client {
         let nodes = || self.secured.cluster.configs.values();
         let config = ClientConfig {
             endpoints: nodes().map(|node| node.listen_client().to_string()).collect(),
@@ -151,11 +151,11 @@ async fn a_token_has_only_the_roles_of_its_own_name() {
     let (bare, good) = (world.without_certificate(follower), issuer.token(json!({})));
     world.wait_for_result("ROLE_MISSING", &bare, &good).await;
     world.give_roles_to_tokens().await;
-    assert_eq!(world.read_with(&bare, &good).await, "ok");
+    assert_eq!(world.read_with_token(&bare, &good).await, "ok");
     let stranger = issuer.token(json!({ "sub": "ops.example" }));
     assert_eq!(
         world
-            .read_with(&world.client_port(follower, "ops"), &stranger)
+            .read_with_token(&world.client_port(follower, "ops"), &stranger)
             .await,
         "ROLE_MISSING"
     );
@@ -228,7 +228,7 @@ async fn a_token_needs_the_required_claims_and_an_expired_one_is_audited_by_name
         ("exp", json!(now_s() - 1), "TOKEN_EXPIRED"),
     ] {
         assert_eq!(
-            world.read_with(&channel, &token(claim, value)).await,
+            world.read_with_token(&channel, &token(claim, value)).await,
             result,
             "{claim}"
         );
@@ -279,7 +279,7 @@ async fn none_refuses_a_person_in_every_realm_and_spelling() {
     let refusal = world.access(1, "ops").stop_caller(stop).await.unwrap_err();
     assert_eq!(refusal.code(), Code::InvalidArgument);
     refuse("token:people:ann@shop").await.unwrap();
-    assert_eq!(world.read_with(&channel, &ann).await, "ROLE_MISSING");
+    assert_eq!(world.read_with_token(&channel, &ann).await, "ROLE_MISSING");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -322,7 +322,7 @@ async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_ce
         ("signature", forged.clone()),
     ];
     for (cause, token) in &table {
-        assert_eq!(world.read_with(&channel, token).await, *cause);
+        assert_eq!(world.read_with_token(&channel, token).await, *cause);
     }
     eventually("each cause is in the audit log", || async {
         let log = world.audit_log().await;
@@ -341,7 +341,7 @@ async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_ce
 }
 
 async fn check_flood(world: &AccessCluster, channel: &Channel, issuer: &Issuer, [good, forged]: [&str; 2]) {
-    let flood = futures::future::join_all((0..500).map(|_| world.read_with(channel, forged))).await;
+    let flood = futures::future::join_all((0..500).map(|_| world.read_with_token(channel, forged))).await;
     assert!(
         flood
             .iter()
@@ -349,9 +349,12 @@ async fn check_flood(world: &AccessCluster, channel: &Channel, issuer: &Issuer, 
             .count()
             > 250
     );
-    assert_eq!(world.read_with(channel, good).await, "ok");
+    assert_eq!(world.read_with_token(channel, good).await, "ok");
     let new = issuer.token(json!({ "jti": 2 }));
-    assert_eq!(world.read_with(&world.without_certificate(1), &new).await, "ok");
+    assert_eq!(
+        world.read_with_token(&world.without_certificate(1), &new).await,
+        "ok"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -373,7 +376,7 @@ async fn keys_outlast_an_outage_and_end_with_their_withdrawal() {
 
     *issuer.keys.lock() = "<h1>Bad Gateway</h1>".into();
     eventually("the alarm is raised", || async {
-        assert_ne!(world.read_with(&channel, &new).await, "ok");
+        assert_ne!(world.read_with_token(&channel, &new).await, "ok");
         world
             .alarms(1)
             .await
@@ -383,7 +386,7 @@ async fn keys_outlast_an_outage_and_end_with_their_withdrawal() {
     .await;
     assert_eq!(
         world
-            .read_with(&channel, &issuer.token(json!({ "jti": 2 })))
+            .read_with_token(&channel, &issuer.token(json!({ "jti": 2 })))
             .await,
         "ok"
     );
@@ -413,7 +416,7 @@ async fn the_client_goes_on_with_a_renewed_token_and_never_calls_without_one() {
     world.give_roles_to_tokens().await;
     let options = CallOptions::default();
     let file = world.secured.write("token", "");
-    let client = world.client_with(TokenSource::file(&file)).gathering();
+    let client = world.client_with_token(TokenSource::file(&file)).gathering();
     let sign_up = async || client.create_account(create("bob@example.com"), &options).await;
     assert!(
         sign_up()
@@ -433,7 +436,7 @@ async fn the_client_goes_on_with_a_renewed_token_and_never_calls_without_one() {
             .is_err()
     );
 
-    let client = world.client_with(TokenSource::supplier(move || {
+    let client = world.client_with_token(TokenSource::supplier(move || {
         Ok(issuer.token(json!({ "exp": now_s() + 4 })))
     }));
     let watch = v1::WatchAccountsRequest {
@@ -584,7 +587,7 @@ async fn a_watch_waits_for_a_token_as_for_a_node() {
     let expired = issuer.token(json!({ "exp": 1 }));
     let outage: Arc<Mutex<Vec<Result<String, String>>>> = Arc::default();
     let given = Arc::clone(&outage);
-    let client = world.client_with(TokenSource::supplier(move || {
+    let client = world.client_with_token(TokenSource::supplier(move || {
         let next = given.lock().pop();
         next.unwrap_or_else(|| Ok(issuer.token(json!({ "exp": now_s() + 4 }))))
     }));

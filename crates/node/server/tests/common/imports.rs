@@ -1,4 +1,4 @@
-//! Imports with any options.
+//! A test helper that imports accounts with any import options.
 
 use holdfast_wire::v1;
 use holdfast_wire::v1::account_service_client::AccountServiceClient;

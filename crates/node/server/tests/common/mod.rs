@@ -266,7 +266,7 @@ pub(crate) fn create(email: &str) -> v1::CreateAccountRequest {
 }
 
 /// A request for a code that sets the password of the account with the address `ann@example.com`.
-pub(crate) fn code_for_a_password(name: &str) -> v1::CreateVerificationCodeRequest {
+pub(crate) fn password_code_request(name: &str) -> v1::CreateVerificationCodeRequest {
     v1::CreateVerificationCodeRequest {
         name: name.into(),
         identifier: Some(v1::IdentifierReference {

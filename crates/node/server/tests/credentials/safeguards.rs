@@ -6,10 +6,10 @@ use holdfast_wire::v1::credential::Value;
 use holdfast_wire::v1::record_login_request::Used;
 use tonic::Status;
 
-use super::{add_credential, create_ann, hash_of, login_record_for, record_login, with_an_account};
+use super::{add_credential, create_ann, hash_of, login_record_for, record_login, start_with_account};
 use crate::common::imports::import_all;
 use crate::common::stored::stopped_at_level;
-use crate::common::{Cluster, code_for_a_password, create, eventually, reason, request_id};
+use crate::common::{Cluster, create, eventually, password_code_request, reason, request_id};
 
 fn passkey(raw_id: &str) -> v1::Passkey {
     v1::Passkey {
@@ -44,12 +44,12 @@ async fn create_bob(cluster: &Cluster) -> String {
 /// Anyone can request any number of reset links. The newest works, and no older one does after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_one_of_many_links_sets_the_password() {
-    let (cluster, name) = with_an_account().await;
+    let (cluster, name) = start_with_account().await;
     let mut identifiers = cluster.identifiers(cluster.follower());
     let mut codes = Vec::new();
     for _ in 0..34 {
         let created = identifiers
-            .create_verification_code(code_for_a_password(&name))
+            .create_verification_code(password_code_request(&name))
             .await;
         codes.push(created.unwrap().into_inner().code);
     }
@@ -104,7 +104,7 @@ async fn only_one_of_many_links_sets_the_password() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
-    let (cluster, ann) = with_an_account().await;
+    let (cluster, ann) = start_with_account().await;
     let mut credentials = cluster.credentials(2);
     let whole = v1::Passkey {
         backup_eligible: Some(true),
@@ -210,7 +210,7 @@ async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
             .unwrap_err(),
         cluster
             .identifiers(1)
-            .create_verification_code(code_for_a_password(&ann))
+            .create_verification_code(password_code_request(&ann))
             .await
             .unwrap_err(),
         find_by_passkey(&cluster, "shared").await.unwrap_err(),

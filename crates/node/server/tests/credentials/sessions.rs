@@ -13,8 +13,9 @@ use crate::items::item;
 const REALM: &str = "realms/default";
 const ANN: &str = "realms/default/accounts/ann";
 
-/// Ann with a password and recovery codes. Returns a successful login with both.
-async fn with_ann(api: &Api) -> Value {
+/// Gives the account `ann` a password and recovery codes. Returns the request for a successful
+/// login with both.
+async fn create_ann_login(api: &Api) -> Value {
     let sessions = json!({ "itemsMax": 2, "valueBytesMax": 8, "defaultTtl": "60s", "uniqueKeys": true });
     api.set_rule(REALM, "collections", json!({ "sessions": sessions }))
         .await;
@@ -58,7 +59,7 @@ async fn list_credentials(api: &Api) -> Value {
 async fn a_login_and_its_session_are_one_change() {
     let cluster = Cluster::started(3).await;
     let api = Api::of(&cluster, cluster.follower());
-    let login = with_ann(&api).await;
+    let login = create_ann_login(&api).await;
     let first = with_fields(&login, &[("requestId", request_id().into())]);
     let done = api.ok("CompleteLogin", first.clone()).await;
     let session = api
@@ -95,7 +96,7 @@ async fn a_login_and_its_session_are_one_change() {
 async fn a_failure_counts_whatever_its_session_is_and_stores_none() {
     let cluster = Cluster::started(1).await;
     let api = Api::of(&cluster, 1);
-    let login = with_ann(&api).await;
+    let login = create_ann_login(&api).await;
     api.set_rule(REALM, "loginFailuresMax", json!(4)).await;
     api.set_rule(REALM, "share", json!({ "storedBytesMax": 1 })).await;
     let failure = with_fields(&login, &[("result", "LOGIN_RESULT_FAILURE".into())]);
@@ -111,7 +112,7 @@ async fn a_failure_counts_whatever_its_session_is_and_stores_none() {
         assert!(done["sessionEtag"].is_null());
     }
     assert_eq!(api.get(ANN, "sessions/s").await, "ITEM_NOT_FOUND");
-    // The lock has changed nothing else.
+    // Locking the account has changed none of its other fields.
     let account = api.ok("GetAccount", json!({ "name": ANN })).await["account"].take();
     assert_eq!(account["identifiers"][0]["value"], "ann@example.com");
 }
@@ -120,7 +121,7 @@ async fn a_failure_counts_whatever_its_session_is_and_stores_none() {
 async fn a_refused_login_uses_up_nothing_and_stores_nothing() {
     let cluster = Cluster::started(1).await;
     let api = Api::of(&cluster, 1);
-    let login = with_ann(&api).await;
+    let login = create_ann_login(&api).await;
     let bob = api.account(REALM, "bob").await;
     api.put(&bob, "sessions/taken", 1).await;
     let before = list_credentials(&api).await;
@@ -185,7 +186,7 @@ fn sealed_rows(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
 async fn a_passwords_last_use_follows_it_although_a_login_leaves_its_row_alone() {
     let cluster = Cluster::started(1).await;
     let api = Api::of(&cluster, 1);
-    let login = with_fields(&with_ann(&api).await, &[("recoveryCode", Value::Null)]);
+    let login = with_fields(&create_ann_login(&api).await, &[("recoveryCode", Value::Null)]);
     let last_use = async |account: &str| {
         let mut listed = api.ok("ListCredentials", json!({ "name": account })).await;
         listed["credentials"][0]["lastUseTime"].take()
@@ -230,7 +231,7 @@ async fn no_session_is_stored_while_the_upgrade_can_be_undone() {
     }
     cluster.wait_ready().await;
     let api = Api::of(&cluster, cluster.follower());
-    let login = with_ann(&api).await;
+    let login = create_ann_login(&api).await;
     for node in 1..=3 {
         let refused = Api::of(&cluster, node)
             .fails("CompleteLogin", login.clone())

@@ -100,7 +100,7 @@ async fn a_slide_writes_one_row_and_a_late_copy_does_nothing() {
         assert_eq!(seconds_between(&check["checkTime"], &again["checkTime"]), 16);
     }
     assert_eq!(count_rows(&cluster, RowKind::Request), records);
-    // The inventory still has the revision of the login.
+    // The account's item inventory still has the revision that the login gave it.
     let shortened = api
         .ok("UpdateItem", json!({ "name": name_of("a"), "ttl": "1s" }))
         .await;

@@ -70,7 +70,7 @@ async fn a_key_is_free_once_its_item_is_dead_and_the_pass_spares_the_next_owner(
         ),
     ] {
         let (cluster, api) = start_cluster(1).await;
-        // These items postpone the cleanup.
+        // These extra items delay the cleanup that removes old item rows.
         api.put_many(ANN, "notes", 300).await;
         api.put(ANN, "keys/k", 1).await;
         assert_taken(&api, BOB, "keys/k").await;

@@ -103,7 +103,7 @@ async fn a_legal_hold_keeps_what_is_replaced_or_removed_until_it_is_lifted() {
     assert_eq!(api.list(ANN, "-", "").await, ["a=4"]);
     api.ok("LiftLegalHold", case).await;
     assert!(api.list(ANN, "_held", "").await.is_empty());
-    // The item, and the copy for retries of the take.
+    // Two rows must go: the item, and the copy that is kept for retries of TakeItem.
     eventually("the kept rows are gone", async || {
         count_rows(&cluster, RowKind::Item) == 2
     })

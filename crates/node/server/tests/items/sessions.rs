@@ -166,7 +166,8 @@ async fn only_the_listed_events_end_sessions_and_their_stamp() {
             ends.then_some("SESSION_STAMP_OUTDATED"),
             "{calls:?}"
         );
-        // The first session after an end must be valid, and must not revive the ended ones.
+        // The first login after sessions were ended must be valid, and must not revive the ended
+        // sessions.
         api.log_in(&a, &format!("next{at}")).await;
         assert!(api.has_session(&a, &format!("next{at}")).await);
         assert_eq!(api.has_session(&a, &key).await, !ends, "{calls:?}");

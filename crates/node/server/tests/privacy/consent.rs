@@ -31,7 +31,7 @@ async fn a_key_lasts_as_long_as_the_consent_and_never_comes_again() {
     let (first, mail) = (api.keys(ANN, "ads").await, api.keys(ANN, "mail").await);
     assert!(first.len() == 1 && first != mail);
 
-    // Consent to a new text keeps the key.
+    // Consenting to a new version of the text keeps the purpose's key.
     api.record_consent(ANN, "ads", "GRANTED").await;
     assert_eq!(api.keys(ANN, "ads").await, first);
     api.ok(
@@ -103,7 +103,8 @@ async fn a_merge_creates_and_destroys_keys_as_the_latest_decision_would() {
         assert_ne!(&api.keys(ANN, purpose).await[0], lost, "{purpose}");
     }
 
-    // The survivor's later withdrawal destroys the key that arrives.
+    // The surviving account withdrew its consent later, which destroys the key that the merge
+    // brings.
     api.record_consent(ANN, "mail", "WITHDRAWN").await;
     api.ok("MergeAccounts", merge).await;
     api.record_consent(ANN, "mail", "GRANTED").await;

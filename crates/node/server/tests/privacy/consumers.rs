@@ -41,7 +41,7 @@ async fn a_cursor_counts_only_up_to_the_first_purge_that_its_stream_lacks() {
     let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let only_new = json!({ "kinds": ["CHANGE_KIND_CREATED"] });
     let mut filtered = api.consume(REALM, "filtered", only_new.clone()).await;
-    // A start without the cursor is harmless as long as no account was purged.
+    // A consumer may restart without its cursor as long as no account was purged.
     for _ in 0..2 {
         assert!(!catch_up(api, &mut api.consume(REALM, "lake", json!({})).await).await);
     }

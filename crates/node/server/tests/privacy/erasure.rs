@@ -29,7 +29,10 @@ async fn a_member_that_is_down_keeps_an_erasure_from_being_clean() {
     let api = Api::of(&world.cluster, leader);
     api.rename(ANN, "zq9-name", "zq9-reason").await;
     api.rename(BOB, "zq9-stays", "zq9-why").await;
-    eventually("all have it", async || world.disks_with("zq9-why").len() == 3).await;
+    eventually("all have it", async || {
+        world.nodes_storing_text("zq9-why").len() == 3
+    })
+    .await;
     world.cluster.stop(absent).await;
     assert_eq!(
         api.fails("GetErasureReceipt", json!({ "name": ANN })).await,
@@ -54,7 +57,7 @@ async fn a_member_that_is_down_keeps_an_erasure_from_being_clean() {
         ("zq9-stays", 3),
         ("zq9-why", 3),
     ] {
-        assert_eq!(world.disks_with(text).len(), nodes, "{text}");
+        assert_eq!(world.nodes_storing_text(text).len(), nodes, "{text}");
     }
 }
 
@@ -69,7 +72,7 @@ async fn one_pass_comes_by_itself_for_all_erasures_so_far() {
         world.api.fails("GetErasureReceipt", json!({ "name": ANN })).await,
         "ROOT_KEY_MISSING"
     );
-    assert_eq!(world.disks_with("zq9-ann"), [1]);
+    assert_eq!(world.nodes_storing_text("zq9-ann"), [1]);
     world.cluster.stop(1).await;
     world.cluster.configs.get_mut(&1).unwrap().erasure.pass_after_s = 1;
     world.cluster.start(1).await;
@@ -79,7 +82,7 @@ async fn one_pass_comes_by_itself_for_all_erasures_so_far() {
     })
     .await;
     assert_eq!(parse_u64(&api.privacy().await["erasures"]["cleanNumber"]), 2);
-    assert!(world.disks_with("zq9-").is_empty());
+    assert!(world.nodes_storing_text("zq9-").is_empty());
 }
 
 #[tokio::test]
@@ -155,10 +158,10 @@ async fn an_alarm_says_what_keeps_an_erasure_in_the_files_for_three_days() {
         api.privacy().await["members"][0]["privacy"]["passObstacle"].is_string()
     })
     .await;
-    assert_eq!(world.disks_with("zq9-ann"), [1]);
+    assert_eq!(world.nodes_storing_text("zq9-ann"), [1]);
     drop(view);
     eventually("the warning ends", async || !api.has_alarm("ERASURE_LATE").await).await;
-    assert!(world.disks_with("zq9-ann").is_empty());
+    assert!(world.nodes_storing_text("zq9-ann").is_empty());
 }
 
 #[tokio::test]
@@ -169,7 +172,7 @@ async fn an_erasure_is_final_once_the_place_has_nothing_from_before_it() {
     cluster.configs.get_mut(&1).unwrap().backup = Some(BackupSection {
         place: world.folder.path().display().to_string(),
         log_interval_seconds: 1,
-        // Only the test deletes files.
+        // Keep backups indefinitely, so that only the test deletes files.
         keep_days: 0,
         ..BackupSection::default()
     });
@@ -183,7 +186,7 @@ async fn an_erasure_is_final_once_the_place_has_nothing_from_before_it() {
         .folder
         .path()
         .join(format!("log-{}", cluster.configs[&1].cluster.id));
-    // A file's name begins with its first entry.
+    // The name of an archive file begins with the index of its first log entry.
     let files = || {
         let files = std::fs::read_dir(&log).unwrap().map(|file| file.unwrap().path());
         let first =

@@ -19,7 +19,7 @@ use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{AccountId, AccountState, Actor, Caller, Clock, ClusterId, Millis, ShardId, SplitMix64};
 use uuid::Uuid;
 
-use super::HoursAhead;
+use super::ClockAhead;
 use super::site::{LedgerCluster, account_name};
 
 const PEOPLE: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -149,27 +149,32 @@ struct History {
     moments: Vec<ClusterState>,
     /// For each cluster: whether it has served.
     has_served: BTreeMap<String, bool>,
-    /// The clusters that were restored with a purpose, so that no later restore may ask about them.
+    /// The clusters whose role the operator has already stated in a restore, so no later restore
+    /// may ask about them.
     answered: BTreeSet<String>,
     places: BTreeSet<PathBuf>,
     /// For each person, the representative of all people with whom a serving cluster has ever
     /// merged them.
     groups: Vec<usize>,
-    /// The people whose deletion or purge a serving cluster was asked for.
+    /// The people for whom a serving cluster has received a deletion or purge request.
     erased: BTreeSet<usize>,
     purged: BTreeSet<usize>,
 }
 
 impl History {
-    fn below(&mut self, bound: usize) -> usize {
+    fn random_below(&mut self, bound: usize) -> usize {
         self.random.below(bound as u64) as usize
     }
 
     /// Makes some changes, and records them as the leader would.
     async fn make_changes(&mut self, cluster: &ClusterState, counts: bool) {
         let mut state = cluster.open().await;
-        for _ in 0..self.below(5) {
-            let (who, other, kind) = (self.below(PEOPLE.len()), self.below(4), self.below(10));
+        for _ in 0..self.random_below(5) {
+            let (who, other, kind) = (
+                self.random_below(PEOPLE.len()),
+                self.random_below(4),
+                self.random_below(10),
+            );
             let case_reference = "case".to_owned();
             let operation = match kind {
                 0 | 1 => Operation::Delete { etag: None },
@@ -240,10 +245,13 @@ impl History {
         purpose: Option<Purpose>,
         counts: bool,
     ) -> Option<ClusterState> {
-        let (at, number) = (self.below(self.moments.len()), self.has_served.len() as u128);
+        let (at, number) = (
+            self.random_below(self.moments.len()),
+            self.has_served.len() as u128,
+        );
         let from = self.moments[at].clone();
         let is_new_place = purpose == Some(Purpose::Copy)
-            || (purpose.is_some() && !self.is_side_by_side && self.below(2) == 0);
+            || (purpose.is_some() && !self.is_side_by_side && self.random_below(2) == 0);
         let place = if is_new_place {
             self.folder.path().join(number.to_string())
         } else {
@@ -288,7 +296,11 @@ impl History {
         made: &ClusterState,
     ) -> Result<(), BackupError> {
         // The backup locations of copies and earlier generations do no harm, but are not needed.
-        let others = self.places.clone().into_iter().filter(|_| self.below(4) == 0);
+        let others = self
+            .places
+            .clone()
+            .into_iter()
+            .filter(|_| self.random_below(4) == 0);
         let places = [from.place.clone()]
             .into_iter()
             .chain(others)
@@ -394,7 +406,7 @@ impl History {
         let mut judged = 0;
         for _ in 0..6 {
             self.make_changes(&live, true).await;
-            let (purpose, counts) = match self.below(8) {
+            let (purpose, counts) = match self.random_below(8) {
                 0 => (Some(Purpose::Copy), false),
                 1 => (None, false),
                 2 | 3 => (None, true),
@@ -421,7 +433,7 @@ impl History {
 
 #[tokio::test]
 async fn no_history_of_restores_brings_anyone_back_or_erases_anyone_else() {
-    let mut site = LedgerCluster::with(&PEOPLE).await;
+    let mut site = LedgerCluster::with_accounts(&PEOPLE).await;
     let first = site.save_state().await;
     site.cluster.stop(1).await;
     let count = std::env::var("HOLDFAST_HISTORIES").map_or(120, |count| count.parse().unwrap());
@@ -432,7 +444,7 @@ async fn no_history_of_restores_brings_anyone_back_or_erases_anyone_else() {
         let mut history = History {
             random: SplitMix64::new(seed),
             folder,
-            now: HoursAhead(0).now(),
+            now: ClockAhead(0).now(),
             is_side_by_side: seed % 3 == 0,
             told: vec![format!("seed {seed}")],
             moments: Vec::new(),

@@ -68,12 +68,15 @@ async fn secrets_are_sealed_once_every_member_has_the_root_key() {
         world.restart_with(id, Some("root.key")).await;
     }
     Api::of(&world.cluster, 3).add_secret(BOB, "zq9bob").await;
-    eventually("all have it", async || world.disks_with("zq9bob").len() == 3).await;
+    eventually("all have it", async || {
+        world.nodes_storing_text("zq9bob").len() == 3
+    })
+    .await;
 
     let api = world.restart_with(3, Some("root.key")).await;
     api.wait_until_sealed(1).await;
     api.compact_erasures().await;
-    assert!(world.disks_with("zq9").is_empty() && world.disks_with("987654321").is_empty());
+    assert!(world.nodes_storing_text("zq9").is_empty() && world.nodes_storing_text("987654321").is_empty());
     assert_eq!(api.has_secret(ANN, "zq9ann").await, Ok(true));
     assert_eq!(api.has_secret(BOB, "zq9bob").await, Ok(true));
     assert_eq!(api.get(ANN, "notes/a").await, "987654321");
@@ -87,7 +90,7 @@ async fn secrets_are_sealed_once_every_member_has_the_root_key() {
 async fn a_node_without_the_root_key_says_so_and_loses_nothing() {
     let mut world = PrivacyCluster::new(1, true).await;
     world.api.add_secret(ANN, "zq9ann").await;
-    assert!(world.disks_with("zq9ann").is_empty());
+    assert!(world.nodes_storing_text("zq9ann").is_empty());
     key_file::create(&world.folder.path().join("wrong.key")).unwrap();
     for file in [None, Some("wrong.key"), Some("later.key")] {
         let api = world.restart_with(1, file).await;
@@ -111,7 +114,7 @@ async fn a_node_without_the_root_key_says_so_and_loses_nothing() {
         api.has_secret(ANN, "zq9ann").await == Ok(true)
     })
     .await;
-    assert!(world.disks_with("zq9").is_empty());
+    assert!(world.nodes_storing_text("zq9").is_empty());
 }
 
 #[tokio::test]

@@ -32,11 +32,11 @@ impl LedgerCluster {
 
 #[tokio::test]
 async fn lost_and_damaged_files_are_written_again() {
-    let mut site = LedgerCluster::with(&["ann", "bob"]).await;
+    let mut site = LedgerCluster::with_accounts(&["ann", "bob"]).await;
     let before = site.save_state().await;
     for name in [ANN, BOB] {
         site.api().erase(name).await;
-        site.record().await;
+        site.wait_for_ledger().await;
     }
     let harms: [fn(&Path); 3] = [
         |file| fs::remove_file(file).unwrap(),
@@ -49,11 +49,12 @@ async fn lost_and_damaged_files_are_written_again() {
             matches!(before.doubt(&[]).await, Some(LedgerProblem::Gaps(_))),
             "{round}"
         );
-        // A new entry saves waiting for the next interval.
+        // A new ledger entry triggers a copy at once, so the test need not wait for the next
+        // interval.
         let api = site.api();
         api.erase(&api.account(REALM, &format!("other-{round}")).await)
             .await;
-        site.record().await;
+        site.wait_for_ledger().await;
         assert_eq!(before.doubt(&[]).await, None, "{round}");
     }
     let (_, repeated) = before.restore(RestoreChoices::default()).await;
@@ -62,16 +63,16 @@ async fn lost_and_damaged_files_are_written_again() {
 
 #[tokio::test]
 async fn a_cluster_that_was_put_back_warns_and_can_be_recovered() {
-    let mut site = LedgerCluster::with(&["ann", "bob"]).await;
+    let mut site = LedgerCluster::with_accounts(&["ann", "bob"]).await;
     let before = site.save_state().await;
     site.api().erase(ANN).await;
-    site.record().await;
+    site.wait_for_ledger().await;
     site.cluster.stop(1).await;
     let ledger = read_files(&site.ledger());
 
     let mut back = site;
     back.cluster.disks.insert(1, before.disk());
-    back.run().await;
+    back.start_node().await;
     back.wait_for_alarm("erased people are back").await;
     // This purge gets the same number as the other purge in the ledger.
     back.api().erase(BOB).await;
@@ -85,7 +86,7 @@ async fn a_cluster_that_was_put_back_warns_and_can_be_recovered() {
     assert_eq!(recovered.states(&["ann", "bob"]).await, ["gone", "gone"]);
 
     // No ledger has the second purge, so an older backup would bring Bob back.
-    recovered.record().await;
+    recovered.wait_for_ledger().await;
     assert!(matches!(before.doubt(&[]).await, Some(LedgerProblem::Gaps(_))));
     assert_eq!(before.doubt(&[(recovered.id, false)]).await, None);
     assert_eq!(forked.doubt(&[]).await, None);
@@ -94,21 +95,21 @@ async fn a_cluster_that_was_put_back_warns_and_can_be_recovered() {
 #[tokio::test]
 async fn a_second_founding_leaves_the_ledger_of_the_first_alone() {
     for has_entries in [false, true] {
-        let mut first = LedgerCluster::with(&["ann"]).await;
+        let mut first = LedgerCluster::with_accounts(&["ann"]).await;
         if has_entries {
             first.api().erase(ANN).await;
         }
-        first.record().await;
+        first.wait_for_ledger().await;
         first.cluster.stop(1).await;
 
-        let mut second = LedgerCluster::with(&[]).await;
+        let mut second = LedgerCluster::with_accounts(&[]).await;
         // The ledger appears in the backup location after the bootstrap, as when a mount comes
         // back.
         second.cluster.stop(1).await;
         fs::remove_dir_all(second.ledger()).unwrap();
         fs::rename(first.ledger(), second.ledger()).unwrap();
         let mut ledger = read_files(&second.ledger());
-        second.run().await;
+        second.start_node().await;
         for id in ["cem", "dan"] {
             second.api().erase(&second.api().account(REALM, id).await).await;
         }
@@ -129,14 +130,14 @@ async fn a_second_founding_leaves_the_ledger_of_the_first_alone() {
 
 #[tokio::test]
 async fn a_key_also_encrypts_the_files_from_before() {
-    let mut site = LedgerCluster::with(&["ann"]).await;
+    let mut site = LedgerCluster::with_accounts(&["ann"]).await;
     let before = site.save_state().await;
     site.api().erase(ANN).await;
-    site.record().await;
+    site.wait_for_ledger().await;
     let (file, text) = (site.place.path().join("ledger.key"), "ab".repeat(32));
     let keys = Keys::from(Key::parse(&text).unwrap());
     assert_eq!(
-        before.later(&[], &keys).await.doubt(true),
+        before.later_erasures(&[], &keys).await.doubt(true),
         Some(LedgerProblem::Unencrypted)
     );
 
@@ -144,7 +145,7 @@ async fn a_key_also_encrypts_the_files_from_before() {
     site.cluster.configs.get_mut(&1).unwrap().erasure.ledger_key_file = Some(file.clone());
     site.save_state().await;
     eventually("it is encrypted", async || {
-        before.later(&[], &keys).await.entries.len() == 1
+        before.later_erasures(&[], &keys).await.entries.len() == 1
     })
     .await;
     assert!(
@@ -158,9 +159,9 @@ async fn a_key_also_encrypts_the_files_from_before() {
 
 #[tokio::test]
 async fn entries_that_the_place_has_lost_do_not_count_as_recorded() {
-    let site = LedgerCluster::with(&["ann", "bob"]).await;
+    let site = LedgerCluster::with_accounts(&["ann", "bob"]).await;
     site.api().erase(ANN).await;
-    site.record().await;
+    site.wait_for_ledger().await;
     let other =
         json!({ "ancestors": [], "inherited": 0, "last": 0, "last_stamp": 0, "time_ms": 1, "origin": "00" });
     fs::remove_dir_all(site.ledger()).unwrap();
@@ -174,16 +175,16 @@ async fn entries_that_the_place_has_lost_do_not_count_as_recorded() {
 
 #[tokio::test]
 async fn erasures_of_the_old_cluster_after_a_restore_raise_an_alarm() {
-    let mut old = LedgerCluster::with(&["ann", "bob", "cem"]).await;
+    let mut old = LedgerCluster::with_accounts(&["ann", "bob", "cem"]).await;
     let before = old.save_state().await;
     old.run_script("purge bob").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     let (mut new, _) = before.restore(RestoreChoices::default()).await;
-    new.record().await;
+    new.wait_for_ledger().await;
     assert!(!new.api().has_alarm("ERASURE_LATE").await);
 
     old.run_script("purge ann").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     let saved = new.save_state().await;
     new.wait_for_alarm(&format!("--erasures-of {}", old.id)).await;
     let choices = RestoreChoices {
@@ -191,23 +192,23 @@ async fn erasures_of_the_old_cluster_after_a_restore_raise_an_alarm() {
         ..RestoreChoices::default()
     };
     let (mut mended, _) = saved.restore(choices).await;
-    mended.record().await;
+    mended.wait_for_ledger().await;
     assert_eq!(mended.states(&["ann"]).await, ["gone"]);
     assert!(!mended.api().has_alarm("ERASURE_LATE").await);
 
-    // Every earlier cluster counts, not only the last.
+    // A restore needs the ledgers of all earlier clusters, not only that of the last one.
     old.run_script("purge cem").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     mended.restart_after(0).await;
     mended.wait_for_alarm(&format!("--erasures-of {}", old.id)).await;
 }
 
 #[tokio::test]
 async fn the_lost_ledger_of_a_successor_is_a_gap() {
-    let before = LedgerCluster::with(&["ann"]).await.save_state().await;
+    let before = LedgerCluster::with_accounts(&["ann"]).await.save_state().await;
     let (mut new, _) = before.restore(RestoreChoices::default()).await;
     new.run_script("purge ann").await;
-    new.record().await;
+    new.wait_for_ledger().await;
     let reserved = new.place.path().join(format!("founding-{}", new.id));
     eventually("the place is reserved", async || reserved.exists()).await;
     new.cluster.stop(1).await;
@@ -235,22 +236,22 @@ async fn the_lost_ledger_of_a_successor_is_a_gap() {
 async fn backups_of_each_generation_miss_the_erasures_of_a_cluster_that_was_put_back() {
     // The cluster's own history becomes as long as the ledger, or longer.
     for purged in [&["bob"][..], &["bob", "cem"]] {
-        let mut first = LedgerCluster::with(&["ann", "bob", "cem"]).await;
+        let mut first = LedgerCluster::with_accounts(&["ann", "bob", "cem"]).await;
         let oldest = first.save_state().await;
         let (mut site, _) = oldest.restore(RestoreChoices::default()).await;
-        site.record().await;
+        site.wait_for_ledger().await;
         let before = site.save_state().await;
         site.api().erase(ANN).await;
-        site.record().await;
+        site.wait_for_ledger().await;
         site.cluster.stop(1).await;
         site.cluster.disks.insert(1, before.disk());
-        site.run().await;
+        site.start_node().await;
         for id in purged {
             site.api().erase(&format!("{REALM}/accounts/{id}")).await;
         }
         let forked = site.save_state().await;
         let (mut recovered, _) = forked.restore(RestoreChoices::default()).await;
-        recovered.record().await;
+        recovered.wait_for_ledger().await;
         for doubt in [before.doubt(&[]).await, oldest.doubt(&[(site.id, true)]).await] {
             assert!(
                 matches!(doubt, Some(LedgerProblem::Gaps(_))),

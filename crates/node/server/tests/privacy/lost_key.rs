@@ -18,7 +18,8 @@ fn passkey(account: &str) -> Value {
 }
 
 impl PrivacyCluster {
-    /// Puts another key into the file. Returns the request that gives up the secrets.
+    /// Overwrites the root key file with another key. Returns the GiveUpSecrets request for the
+    /// lost key.
     async fn lose_root_key(&self) -> Value {
         let file = self.folder.path().join("root.key");
         std::fs::remove_file(&file).unwrap();
@@ -138,7 +139,7 @@ async fn nobody_is_active_with_fewer_factors() {
     .await;
     let cem = format!("{REALM}/accounts/cem");
     api.record_consent(&cem, "ads", "GRANTED").await;
-    // So many accounts need more than one step.
+    // With this many accounts, deleting the secrets takes more than one step.
     let mut many = Vec::new();
     for number in 0..140 {
         many.push(api.account(REALM, &format!("user-{number}")).await);

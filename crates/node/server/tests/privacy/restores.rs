@@ -17,7 +17,7 @@ pub(super) const MONTH_HOURS: u64 = 31 * 24;
 
 impl LedgerCluster {
     /// Creates a realm, and returns the name of its only account.
-    pub(super) async fn realm(&self, id: &str) -> String {
+    pub(super) async fn create_realm(&self, id: &str) -> String {
         let name = format!("realms/{id}");
         self.api()
             .ok("CreateRealm", json!({ "realm": { "name": name } }))
@@ -34,8 +34,11 @@ impl LedgerCluster {
 #[tokio::test]
 async fn deletions_their_undoing_and_holds_are_repeated() {
     let all = ["ann", "bob", "cem", "dan", "eve"];
-    let mut old = LedgerCluster::with(&all).await;
-    let (closed, reopened) = (old.realm("closed").await, old.realm("reopened").await);
+    let mut old = LedgerCluster::with_accounts(&all).await;
+    let (closed, reopened) = (
+        old.create_realm("closed").await,
+        old.create_realm("reopened").await,
+    );
     old.delete_realm("reopened").await;
     old.run_script("delete bob, delete cem, hold dan, delete dan")
         .await;
@@ -46,7 +49,7 @@ async fn deletions_their_undoing_and_holds_are_repeated() {
     old.api()
         .ok("UndeleteRealm", json!({ "name": "realms/reopened" }))
         .await;
-    old.record().await;
+    old.wait_for_ledger().await;
 
     let (mut new, repeated) = before.restore(RestoreChoices::default()).await;
     assert_eq!(
@@ -84,14 +87,14 @@ async fn deletions_their_undoing_and_holds_are_repeated() {
 #[tokio::test]
 async fn deletions_and_holds_follow_the_person_through_merges() {
     let all = ["a1", "a2", "b1", "b2", "c1", "c2", "d1", "d2", "e1", "e2"];
-    let mut old = LedgerCluster::with(&all).await;
+    let mut old = LedgerCluster::with_accounts(&all).await;
     old.run_script("merge b1 b2, merge c1 c2, hold c1, merge d1 d2, delete d1")
         .await;
     let before = old.save_state().await;
     old.run_script("merge a1 a2, delete a1, unmerge b2, delete b1, lift c1, unmerge c2, delete c2")
         .await;
     old.run_script("unmerge d2, merge e1 e2, hold e1").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     let (new, _) = before.restore(RestoreChoices::default()).await;
     let expected = "pending pending pending active active pending pending active held held";
     assert_eq!(new.states(&all).await.join(" "), expected);
@@ -100,11 +103,11 @@ async fn deletions_and_holds_follow_the_person_through_merges() {
 #[tokio::test]
 async fn a_merge_that_was_undone_does_not_come_back() {
     let all = ["ann", "eve", "bob", "rob"];
-    let mut old = LedgerCluster::with(&all).await;
+    let mut old = LedgerCluster::with_accounts(&all).await;
     old.run_script("merge ann eve, merge bob rob").await;
     let before = old.save_state().await;
     old.run_script("unmerge eve, unmerge rob, merge bob rob").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     let (new, repeated) = before.restore(RestoreChoices::default()).await;
     assert_eq!(new.states(&all).await, ["active"; 4]);
     assert_eq!(repeated.separated, 2);
@@ -112,8 +115,8 @@ async fn a_merge_that_was_undone_does_not_come_back() {
 
 #[tokio::test]
 async fn what_is_spared_stays() {
-    let mut old = LedgerCluster::with(&["ann", "bob", "cem", "dan"]).await;
-    let in_shop = old.realm("shop").await;
+    let mut old = LedgerCluster::with_accounts(&["ann", "bob", "cem", "dan"]).await;
+    let in_shop = old.create_realm("shop").await;
     old.delete_realm("shop").await;
     old.run_script("delete ann, delete bob").await;
     let before = old.save_state().await;
@@ -122,7 +125,7 @@ async fn what_is_spared_stays() {
         old.wait_for_state(id, state).await;
     }
     old.run_script("delete cem").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     old.cluster.stop(1).await;
     let sparing = |spared| RestoreChoices {
         spared,
@@ -145,7 +148,7 @@ async fn what_is_spared_stays() {
     );
     assert_eq!(new.states(&all).await, expected);
     assert_eq!(repeated.due, 0);
-    new.record().await;
+    new.wait_for_ledger().await;
     // The exclusion outlasts the next restore, whichever cluster's state that restore begins with.
     let relatives = &[(old.id, true), (new.id, true)];
     for state in [new.save_state().await, before] {
@@ -163,15 +166,18 @@ async fn what_is_spared_stays() {
 
 #[tokio::test]
 async fn a_wrong_rule_does_not_delete_a_spared_account_again() {
-    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
+    let mut old = LedgerCluster::with_accounts(&["ann", "bob"]).await;
     let rules = json!({ "inactiveAccounts": "172800s", "accountsPerDayMax": 10 });
     old.api().set_rule(REALM, "retention", rules).await;
     let before = old.save_state().await;
     old.run_script("delete bob").await;
     old.restart_after(72).await;
     old.wait_for_state("ann", "pending").await;
-    old.record().await;
-    let (state, later) = (before.state().await, before.later(&[], &Keys::default()).await);
+    old.wait_for_ledger().await;
+    let (state, later) = (
+        before.state().await,
+        before.later_erasures(&[], &Keys::default()).await,
+    );
     let listed = losses(&state.view(), &later).unwrap();
     assert_eq!(
         (listed.len(), listed[ANN].is_by_rule, listed[BOB].is_by_rule),
@@ -195,8 +201,8 @@ async fn a_wrong_rule_does_not_delete_a_spared_account_again() {
 
 #[tokio::test]
 async fn a_pause_leaves_time_to_undo_what_is_due() {
-    let mut old = LedgerCluster::with(&["ann", "bob", "idle"]).await;
-    let in_shop = old.realm("shop").await;
+    let mut old = LedgerCluster::with_accounts(&["ann", "bob", "idle"]).await;
+    let in_shop = old.create_realm("shop").await;
     let rules = json!({ "inactiveAccounts": "864000s", "accountsPerDayMax": 10 });
     old.api().set_rule(REALM, "retention", rules).await;
     old.delete_realm("shop").await;
@@ -225,16 +231,16 @@ async fn a_pause_leaves_time_to_undo_what_is_due() {
 #[tokio::test]
 async fn the_ledgers_of_siblings_and_ancestors_need_a_decision() {
     let all = ["ann", "bob", "cem", "dan"];
-    let mut a = LedgerCluster::with(&all).await;
+    let mut a = LedgerCluster::with_accounts(&all).await;
     let of_a = a.save_state().await;
     a.run_script("purge dan").await;
-    a.record().await;
+    a.wait_for_ledger().await;
     let (mut b, _) = of_a.restore(RestoreChoices::default()).await;
     let (c, _) = of_a.restore(RestoreChoices::default()).await;
-    c.record().await;
+    c.wait_for_ledger().await;
     assert_eq!(b.save_state().await.doubt(&[]).await, None);
     c.run_script("purge ann, delete cem, undelete cem").await;
-    c.record().await;
+    c.wait_for_ledger().await;
     b.run_script("delete cem").await;
     let of_b = b.save_state().await;
     let undecided = |site: &LedgerCluster| Some(LedgerProblem::Undecided(site.id.to_string()));
@@ -246,7 +252,7 @@ async fn the_ledgers_of_siblings_and_ancestors_need_a_decision() {
         Some(LedgerProblem::Unrelated(stranger.to_string()))
     );
     a.run_script("purge bob").await;
-    a.record().await;
+    a.wait_for_ledger().await;
     assert_eq!(of_b.doubt(&[(c.id, true)]).await, undecided(&a));
 
     let relatives = &[(a.id, true), (c.id, true)];
@@ -264,8 +270,8 @@ async fn the_ledgers_of_siblings_and_ancestors_need_a_decision() {
 
 #[tokio::test]
 async fn requests_from_before_the_upgrade_enter_the_ledger_once() {
-    let mut site = LedgerCluster::with(&["ann", "bob", "cem"]).await;
-    site.realm("shop").await;
+    let mut site = LedgerCluster::with_accounts(&["ann", "bob", "cem"]).await;
+    site.create_realm("shop").await;
     site.delete_realm("shop").await;
     site.run_script("delete ann, hold bob").await;
     let mut state = site.save_state().await.state().await;
@@ -290,11 +296,11 @@ async fn requests_from_before_the_upgrade_enter_the_ledger_once() {
 
 #[tokio::test]
 async fn an_earlier_hold_covers_an_account_that_was_merged_in_later() {
-    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
+    let mut old = LedgerCluster::with_accounts(&["ann", "bob"]).await;
     old.run_script("hold ann").await;
     let before = old.save_state().await;
     old.run_script("merge ann bob, delete ann").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     let (new, repeated) = before
         .restore(RestoreChoices {
             hours: MONTH_HOURS,
@@ -307,7 +313,7 @@ async fn an_earlier_hold_covers_an_account_that_was_merged_in_later() {
 
 #[tokio::test]
 async fn the_old_clusters_purge_of_a_spared_account_needs_a_decision() {
-    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
+    let mut old = LedgerCluster::with_accounts(&["ann", "bob"]).await;
     old.run_script("delete ann, delete bob").await;
     let (mut new, _) = old
         .save_state()
@@ -319,10 +325,10 @@ async fn the_old_clusters_purge_of_a_spared_account_needs_a_decision() {
         .await;
     let state = new.save_state().await;
     new.run_script("purge bob").await;
-    new.record().await;
+    new.wait_for_ledger().await;
     old.restart_after(MONTH_HOURS).await;
     old.wait_for_state("ann", "gone").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     let relatives = &[(old.id, true)];
     let sparing = |spared| RestoreChoices {
         relatives,
@@ -338,7 +344,7 @@ async fn the_old_clusters_purge_of_a_spared_account_needs_a_decision() {
 
 #[tokio::test]
 async fn a_sparing_in_a_relative_outlasts_the_restore_that_has_read_it() {
-    let mut old = LedgerCluster::with(&["ann"]).await;
+    let mut old = LedgerCluster::with_accounts(&["ann"]).await;
     old.run_script("delete ann").await;
     let before = old.save_state().await;
     let (sparing, _) = before
@@ -347,7 +353,7 @@ async fn a_sparing_in_a_relative_outlasts_the_restore_that_has_read_it() {
             ..RestoreChoices::default()
         })
         .await;
-    sparing.record().await;
+    sparing.wait_for_ledger().await;
     let (mut next, _) = before
         .restore(RestoreChoices {
             relatives: &[(sparing.id, true)],
@@ -357,7 +363,7 @@ async fn a_sparing_in_a_relative_outlasts_the_restore_that_has_read_it() {
     let state = next.save_state().await;
     old.restart_after(MONTH_HOURS).await;
     old.wait_for_state("ann", "gone").await;
-    old.record().await;
+    old.wait_for_ledger().await;
     let choices = RestoreChoices {
         relatives: &[(old.id, true)],
         hours: MONTH_HOURS,
@@ -369,11 +375,11 @@ async fn a_sparing_in_a_relative_outlasts_the_restore_that_has_read_it() {
 
 #[tokio::test]
 async fn nobody_is_purged_with_another_person_from_whom_they_cannot_be_separated() {
-    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
+    let mut old = LedgerCluster::with_accounts(&["ann", "bob"]).await;
     old.run_script("merge ann bob").await;
     let (other, _) = old.save_state().await.restore(RestoreChoices::default()).await;
     other.run_script("unmerge bob, purge ann").await;
-    other.record().await;
+    other.wait_for_ledger().await;
     old.restart_after(MONTH_HOURS).await;
     old.run_script("hold ann, lift ann").await;
     let (state, relatives) = (old.save_state().await, &[(other.id, true)]);
@@ -391,7 +397,7 @@ async fn nobody_is_purged_with_another_person_from_whom_they_cannot_be_separated
 
 #[tokio::test]
 async fn unique_keys_follow_the_purges_and_separations_that_a_restore_repeats() {
-    let mut old = LedgerCluster::with(&["ann", "bob"]).await;
+    let mut old = LedgerCluster::with_accounts(&["ann", "bob"]).await;
     old.api()
         .set_rule(REALM, "collections", json!({ "keys": { "uniqueKeys": true } }))
         .await;
@@ -403,7 +409,7 @@ async fn unique_keys_follow_the_purges_and_separations_that_a_restore_repeats() 
     let before = old.save_state().await;
     old.api().ok("UndoMerge", json!({ "name": BOB })).await;
     old.run_script("purge ann").await;
-    old.record().await;
+    old.wait_for_ledger().await;
 
     let (new, _) = before.restore(RestoreChoices::default()).await;
     assert_eq!(new.api().look_up(REALM, "keys/b").await, "bob=2");

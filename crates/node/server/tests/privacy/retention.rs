@@ -1,4 +1,4 @@
-//! Rules that delete old data.
+//! Tests of the retention rules, which delete old accounts and attributes.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use holdfast_types::Clock;
 use serde_json::json;
 use uuid::{NoContext, Timestamp, Uuid};
 
-use super::{ANN, BOB, HoursAhead, PrivacyCluster, REALM};
+use super::{ANN, BOB, ClockAhead, PrivacyCluster, REALM};
 use crate::common::eventually;
 use crate::common::json::Api;
 
@@ -97,7 +97,7 @@ async fn an_account_is_deleted_only_if_nothing_shows_that_it_is_needed() {
     api.set_rule(REALM, "retention", rules).await;
 
     let (api, _) = world.restart_after(30).await;
-    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, HoursAhead(30).now().0 / 1_000, 0)).to_string();
+    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, ClockAhead(30).now().0 / 1_000, 0)).to_string();
     let login = json!({ "name": BOB, "result": "LOGIN_RESULT_SUCCESS", "method": "link", "requestId": id() });
     api.ok("RecordLogin", login).await;
     let item = crate::items::item(&with_item, "notes/a");
@@ -157,7 +157,7 @@ async fn changes_that_the_cluster_makes_by_itself_are_no_activity() {
     api.set_rule(REALM, "retention", rules).await;
 
     let (api, _) = world.restart_after(30).await;
-    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, HoursAhead(30).now().0 / 1_000, 0)).to_string();
+    let id = || Uuid::new_v7(Timestamp::from_unix(NoContext, ClockAhead(30).now().0 / 1_000, 0)).to_string();
     let login =
         json!({ "name": locked, "result": "LOGIN_RESULT_FAILURE", "method": "link", "requestId": id() });
     assert_eq!(

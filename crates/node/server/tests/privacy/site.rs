@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use uuid::{NoContext, Timestamp, Uuid};
 
-use super::{HoursAhead, REALM, parse_u64};
+use super::{ClockAhead, REALM, parse_u64};
 use crate::common::json::Api;
 use crate::common::{Cluster, eventually, new_uuid};
 
@@ -38,13 +38,13 @@ pub(super) fn account_name(id: &str) -> String {
 
 impl LedgerCluster {
     /// A new cluster with a new backup location, and with these accounts.
-    pub(super) async fn with(accounts: &[&str]) -> Self {
+    pub(super) async fn with_accounts(accounts: &[&str]) -> Self {
         let mut site = Self::configure(&Arc::new(tempfile::tempdir().unwrap()), FaultyDisk::new(1), 0);
-        site.run().await;
+        site.start_node().await;
         for id in accounts {
             site.api().account(REALM, id).await;
         }
-        site.record().await;
+        site.wait_for_ledger().await;
         site
     }
 
@@ -62,24 +62,24 @@ impl LedgerCluster {
         }
     }
 
-    pub(super) async fn run(&mut self) {
+    pub(super) async fn start_node(&mut self) {
         let engine = Arc::new(self.cluster.disks[&1].open().unwrap());
         let node = holdfast_node::start(
             self.cluster.configs[&1].clone(),
             engine,
-            Arc::new(HoursAhead(self.hours)),
+            Arc::new(ClockAhead(self.hours)),
         );
         self.cluster.nodes.insert(1, node.await.unwrap());
         self.cluster.wait_ready().await;
         if self.hours > 0 {
-            self.api().confirm_time(&HoursAhead(self.hours)).await;
+            self.api().confirm_time(&ClockAhead(self.hours)).await;
         }
     }
 
     pub(super) async fn restart_after(&mut self, hours: u64) {
         self.cluster.stop(1).await;
         self.hours += hours;
-        self.run().await;
+        self.start_node().await;
     }
 
     pub(super) fn api(&self) -> Api {
@@ -107,7 +107,7 @@ impl LedgerCluster {
                 "unmerge" => ("UndoMerge", json!({})),
                 other => panic!("{other}"),
             };
-            let now = Timestamp::from_unix(NoContext, Clock::now(&HoursAhead(self.hours)).0 / 1_000, 0);
+            let now = Timestamp::from_unix(NoContext, Clock::now(&ClockAhead(self.hours)).0 / 1_000, 0);
             request["name"] = account_name(words[1]).into();
             request["requestId"] = Uuid::new_v7(now).to_string().into();
             self.api().ok(verb, request).await;
@@ -155,7 +155,7 @@ impl LedgerCluster {
     }
 
     /// Waits until the backup location has all ledger entries.
-    pub(super) async fn record(&self) {
+    pub(super) async fn wait_for_ledger(&self) {
         let last = parse_u64(&self.api().ok("Forget", json!({})).await["number"]);
         eventually("the ledger is copied", async || {
             let stages = ledger::stages(&*self.cluster.nodes[&1].group().view())
@@ -171,7 +171,7 @@ impl LedgerCluster {
         self.cluster.stop(1).await;
         let (disk, path) = (self.cluster.disks[&1].clone(), new_uuid().to_string());
         disk.open().unwrap().checkpoint(Path::new(&path)).await.unwrap();
-        self.run().await;
+        self.start_node().await;
         SavedState {
             disk,
             path,
@@ -199,7 +199,7 @@ pub(super) struct RestoreChoices<'c> {
     pub(super) hours: u64,
 }
 
-impl RestoreHost for HoursAhead {
+impl RestoreHost for ClockAhead {
     fn now(&self) -> Millis {
         Clock::now(self)
     }
@@ -220,7 +220,7 @@ impl SavedState {
             .unwrap()
     }
 
-    pub(super) async fn later(&self, relatives: &[(Uuid, bool)], keys: &Keys) -> LaterErasures {
+    pub(super) async fn later_erasures(&self, relatives: &[(Uuid, bool)], keys: &Keys) -> LaterErasures {
         let lineage = Lineage {
             cluster_id: self.id.to_string(),
             relatives: relatives
@@ -239,7 +239,9 @@ impl SavedState {
     }
 
     pub(super) async fn doubt(&self, relatives: &[(Uuid, bool)]) -> Option<LedgerProblem> {
-        self.later(relatives, &Keys::default()).await.doubt(false)
+        self.later_erasures(relatives, &Keys::default())
+            .await
+            .doubt(false)
     }
 
     /// Restores this state as a new cluster, and starts it.
@@ -280,7 +282,7 @@ impl SavedState {
             .await
             .unwrap();
         let origin = Origin::of_survivor(Survivor::read(&engine, ShardId(0)).await.unwrap(), &*engine);
-        let mut around = HoursAhead(choices.hours);
+        let mut around = ClockAhead(choices.hours);
         let asked = Box::pin(Preflight::check(&order, origin, generations, &mut around))
             .await
             .unwrap();
@@ -290,7 +292,7 @@ impl SavedState {
             .map_err(|error| error.to_string().replace("--spare: ", ""))?
             .erased
             .repeated;
-        site.run().await;
+        site.start_node().await;
         Ok((site, repeated))
     }
 }

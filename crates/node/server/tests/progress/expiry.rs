@@ -22,7 +22,7 @@ async fn put_items(api: &Api, ttl: &str) {
 }
 
 /// Reads in all ways at once, so that each read is among the first.
-async fn only_the_lasting_item_is_read(api: Api, consistency: Value) {
+async fn assert_expired_items_hidden(api: Api, consistency: Value) {
     let names = [item(ANN, "notes/brief"), item(ANN, "notes/lasting")];
     let parent = format!("{ANN}/collections/notes");
     let (get, batch, list) = tokio::join!(
@@ -55,7 +55,7 @@ async fn the_first_reads_after_a_restart_have_no_expired_item() {
         for id in 1..=3 {
             world.cluster.start(id).await;
         }
-        let read = |id| only_the_lasting_item_is_read(Api::of(&world.cluster, id), Value::Null);
+        let read = |id| assert_expired_items_hidden(Api::of(&world.cluster, id), Value::Null);
         join_all((1..=3).map(read)).await;
     }
 }
@@ -92,7 +92,7 @@ async fn items_expire_at_a_replica_without_a_quorum() {
     )
     .await;
     sleep(Duration::from_secs(2)).await;
-    only_the_lasting_item_is_read(api, stale).await;
+    assert_expired_items_hidden(api, stale).await;
     assert_eq!(world.readiness(REPLICA).await, "ready");
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{DEFAULT, SHOP, with_roles};
+use super::{DEFAULT, SHOP, start_with_roles};
 use crate::common::json::Api;
 use crate::common::{Cluster, eventually};
 use crate::items::item;
@@ -39,7 +39,7 @@ async fn a_share_warns_before_it_is_full_and_lets_bans_and_verifications_pass() 
 
 #[tokio::test]
 async fn an_operator_restores_items_beyond_the_limits_of_their_collection() {
-    let (_secured, [_, shop, boss, _]) = with_roles().await;
+    let (_secured, [_, shop, boss, _]) = start_with_roles().await;
     boss.set_rule(
         SHOP,
         "collections",

@@ -3,21 +3,21 @@
 use holdfast_accounts::testing::invented_hash;
 use serde_json::{Value, json};
 
-use super::{SHOP, create_shop, with_roles};
+use super::{SHOP, create_shop, start_with_roles};
 use crate::common::json::Api;
 use crate::common::{Cluster, request_id};
 
 const ANN: &str = "realms/shop/accounts/ann";
-const EARLY: &str = "2001-01-01T00:00:00Z";
-const LATE: &str = "2002-01-01T00:00:00Z";
+const EARLY_TIME: &str = "2001-01-01T00:00:00Z";
+const LATE_TIME: &str = "2002-01-01T00:00:00Z";
 
 fn user(id: &str, email: &str) -> Value {
     json!({
         "accountId": id,
         "account": {
-            "displayName": "Someone", "locale": "de", "timeZone": "UTC", "createTime": EARLY,
+            "displayName": "Someone", "locale": "de", "timeZone": "UTC", "createTime": EARLY_TIME,
             "labels": { "a": "b" }, "attributes": { "plan": { "stringValue": "free" } },
-            "restrictions": [{ "code": "over", "expireTime": EARLY }],
+            "restrictions": [{ "code": "over", "expireTime": EARLY_TIME }],
             "identifiers": [{
                 "kind": "IDENTIFIER_KIND_EMAIL", "value": email,
                 "verification": { "state": "VERIFICATION_STATE_VERIFIED", "method": "import" },
@@ -28,13 +28,13 @@ fn user(id: &str, email: &str) -> Value {
                 { "passwordHash": { "hash": invented_hash("a") } },
                 { "recoveryCodes": { "codes": [{ "hash": invented_hash("b") }] } },
             ],
-            "activity": { "lastSuccess": { "method": "password", "time": EARLY } },
-            "consents": [{ "purpose": "ads", "granted": true, "time": EARLY }],
+            "activity": { "lastSuccess": { "method": "password", "time": EARLY_TIME } },
+            "consents": [{ "purpose": "ads", "granted": true, "time": EARLY_TIME }],
         },
     })
 }
 
-fn ann() -> Value {
+fn ann_import_item() -> Value {
     user("ann", "ann@example.com")
 }
 
@@ -92,23 +92,23 @@ async fn export_secrets(api: &Api) -> Result<Value, String> {
     Ok(api.stream("AccountService/ExportAccounts", &request, 3).await?[1]["batch"]["secrets"][0].take())
 }
 
-async fn with_ann() -> (Cluster, Api, Value) {
+async fn start_with_ann() -> (Cluster, Api, Value) {
     let cluster = Cluster::started(3).await;
     let api = Api::of(&cluster, cluster.follower());
     create_shop(&api).await;
     let mirror = set_mirror(&api, false).await;
-    assert_eq!(import(&api, &mirror, ann()).await, "CREATED");
+    assert_eq!(import(&api, &mirror, ann_import_item()).await, "CREATED");
     (cluster, api, mirror)
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_field_is_compared_and_follows_its_source_both_ways() {
-    let (_cluster, api, mirror) = with_ann().await;
+    let (_cluster, api, mirror) = start_with_ann().await;
     for (field, pointer, value) in [
         ("display_name", "/account/displayName", json!("")),
         ("locale", "/account/locale", json!("fr")),
         ("time_zone", "/account/timeZone", json!("Europe/Zurich")),
-        ("create_time", "/account/createTime", json!(LATE)),
+        ("create_time", "/account/createTime", json!(LATE_TIME)),
         ("labels", "/account/labels", json!({})),
         ("attributes.plan", "/account/attributes", json!({})),
         ("restrictions", "/account/restrictions/0/expireTime", Value::Null),
@@ -126,7 +126,7 @@ async fn each_field_is_compared_and_follows_its_source_both_ways() {
         ("credentials", "/secrets/credentials", json!([])),
         ("consents", "/secrets/consents/0/granted", json!(false)),
     ] {
-        for item in [with_field(ann(), pointer, value), ann()] {
+        for item in [with_field(ann_import_item(), pointer, value), ann_import_item()] {
             assert_eq!(
                 compare(&api, item.clone()).await,
                 format!("ACCOUNT_DIFFERS {field}")
@@ -136,7 +136,11 @@ async fn each_field_is_compared_and_follows_its_source_both_ways() {
             assert_eq!(compare(&api, item).await, "SKIPPED", "{pointer}");
         }
     }
-    let later = with_field(ann(), "/secrets/activity/lastSuccess/time", json!(LATE));
+    let later = with_field(
+        ann_import_item(),
+        "/secrets/activity/lastSuccess/time",
+        json!(LATE_TIME),
+    );
     assert_eq!(compare(&api, later).await, "ACCOUNT_DIFFERS activity");
     assert_eq!(
         compare(&api, user("bob", "bob@example.com")).await,
@@ -146,7 +150,7 @@ async fn each_field_is_compared_and_follows_its_source_both_ways() {
 
 #[tokio::test(start_paused = true)]
 async fn addresses_are_swapped_and_used_again_and_a_ban_does_not_wait_for_that() {
-    let (_cluster, api, mirror) = with_ann().await;
+    let (_cluster, api, mirror) = start_with_ann().await;
     let state = async || api.ok("GetAccount", json!({ "name": ANN })).await["account"]["state"].take();
     assert_eq!(
         import(&api, &mirror, user("bob", "bob@example.com")).await,
@@ -173,11 +177,11 @@ async fn addresses_are_swapped_and_used_again_and_a_ban_does_not_wait_for_that()
         assert_eq!(import(&api, &mirror, row(id, "ABSENT")).await, "UPDATED");
     }
     assert_eq!(state().await, "ACCOUNT_STATE_PENDING_DELETION");
-    assert_eq!(import(&api, &mirror, ann()).await, "UPDATED");
+    assert_eq!(import(&api, &mirror, ann_import_item()).await, "UPDATED");
     assert_eq!(state().await, "ACCOUNT_STATE_ACTIVE");
     assert_eq!(import(&api, &mirror, row("ann", "UNREADABLE")).await, "UPDATED");
     assert_eq!(
-        compare(&api, ann()).await,
+        compare(&api, ann_import_item()).await,
         "ACCOUNT_DIFFERS credentials restrictions"
     );
     api.ok(
@@ -185,12 +189,12 @@ async fn addresses_are_swapped_and_used_again_and_a_ban_does_not_wait_for_that()
         json!({ "name": ANN, "context": { "reason": "asked" } }),
     )
     .await;
-    assert_eq!(import(&api, &mirror, ann()).await, "ACCOUNT_PURGED");
+    assert_eq!(import(&api, &mirror, ann_import_item()).await, "ACCOUNT_PURGED");
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_one_side_writes_and_late_requests_have_no_effect() {
-    let (_cluster, api, old) = with_ann().await;
+    let (_cluster, api, old) = start_with_ann().await;
     let deletion = json!({ "name": ANN, "requestId": request_id() });
     assert_eq!(
         api.fails("DeleteAccount", deletion.clone()).await,
@@ -201,18 +205,29 @@ async fn only_one_side_writes_and_late_requests_have_no_effect() {
     api.set_rule(SHOP, "usernameIssuer", json!("shop")).await;
     let mut repeated = new.clone();
     repeated["importId"] = request_id().into();
-    assert_eq!(import(&api, &repeated, ann()).await, "SKIPPED");
+    assert_eq!(import(&api, &repeated, ann_import_item()).await, "SKIPPED");
     let name = json!([{ "kind": "IDENTIFIER_KIND_EXTERNAL", "issuer": "shop", "value": "dj ★" }]);
     assert_eq!(
-        import(&api, &new, with_field(ann(), "/account/identifiers", name)).await,
+        import(
+            &api,
+            &new,
+            with_field(ann_import_item(), "/account/identifiers", name)
+        )
+        .await,
         "UPDATED"
     );
-    assert_eq!(import(&api, &repeated, ann()).await, "SKIPPED");
+    assert_eq!(import(&api, &repeated, ann_import_item()).await, "SKIPPED");
     for options in [&old, &json!({ "mode": "IMPORT_MODE_SKIP" })] {
-        assert_eq!(import(&api, options, ann()).await, "ended: REALM_MIRRORED");
+        assert_eq!(
+            import(&api, options, ann_import_item()).await,
+            "ended: REALM_MIRRORED"
+        );
     }
     for options in [set_mirror(&api, true).await, new] {
-        assert_eq!(import(&api, &options, ann()).await, "ended: REALM_MIRRORED");
+        assert_eq!(
+            import(&api, &options, ann_import_item()).await,
+            "ended: REALM_MIRRORED"
+        );
     }
     assert_eq!(api.fails("DeleteAccount", deletion).await, "REALM_MIRRORED");
     assert_eq!(
@@ -228,7 +243,7 @@ async fn only_one_side_writes_and_late_requests_have_no_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn a_used_code_reaches_the_source_and_stays_used_and_a_withdrawal_ends_a_key() {
-    let (_cluster, api, _) = with_ann().await;
+    let (_cluster, api, _) = start_with_ann().await;
     set_mirror(&api, true).await;
     let first = export_secrets(&api).await.unwrap();
     let token = api.ok("GetAccount", json!({ "name": ANN })).await["consistencyToken"].take();
@@ -248,14 +263,17 @@ async fn a_used_code_reaches_the_source_and_stays_used_and_a_withdrawal_ends_a_k
         .await
         .unwrap();
     assert!(is_used(&changes[0]["changes"][0]["secrets"]));
-    assert_eq!(compare(&api, ann()).await, "ACCOUNT_DIFFERS credentials");
+    assert_eq!(
+        compare(&api, ann_import_item()).await,
+        "ACCOUNT_DIFFERS credentials"
+    );
     let mirror = set_mirror(&api, false).await;
-    assert_eq!(import(&api, &mirror, ann()).await, "SKIPPED");
+    assert_eq!(import(&api, &mirror, ann_import_item()).await, "SKIPPED");
     assert_eq!(
         import(
             &api,
             &mirror,
-            with_field(ann(), "/secrets/credentials", json!([]))
+            with_field(ann_import_item(), "/secrets/credentials", json!([]))
         )
         .await,
         "UPDATED"
@@ -265,12 +283,12 @@ async fn a_used_code_reaches_the_source_and_stays_used_and_a_withdrawal_ends_a_k
         first["consentKeys"]
     );
     let decisions =
-        [false, true].map(|granted| json!({ "purpose": "ads", "granted": granted, "time": LATE }));
+        [false, true].map(|granted| json!({ "purpose": "ads", "granted": granted, "time": LATE_TIME }));
     assert_eq!(
         import(
             &api,
             &mirror,
-            with_field(ann(), "/secrets/consents", json!(decisions))
+            with_field(ann_import_item(), "/secrets/consents", json!(decisions))
         )
         .await,
         "UPDATED"
@@ -283,9 +301,9 @@ async fn a_used_code_reaches_the_source_and_stays_used_and_a_withdrawal_ends_a_k
 
 #[tokio::test]
 async fn secrets_need_a_role_of_their_own_and_leave_an_audit_record() {
-    let (_secured, [ops, shop, ..]) = with_roles().await;
+    let (_secured, [ops, shop, ..]) = start_with_roles().await;
     let mirror = set_mirror(&ops, false).await;
-    assert_eq!(import(&ops, &mirror, ann()).await, "CREATED");
+    assert_eq!(import(&ops, &mirror, ann_import_item()).await, "CREATED");
     let allow = async |etag: &str, roles: &[&str]| {
         ops.ok(
             "UpdateAccess",
@@ -300,14 +318,17 @@ async fn secrets_need_a_role_of_their_own_and_leave_an_audit_record() {
         shop.stream("ChangeService/WatchAccounts", &watch, 1).await,
         Err("ROLE_MISSING".into())
     );
-    assert_eq!(compare(&shop, ann()).await, "ended: ROLE_MISSING");
+    assert_eq!(compare(&shop, ann_import_item()).await, "ended: ROLE_MISSING");
     allow("2", &["ROLE_PIPELINE", "ROLE_LOGIN", "ROLE_MOVER"]).await;
     assert_eq!(
         export_secrets(&shop).await.unwrap()["credentials"][0]["passwordHash"]["hash"],
         invented_hash("a")
     );
-    assert_eq!(compare(&shop, ann()).await, "SKIPPED");
-    assert_eq!(import(&shop, &mirror, ann()).await, "ended: REALM_MIRRORED");
+    assert_eq!(compare(&shop, ann_import_item()).await, "SKIPPED");
+    assert_eq!(
+        import(&shop, &mirror, ann_import_item()).await,
+        "ended: REALM_MIRRORED"
+    );
     let log = ops.ok("ListAuditRecords", json!({})).await.to_string();
     assert!(
         log.to_lowercase().replace('_', "").contains("includesecrets"),
@@ -317,9 +338,13 @@ async fn secrets_need_a_role_of_their_own_and_leave_an_audit_record() {
 
 #[tokio::test(start_paused = true)]
 async fn a_ban_that_has_run_out_is_no_difference_while_its_end_is_held_back() {
-    let (mut cluster, api, mirror) = with_ann().await;
+    let (mut cluster, api, mirror) = start_with_ann().await;
     let end = holdfast_backup::time_text(holdfast_types::Clock::now(&*cluster.clocks[&1]).plus(60_000));
-    let banned = with_field(ann(), "/account/restrictions/0/expireTime", json!(end));
+    let banned = with_field(
+        ann_import_item(),
+        "/account/restrictions/0/expireTime",
+        json!(end),
+    );
     assert_eq!(import(&api, &mirror, banned).await, "UPDATED");
     for id in 1..=3 {
         cluster.stop(id).await;
@@ -333,5 +358,5 @@ async fn a_ban_that_has_run_out_is_no_difference_while_its_end_is_held_back() {
     let api = Api::of(&cluster, 1);
     let account = api.ok("GetAccount", json!({ "name": ANN })).await;
     assert_eq!(account["account"]["restrictions"][0]["code"], "over");
-    assert_eq!(compare(&api, ann()).await, "SKIPPED");
+    assert_eq!(compare(&api, ann_import_item()).await, "SKIPPED");
 }

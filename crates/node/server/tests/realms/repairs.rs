@@ -3,7 +3,7 @@
 use holdfast_accounts::testing::invented_hash;
 use serde_json::{Value, json};
 
-use super::{DEFAULT, SHOP, with_roles};
+use super::{DEFAULT, SHOP, start_with_roles};
 use crate::common::http::send_request;
 use crate::common::json::Api;
 use crate::common::{Cluster, request_id, stored};
@@ -138,7 +138,7 @@ async fn they_wait_for_the_end_of_an_upgrade() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_caller_keeps_its_roles_and_an_open_console_does_not_name_it() {
-    let (secured, [ops, shop, boss, _]) = with_roles().await;
+    let (secured, [ops, shop, boss, _]) = start_with_roles().await;
     let ann = shop.account(SHOP, "ann").await;
     let ban = || json!({ "name": ann, "code": "fraud", "requestId": request_id() });
     let (earlier, later, stop) = (ban(), ban(), json!({ "caller": "shop" }));

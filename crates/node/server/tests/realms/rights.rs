@@ -4,7 +4,7 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::account_service_client::AccountServiceClient;
 use serde_json::{Value, json};
 
-use super::{DEFAULT, SHOP, create_shop, delete_request, with_roles};
+use super::{DEFAULT, SHOP, create_shop, delete_request, start_with_roles};
 use crate::common::json::Api;
 use crate::common::{eventually, request_id};
 use crate::items::item;
@@ -16,7 +16,7 @@ async fn set_access(ops: &Api, mut change: Value) {
 
 #[tokio::test]
 async fn the_purge_of_a_realm_adds_no_right_but_its_pipeline_can_finish() {
-    let (_secured, [ops, shop, boss, _]) = with_roles().await;
+    let (_secured, [ops, shop, boss, _]) = start_with_roles().await;
     let pipeline = |caller: &str| json!([{ "caller": caller, "realm": SHOP, "roles": ["ROLE_PIPELINE"] }]);
     let others = json!([{ "caller": "*", "roles": ["ROLE_LOGIN", "ROLE_PIPELINE"] }]);
     set_access(&ops, json!({ "rules": others, "realmRules": pipeline("shop") })).await;
@@ -42,7 +42,7 @@ async fn the_purge_of_a_realm_adds_no_right_but_its_pipeline_can_finish() {
         "ROLE_MISSING"
     );
 
-    // The old realm and a new one of its name share no pipeline.
+    // A new realm with the purged realm's name inherits none of its change consumers.
     create_shop(&ops).await;
     set_access(&ops, json!({ "realmRules": pipeline("boss") })).await;
     assert_eq!(shop.fails("AcknowledgeChanges", register).await, "ROLE_MISSING");
@@ -52,7 +52,7 @@ async fn the_purge_of_a_realm_adds_no_right_but_its_pipeline_can_finish() {
 
 #[tokio::test]
 async fn only_operators_see_the_case_and_the_reason_of_a_hold() {
-    let (_secured, [ops, shop, boss, _]) = with_roles().await;
+    let (_secured, [ops, shop, boss, _]) = start_with_roles().await;
     set_access(
         &ops,
         json!({ "rules": [{ "caller": "shop", "roles": ["ROLE_LOGIN", "ROLE_PIPELINE"] }] }),
@@ -126,7 +126,7 @@ async fn only_operators_see_the_case_and_the_reason_of_a_hold() {
 
 #[tokio::test]
 async fn neither_a_key_nor_a_part_shows_what_its_caller_may_not_read() {
-    let (_secured, [ops, shop, ..]) = with_roles().await;
+    let (_secured, [ops, shop, ..]) = start_with_roles().await;
     let keys = json!({ "uniqueKeys": true, "readRoles": ["ROLE_SUPPORT"] });
     ops.set_rule(SHOP, "collections", json!({ "keys": keys })).await;
     let (ann, bob) = (ops.account(SHOP, "ann").await, ops.account(SHOP, "bob").await);
@@ -153,7 +153,7 @@ async fn neither_a_key_nor_a_part_shows_what_its_caller_may_not_read() {
 
 #[tokio::test]
 async fn support_cannot_make_a_secret_key_lead_to_another_account() {
-    let (_secured, [_, shop, boss, clerk]) = with_roles().await;
+    let (_secured, [_, shop, boss, clerk]) = start_with_roles().await;
     boss.set_rule(SHOP, "collections", json!({ "keys": { "uniqueKeys": true } }))
         .await;
     let (rich, other) = (
@@ -168,7 +168,7 @@ async fn support_cannot_make_a_secret_key_lead_to_another_account() {
 
 #[tokio::test]
 async fn a_login_with_a_session_needs_the_role_of_its_collection_even_to_count() {
-    let (_secured, [ops, shop, ..]) = with_roles().await;
+    let (_secured, [ops, shop, ..]) = start_with_roles().await;
     let login_role = json!([{ "caller": "shop", "realm": SHOP, "roles": ["ROLE_LOGIN"] }]);
     set_access(&ops, json!({ "realmRules": login_role })).await;
     let collections = json!({ "closed": { "writeRoles": ["ROLE_SUPPORT"] }, "open": {} });
@@ -196,7 +196,7 @@ async fn a_login_with_a_session_needs_the_role_of_its_collection_even_to_count()
 
 #[tokio::test]
 async fn a_transaction_is_no_way_around_the_roles_for_new_accounts_and_the_realms_items() {
-    let (_secured, [ops, shop, ..]) = with_roles().await;
+    let (_secured, [ops, shop, ..]) = start_with_roles().await;
     let support = json!([{ "caller": "shop", "realm": SHOP, "roles": ["ROLE_SUPPORT"] }]);
     set_access(&ops, json!({ "realmRules": support })).await;
     let rules =

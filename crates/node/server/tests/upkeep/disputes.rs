@@ -124,7 +124,7 @@ async fn a_suspect_accepts_no_leadership() {
 }
 
 /// Both nodes restart, so there is no leader that could bring the third up to date.
-async fn judged_without_a_leader(mut cluster: Cluster) {
+async fn check_leaderless_verdict(mut cluster: Cluster) {
     let [damaged, sound, absent] = stop_one_follower(&mut cluster).await;
     corrupt_digest(&mut cluster, damaged).await;
     wait_for_suspects(&cluster, [damaged, sound]).await;
@@ -135,7 +135,7 @@ async fn judged_without_a_leader(mut cluster: Cluster) {
     cluster.start(sound).await;
     let terms = || [damaged, sound].map(|node| cluster.nodes[&node].group().voted_term());
     let before = terms();
-    // Longer than an election timeout.
+    // Sleep for longer than an election timeout.
     sleep(Duration::from_secs(2)).await;
     assert_eq!(terms(), before, "no one stands for election");
     assert_not_serving(&cluster, sound).await;
@@ -153,10 +153,10 @@ async fn judged_without_a_leader(mut cluster: Cluster) {
 
 #[tokio::test(start_paused = true)]
 async fn suspicion_survives_a_restart_until_the_absent_voter_has_judged() {
-    judged_without_a_leader(Cluster::started(3).await).await;
+    check_leaderless_verdict(Cluster::started(3).await).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn entries_with_guards_are_judged_too() {
-    judged_without_a_leader(upgrading_cluster().await).await;
+    check_leaderless_verdict(upgrading_cluster().await).await;
 }

@@ -15,9 +15,8 @@ use super::{Batch, QueuedCall, RunningCalls, needs_barrier};
 use crate::call_group::CallGroup;
 use crate::point_reads::{self, PointRead, ReadyResponse};
 
-/// A group has the earliest deadline of its calls, which may shorten a call's timeout by that
-/// timeout divided by this. Clients send their remaining time, so timeouts are rarely exactly
-/// equal.
+/// A group uses the earliest deadline of its calls. That may shorten a call's timeout by at most
+/// one part in this many. Clients send their remaining time, so timeouts are rarely exactly equal.
 const TIMEOUT_DIVISOR: u32 = 100;
 
 /// What the calls of a group must have in common.
@@ -70,7 +69,7 @@ pub(super) fn start_groups<'b, M: PointRead + prost::Name>(
         group.messages.push(message);
     }
     for group in groups {
-        running.push(Box::pin(group.answer(batch)));
+        running.push(Box::pin(group.answer_calls(batch)));
     }
 }
 
@@ -96,7 +95,7 @@ impl<M: PointRead> Group<M> {
         is_alike && (longest - shortest) * TIMEOUT_DIVISOR <= longest
     }
 
-    async fn answer(mut self, batch: &Batch) {
+    async fn answer_calls(mut self, batch: &Batch) {
         if self.messages.len() > 1 {
             reached!("batch.frame-shared");
         }
@@ -108,7 +107,7 @@ impl<M: PointRead> Group<M> {
             .await;
         let call_group = CallGroup::begin(&batch.service.calls, M::METHOD, call, arrival, self.traces);
         let mut reply = |at: usize, answer: Result<Response<ReadyResponse<M::Response>>, Status>| {
-            batch.outbox.put(
+            batch.outbox.put_response(
                 indexes[at],
                 answer.map(|response| response.map(ReadyResponse::into_bytes)),
             );
@@ -118,6 +117,6 @@ impl<M: PointRead> Group<M> {
             passed,
             point_reads::answer_all(call_group, &self.messages, &mut reply),
         );
-        batch.run_guarded(indexes, timeout, pin!(work)).await;
+        batch.run_with_timeout(indexes, timeout, pin!(work)).await;
     }
 }

@@ -82,12 +82,12 @@ impl Outbox {
     }
 
     /// Answers a call, unless it is already answered.
-    pub(super) fn put(&self, index: usize, answer: Result<Response<Bytes>, Status>) {
+    pub(super) fn put_response(&self, index: usize, answer: Result<Response<Bytes>, Status>) {
         match answer {
             Ok(response) => {
                 let mut answer = with_metadata(response.metadata());
                 answer.response = response.into_inner();
-                self.add(index, answer);
+                self.queue_answer(index, answer);
             }
             Err(status) => self.fail(index, &status),
         }
@@ -95,10 +95,10 @@ impl Outbox {
 
     /// Fails a call, unless it is already answered.
     pub(super) fn fail(&self, index: usize, status: &Status) {
-        self.add(index, error_answer(status));
+        self.queue_answer(index, error_answer(status));
     }
 
-    fn add(&self, index: usize, mut answer: v1::BatchedAnswer) {
+    fn queue_answer(&self, index: usize, mut answer: v1::BatchedAnswer) {
         let mut state = self.state.lock();
         let Some(traceparent) = state.open[index].take() else {
             return;

@@ -28,9 +28,9 @@ pub(super) struct ProvenProgress {
 
 /// The purges that a consumer was not sent.
 pub(super) enum MissedPurge {
-    /// The purge with this stamp.
+    /// The consumer missed the purge with this timestamp.
     Purge(Stamp),
-    /// The purges of accounts that a restore has lost, if its realm had any.
+    /// The consumer missed the purges of any accounts of its realm that a restore has lost.
     LostAccounts,
 }
 

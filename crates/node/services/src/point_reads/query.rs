@@ -43,7 +43,7 @@ pub(crate) trait Query: Send + Sync {
     /// The data that the query reads from the rows.
     type Rows: Send;
     /// Whether an uncached row probably exists.
-    const UNCACHED_ROW_IS: Likely;
+    const UNCACHED_ROW_HINT: Likely;
 
     /// The query's realm, and how fresh the rows must be.
     fn scope(&self) -> (RealmId, Freshness);
@@ -51,7 +51,7 @@ pub(crate) trait Query: Send + Sync {
     /// The account fields that the query returns. `None`: it returns no account.
     fn mask(&self) -> Option<&ReadMask>;
 
-    /// Refuses what the realm's rules do not allow. Returns the answer if a cache has it.
+    /// Refuses a query that the realm's rules do not allow. Returns the response if it is cached.
     fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure>;
 
     /// Reads the rows. It may run several times, and early runs see uncached rows as absent, so it
@@ -112,19 +112,19 @@ pub(crate) struct ReadContext<'a> {
     pub(crate) calls: &'a Calls,
     pub(crate) call: &'a Call,
     pub(crate) fresh: FreshRows<'a>,
-    /// The time that decides what has expired.
+    /// The time against which the expiry of items is checked.
     pub(crate) clock: Millis,
     /// The consistency token of all answers.
     pub(crate) token: Bytes,
     check_time: std::sync::OnceLock<Millis>,
 }
 
-pub(super) type ReadingOf<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
+pub(super) type QueryReading<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
 
 /// The result of trying a read on the rows in memory.
 pub(super) enum FirstAttempt<Q: Query> {
     Found(Found<Q::Response>),
-    Missing(ReadingOf<Q>),
+    Missing(QueryReading<Q>),
 }
 
 impl<'a> ReadContext<'a> {
@@ -159,7 +159,7 @@ impl<'a> ReadContext<'a> {
         if let Some(found) = catch_panic(|| query.begin(self))?? {
             return Ok(FirstAttempt::Found(found));
         }
-        let mut reading = Reading::for_a_read(Q::UNCACHED_ROW_IS);
+        let mut reading = Reading::for_a_read(Q::UNCACHED_ROW_HINT);
         reading.compute(&self.fresh.view, |view| self.read(query, view));
         if reading.has_guesses() {
             return Ok(FirstAttempt::Missing(reading));
@@ -178,7 +178,7 @@ impl<'a> ReadContext<'a> {
     pub(super) fn finish<Q: Query>(
         &self,
         query: &Q,
-        mut reading: ReadingOf<Q>,
+        mut reading: QueryReading<Q>,
     ) -> Result<Found<Q::Response>, Failure> {
         let rows = reading.take().expect("the reading is complete")?;
         let rows = rows.map_err(|error| self.calls.shard.stop_on_unreadable_row(&error))?;

@@ -28,7 +28,8 @@ pub(super) struct ReceiptSubject {
     /// The number of the purge in the ledger. 0: it has none yet.
     pub(super) entry: u64,
     pub(super) purge_time: Millis,
-    /// When a merge first emptied the account, or one that the purge names.
+    /// When a merge first moved the data out of this account, or out of another account that the
+    /// purge names.
     pub(super) merge_time: Option<Millis>,
     /// The receipt's lines that name what was purged.
     pub(super) lines: [(&'static str, String); 2],
@@ -46,7 +47,7 @@ pub(super) struct SubjectLookup<'a> {
 
 impl SubjectLookup<'_> {
     /// Runs `read`, fetching its rows from disk as needed. `read` may run several times.
-    pub(super) async fn read<T>(
+    pub(super) async fn read_rows<T>(
         &self,
         read: impl Fn(Arc<dyn View>) -> Result<T, EngineError>,
     ) -> Result<T, Failure> {
@@ -71,8 +72,8 @@ impl SubjectLookup<'_> {
         }
     }
 
-    /// The realm that was purged last.
-    pub(super) fn whole_realm(&self) -> Result<ReceiptSubject, Failure> {
+    /// The receipt subject for the realm of this name that was purged last.
+    pub(super) fn realm_subject(&self) -> Result<ReceiptSubject, Failure> {
         let newest = self.newest_realm()?;
         let Some(purged) = self.purged_realms()?.pop() else {
             let state = newest
@@ -99,15 +100,15 @@ impl SubjectLookup<'_> {
     }
 
     /// The account with this ID in the newest realm that has had one.
-    pub(super) async fn account(&self, id: &AccountId) -> Result<ReceiptSubject, Failure> {
+    pub(super) async fn account_subject(&self, id: &AccountId) -> Result<ReceiptSubject, Failure> {
         if let KnownRealm::Present(realm) = self.newest_realm()? {
-            let person = self.read(|view| find_person(&self.shard.rows(view, realm.clone()), id));
+            let person = self.read_rows(|view| find_person(&self.shard.rows(view, realm.clone()), id));
             if let Some(person) = person.await? {
                 return self.purged_account(&realm, id, &person).await;
             }
         }
         for purged in self.purged_realms()?.iter().rev() {
-            let found = self.read(|view| Ok((purged.account(&*view, id)?, purged.is_complete(&*view)?)));
+            let found = self.read_rows(|view| Ok((purged.account(&*view, id)?, purged.is_complete(&*view)?)));
             let (former, is_complete) = found.await?;
             if let Some(former) = former {
                 let name = account_name(self.realm, id);
@@ -144,13 +145,13 @@ impl SubjectLookup<'_> {
         let deletion = person.deletion.filter(|deletion| deletion.purged);
         let deletion = deletion.ok_or_else(|| not_purged("account", person.state()))?;
         let entry = self
-            .read(|view| ledger::purge_of(&*view, realm.value.number, &person.id))
+            .read_rows(|view| ledger::purge_of(&*view, realm.value.number, &person.id))
             .await?;
         let mut parts = vec![id];
         if let Some(Erasure::Purged { merged, .. }) = entry.as_ref().map(|entry| &entry.erasure) {
             parts.extend(merged);
         }
-        let merge_time = self.read(|view| {
+        let merge_time = self.read_rows(|view| {
             let (rows, mut times) = (self.shard.rows(view, realm.clone()), Vec::new());
             for part in &parts {
                 // A merged account never changes, so its update time is the time of the merge.

@@ -36,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// when its turn has come, so that the caller's roles are checked again.
 const ADVANCE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// When a job may take effect: once all items before it have their final results.
+/// Signals when an import job may take effect: once all items before it have their final results.
 pub(super) struct JobTurn(watch::Receiver<bool>);
 
 /// The sender that starts the next job's [`JobTurn`].
@@ -102,7 +102,7 @@ impl ItemSender {
     /// failed. The regular attempt then reports any error.
     async fn try_in_advance(&self, steps: &ImportSteps, turn: &JobTurn) -> Option<Vec<v1::ImportItemResult>> {
         let calls = &*self.calls;
-        let call = self.call_until(Deadline::after(ITEM_RETRY_WINDOW));
+        let call = self.call_with_deadline(Deadline::after(ITEM_RETRY_WINDOW));
         proposal::leader_term(&calls.shard).ok()?;
         let _turn = calls.node.budget.early_turn()?;
         access::admit(&calls.shard, ImportSteps::CALLERS, &call)
@@ -156,11 +156,11 @@ impl ItemSender {
         step: &M,
         give_up: Deadline,
     ) -> Result<M::Response, Failure> {
-        let call = self.call_until(give_up);
+        let call = self.call_with_deadline(give_up);
         router::route(&self.calls, step, &call, Some(self.permit.clone())).await
     }
 
-    fn call_until(&self, deadline: Deadline) -> Call {
+    fn call_with_deadline(&self, deadline: Deadline) -> Call {
         Call {
             deadline,
             ..self.call.clone()

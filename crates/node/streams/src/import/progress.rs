@@ -89,7 +89,7 @@ impl OnLeader<Streams> for ImportCheckpoint {
     }
 }
 
-/// The progress after a checkpoint.
+/// The import's progress row after a checkpoint is applied to it.
 fn after_checkpoint(
     before: Option<&ImportProgress>,
     import: RequestId,
@@ -98,7 +98,8 @@ fn after_checkpoint(
     window_ms: u64,
 ) -> ImportProgress {
     let Some(before) = before else {
-        // If the import's own ID is recent, the first segment has the same birth.
+        // If the import's own ID is recent, the first segment's request IDs get the same creation
+        // time.
         let young = import.birth().plus(window_ms / 2) > now && import.birth() <= now;
         let birth = if young { import.birth() } else { now };
         return ImportProgress {
@@ -152,7 +153,7 @@ fn after_checkpoint(
     progress
 }
 
-/// Whether the two differ only in details that need not be stored.
+/// Whether two progress rows differ only in details that need not be stored.
 fn is_same_progress(before: &ImportProgress, after: &ImportProgress) -> bool {
     (
         before.resume_after_index,
@@ -205,10 +206,11 @@ mod tests {
     #[test]
     fn no_item_changes_segment_while_its_record_exists() {
         let import = RequestId::from_parts(Millis(10_000), [0; 10]);
-        // The import begins immediately, so its items have its birth.
+        // The import begins immediately, so its items' request IDs have the creation time of the
+        // import's ID.
         let first = after_checkpoint(None, import, &checkpoint(0, 100), Millis(10_100), WINDOW);
         assert_eq!(segment_births(&first), [(1, 10_000)]);
-        // Positions never go back.
+        // The stored position never decreases.
         let second = after_checkpoint(Some(&first), import, &checkpoint(50, 20), Millis(10_200), WINDOW);
         assert_eq!(
             (second.resume_after_index, second.reserved_through_index),

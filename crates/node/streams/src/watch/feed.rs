@@ -37,7 +37,7 @@ pub(super) enum FeedState {
     Behind,
     /// The stream has read everything in this view.
     CaughtUp,
-    /// The next changes may have been deleted.
+    /// The next changes may already have been trimmed from the change log.
     Expired,
 }
 
@@ -63,8 +63,9 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// Reads one step in this view, which includes all entries up to `applied`.
-    pub(super) fn step(&mut self, view: &Arc<dyn View>, applied: u64) -> Result<FeedState, EngineError> {
+    /// Reads the next changes or snapshot accounts from this view, which includes all log entries
+    /// up to `applied`.
+    pub(super) fn read_step(&mut self, view: &Arc<dyn View>, applied: u64) -> Result<FeedState, EngineError> {
         let log = ChangeLog::open(&**view, SHARD, applied)?;
         if self.position.index < log.kept().start {
             return Ok(FeedState::Expired);
@@ -100,7 +101,7 @@ impl Feed {
             // The account is loaded only if the filter names states. Otherwise any state passes.
             let state = account.map_or(AccountState::Active, Account::state);
             if self.is_in_stream(&row) && self.filter.has_change(&row.event.value, state) {
-                self.add(to_message(&self.realm.value.id, row, account), account, view)?;
+                self.add_change(to_message(&self.realm.value.id, row, account), account, view)?;
             } else if self.is_needed_purge(&row) {
                 self.purges_after = row.event.stamp;
             }
@@ -208,7 +209,7 @@ impl Feed {
             let account = row.value;
             self.position.accounts = Delivered::Through(Some(account.id.clone()));
             if self.filter.has_state(account.state()) {
-                self.add(
+                self.add_change(
                     changes::snapshot_to_message(&realm.value.id, &account),
                     Some(&account),
                     view,
@@ -218,7 +219,7 @@ impl Feed {
         Ok(())
     }
 
-    fn add(
+    fn add_change(
         &mut self,
         mut change: v1::AccountChange,
         account: Option<&Account>,

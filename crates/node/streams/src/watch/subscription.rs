@@ -59,7 +59,8 @@ impl Subscription {
                 (cursor.cluster, cursor.shard, cursor.realm) == (shard.node.token_cluster(), SHARD, number);
             check_origin(CURSOR_FIELD, belongs, cursor.position.index <= fresh.index + 1)?;
         } else if !is_registered {
-            // A deleted realm serves only existing consumers, which have a copy to empty.
+            // A deleted realm serves only existing consumers, because they must still delete their
+            // copies of its accounts.
             known.require_in_use()?;
         }
         let subscription = Subscription {

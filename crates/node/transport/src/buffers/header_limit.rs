@@ -24,7 +24,7 @@ pub(crate) struct HeaderLimit {
 
 impl HeaderLimit {
     /// Counts bytes that HTTP has read. Fails if the headers are too large.
-    pub(crate) fn count(&self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn count_bytes(&self, bytes: &[u8]) -> io::Result<()> {
         if !self.is_http1.load(Relaxed) {
             let at = self.preface.load(Relaxed);
             if bytes

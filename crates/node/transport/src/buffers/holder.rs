@@ -12,13 +12,13 @@ use tonic::body::Body;
 use super::ConnectionBuffers;
 
 /// The memory overhead of a call: its task, its headers and tonic's first buffer.
-pub(super) const CALL_BYTES: usize = 8 << 10;
+pub(super) const CALL_OVERHEAD_BYTES: usize = 8 << 10;
 /// The size up to which a request or response counts as small.
-const SMALL_BYTES: usize = 64 << 10;
-/// A holder has stalled if its caller has made no progress for this long.
+const SMALL_MESSAGE_BYTES: usize = 64 << 10;
+/// A request or response has stalled if its caller has made no progress for this long.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A caller makes progress only if it transfers the holder's bytes divided by this. So a trickle
-/// counts as a stall.
+/// A transfer counts as progress only once it reaches one part in this many of the memory held. So
+/// a trickle counts as a stall.
 const PROGRESS_DIVISOR: usize = 64;
 
 /// The size class of a request or response. Only small ones may use the pool's reserve.
@@ -30,7 +30,7 @@ pub(super) enum Size {
 
 impl Size {
     pub(super) fn of(bytes: usize) -> Size {
-        if bytes <= SMALL_BYTES {
+        if bytes <= SMALL_MESSAGE_BYTES {
             Size::Small
         } else {
             Size::Large
@@ -163,8 +163,8 @@ impl Charge {
         }
     }
 
-    /// Grows to `bytes`, and returns whether the pool has room for that. If not, the charge must be
-    /// dropped.
+    /// Grows the charge to `bytes`, and returns whether the pool has room for that. If not, the
+    /// charge must be dropped.
     #[must_use]
     pub(super) fn grow_to(&mut self, bytes: usize, size: Size) -> bool {
         // Capped, or a message larger than the pool could never pass.
@@ -176,7 +176,7 @@ impl Charge {
         self.holder.buffers.pool.make_room(&self.holder, size)
     }
 
-    /// Grows by `bytes`, even if the pool is full.
+    /// Adds `bytes` to the charge, even if the pool is full.
     pub(super) fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.holder.meter.lock().bytes += bytes;

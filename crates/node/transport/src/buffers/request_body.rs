@@ -13,9 +13,9 @@ use http_body::{Body as _, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::holder::{CALL_BYTES, Charge, Holder, Size};
+use super::holder::{CALL_OVERHEAD_BYTES, Charge, Holder, Size};
 use super::{ConnectionBuffers, Protocol};
-use crate::connect_protocol::PREFIX_BYTES;
+use crate::connect_protocol::GRPC_PREFIX_BYTES;
 
 /// The HTTP/2 flow-control window of a client's connection.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
@@ -126,7 +126,8 @@ impl http_body::Body for RequestBody {
         let this = &mut *self;
         let polled = Pin::new(&mut this.body).poll_frame(context);
         if this.has_failed {
-            // Otherwise the rest of the body would count as the next request's headers.
+            // Reset the header limit, or the rest of the body would count as the next request's
+            // headers.
             this.buffers.heads.reset();
             return polled;
         }
@@ -195,17 +196,17 @@ impl MessageFraming {
             let taken = match self.arrived {
                 // The first byte is the compression flag.
                 0 => 1,
-                1..PREFIX_BYTES => {
+                1..GRPC_PREFIX_BYTES => {
                     self.length = (self.length << 8) | usize::from(*byte);
                     1
                 }
-                _ => data.len().min(self.length - (self.arrived - PREFIX_BYTES)),
+                _ => data.len().min(self.length - (self.arrived - GRPC_PREFIX_BYTES)),
             };
             self.arrived += taken;
             data = &data[taken..];
-            if self.arrived >= PREFIX_BYTES {
+            if self.arrived >= GRPC_PREFIX_BYTES {
                 self.largest = self.largest.max(self.length);
-                if self.arrived - PREFIX_BYTES == self.length {
+                if self.arrived - GRPC_PREFIX_BYTES == self.length {
                     self.first.get_or_insert(self.length);
                     (self.arrived, self.length, self.has_ended_one) = (0, 0, true);
                 }
@@ -215,11 +216,11 @@ impl MessageFraming {
 
     fn bytes(&self) -> usize {
         let Some(bytes_max) = self.bytes_max else {
-            return self.largest.saturating_add(CALL_BYTES);
+            return self.largest.saturating_add(CALL_OVERHEAD_BYTES);
         };
         // While a handler does not read its stream, the client can fill the HTTP/2 window.
         let window = if self.is_stream { WINDOW_BYTES as usize } else { 0 };
         // A message above the size limit is not buffered.
-        CALL_BYTES + self.largest.min(bytes_max) + window
+        CALL_OVERHEAD_BYTES + self.largest.min(bytes_max) + window
     }
 }

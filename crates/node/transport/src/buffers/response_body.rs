@@ -17,7 +17,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
 
-use super::holder::{CALL_BYTES, Charge, HeldMemory, Holder, Size};
+use super::holder::{CALL_OVERHEAD_BYTES, Charge, HeldMemory, Holder, Size};
 use super::{Backlog, ConnectionBuffers, Protocol};
 use crate::connect_protocol;
 
@@ -81,7 +81,8 @@ struct ResponseBody {
 }
 
 impl ResponseBody {
-    /// Takes over the body, and what it has returned so far. Returns whether that fits.
+    /// Takes over the response body and its already polled first frame. Returns whether they fit
+    /// into the memory pool.
     fn begin(&mut self, body: Body, first: Option<PolledFrame>) -> bool {
         let holder = self.holder.clone();
         let mut content = holder.content.lock();
@@ -101,7 +102,7 @@ impl ResponseBody {
     /// Makes `message` the next to be sent. Returns whether it fits.
     fn queue_message(&mut self, content: &mut HeldMemory, message: Bytes) -> bool {
         self.largest = self.largest.max(message.len());
-        let bytes = CALL_BYTES + self.largest;
+        let bytes = CALL_OVERHEAD_BYTES + self.largest;
         let size = if self.has_backlog {
             Size::Small
         } else {

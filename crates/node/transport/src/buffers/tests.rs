@@ -66,7 +66,7 @@ fn grpc_prefix(length: usize) -> Vec<u8> {
 }
 
 /// A response of which HTTP has taken the first piece. `None`: it was refused.
-fn respond(buffers: &Arc<ConnectionBuffers>, bytes: usize) -> Option<(Bytes, Body)> {
+fn start_response(buffers: &Arc<ConnectionBuffers>, bytes: usize) -> Option<(Bytes, Body)> {
     let response = Response::new(Body::new(Full::new(Bytes::from(vec![7; bytes]))));
     let response = charge_response(response, buffers, Protocol::Grpc);
     if let Some(status) = Status::from_header_map(response.headers()) {
@@ -79,7 +79,7 @@ fn respond(buffers: &Arc<ConnectionBuffers>, bytes: usize) -> Option<(Bytes, Bod
 }
 
 /// Reads a response to its end. Returns its length, or the status that cut it off.
-async fn drain((first, body): (Bytes, Body)) -> Result<usize, Status> {
+async fn drain_response((first, body): (Bytes, Body)) -> Result<usize, Status> {
     let rest = body.collect().await.unwrap();
     match rest.trailers().and_then(Status::from_header_map) {
         Some(status) => Err(status),
@@ -92,11 +92,16 @@ async fn callers_may_pause_while_there_is_room() {
     let pool = pool();
     let buffers = pool.connect();
     let mut upload = Upload::of(&buffers, 3 * MIB).unwrap();
-    let unread = respond(&buffers, 3 * MIB).unwrap();
+    let unread = start_response(&buffers, 3 * MIB).unwrap();
     advance(Duration::from_secs(3_600)).await;
-    assert_eq!(drain(respond(&buffers, 3 * MIB).unwrap()).await.unwrap(), 3 * MIB);
+    assert_eq!(
+        drain_response(start_response(&buffers, 3 * MIB).unwrap())
+            .await
+            .unwrap(),
+        3 * MIB
+    );
     assert!(upload.send(&vec![0; 3 * MIB]));
-    assert_eq!(drain(unread).await.unwrap(), 3 * MIB);
+    assert_eq!(drain_response(unread).await.unwrap(), 3 * MIB);
     drop(upload);
     assert_eq!(pool.bytes(), 0);
 }
@@ -105,19 +110,21 @@ async fn callers_may_pause_while_there_is_room() {
 async fn a_full_pool_refuses_large_calls_until_one_has_stalled() {
     let pool = pool();
     let buffers = pool.connect();
-    let paused_feed = respond(&buffers, MIB / 4).unwrap();
-    let unread: Vec<_> = std::iter::from_fn(|| respond(&buffers, 3 * MIB)).collect();
+    let paused_feed = start_response(&buffers, MIB / 4).unwrap();
+    let unread: Vec<_> = std::iter::from_fn(|| start_response(&buffers, 3 * MIB)).collect();
     assert_eq!(unread.len(), 5);
     assert!(Upload::of(&buffers, 3 * MIB).is_none());
-    let small: Vec<_> = (0..100).map(|_| respond(&buffers, 10_000).unwrap()).collect();
+    let small: Vec<_> = (0..100)
+        .map(|_| start_response(&buffers, 10_000).unwrap())
+        .collect();
     drop(small);
 
     advance(STALL_TIMEOUT).await;
     let upload = Upload::of(&buffers, 3 * MIB).unwrap();
-    let ends = futures::future::join_all(unread.into_iter().map(drain)).await;
+    let ends = futures::future::join_all(unread.into_iter().map(drain_response)).await;
     let cut: Vec<_> = ends.into_iter().filter_map(Result::err).collect();
     assert!(matches!(&cut[..], [one] if is_overloaded(one)), "{cut:?}");
-    assert_eq!(drain(paused_feed).await.unwrap(), MIB / 4);
+    assert_eq!(drain_response(paused_feed).await.unwrap(), MIB / 4);
     assert!(buffers.check_open(Waker::noop()).is_ok());
     drop(upload);
     assert_eq!(pool.bytes(), 0);
@@ -163,7 +170,7 @@ async fn the_rest_of_a_refused_request_is_no_head() {
     assert!(!upload.send(&vec![0; 3 * MIB]));
     let piece = vec![b' '; 16 << 10];
     for _ in 0..10 {
-        buffers.heads.count(&piece).unwrap();
+        buffers.heads.count_bytes(&piece).unwrap();
         assert!(upload.send(&piece));
     }
 }
@@ -172,10 +179,10 @@ async fn the_rest_of_a_refused_request_is_no_head() {
 async fn a_connection_is_closed_if_its_small_answers_fill_the_pool() {
     let pool = pool();
     let (flooding, other) = (pool.connect(), pool.connect());
-    let _slow = respond(&other, 10_000).unwrap();
-    let _unread: Vec<_> = std::iter::from_fn(|| respond(&flooding, 10_000)).collect();
+    let _slow = start_response(&other, 10_000).unwrap();
+    let _unread: Vec<_> = std::iter::from_fn(|| start_response(&flooding, 10_000)).collect();
     advance(STALL_TIMEOUT).await;
-    assert!(respond(&other, 3 * MIB).is_some());
+    assert!(start_response(&other, 3 * MIB).is_some());
     assert!(flooding.check_open(Waker::noop()).is_err());
     assert!(other.check_open(Waker::noop()).is_ok());
 }
@@ -191,13 +198,16 @@ async fn a_stream_counts_its_largest_message_and_its_window() {
             assert!(upload.send(&frame[..3]) && upload.send(&frame[3..]));
         }
     }
-    assert_eq!(pool.bytes(), holder::CALL_BYTES + MIB + WINDOW_BYTES as usize);
+    assert_eq!(
+        pool.bytes(),
+        holder::CALL_OVERHEAD_BYTES + MIB + WINDOW_BYTES as usize
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_message_may_be_larger_than_the_pool() {
     let buffers = pool().connect();
-    let large = respond(&buffers, 30 * MIB).unwrap();
-    assert!(respond(&buffers, 10_000).is_some());
-    assert_eq!(drain(large).await.unwrap(), 30 * MIB);
+    let large = start_response(&buffers, 30 * MIB).unwrap();
+    assert!(start_response(&buffers, 10_000).is_some());
+    assert_eq!(drain_response(large).await.unwrap(), 30 * MIB);
 }

@@ -16,7 +16,7 @@ pub(super) struct Claims(Value);
 impl Claims {
     /// Decodes the claims without verifying the signature. They may be used to refuse a token, but
     /// never to accept one.
-    pub(super) fn unverified(token: &[u8]) -> Result<Self, Problem> {
+    pub(super) fn decode_unverified(token: &[u8]) -> Result<Self, Problem> {
         let claims = jsonwebtoken::dangerous::insecure_decode_claims(token);
         claims
             .map(Claims)
@@ -36,14 +36,14 @@ impl Claims {
         }
     }
 
-    pub(super) fn issued(&self) -> Option<Millis> {
-        self.time("iat")
+    pub(super) fn issued_at(&self) -> Option<Millis> {
+        self.time_claim("iat")
     }
 
     /// When the token expires. Fails if it is not valid yet.
     pub(super) fn expiry(&self, now: Millis) -> Result<Millis, Problem> {
         let has_begun = self
-            .time("nbf")
+            .time_claim("nbf")
             .is_some_and(|from| from <= now.plus(CLOCK_SKEW_MS_MAX));
         if self.0.get("nbf").is_some() && !has_begun {
             return Err(invalid(
@@ -51,11 +51,11 @@ impl Claims {
                 "is not valid yet; check the clocks of this node and of the issuer",
             ));
         }
-        self.time("exp")
+        self.time_claim("exp")
             .ok_or_else(|| invalid("time", "needs a number in the claim `exp`"))
     }
 
-    fn time(&self, claim: &str) -> Option<Millis> {
+    fn time_claim(&self, claim: &str) -> Option<Millis> {
         self.0[claim]
             .as_f64()
             .map(|seconds| Millis((seconds * 1e3) as u64))
@@ -89,7 +89,8 @@ impl Claims {
         if !issuer.names_by_email() {
             return Ok(Caller::new(caller));
         }
-        // At many issuers, people can enter any address. Some issuers write the flag as text.
+        // Many issuers let people enter any email address, so it must be verified. Some issuers
+        // write that flag as text.
         let verified = &self.0["email_verified"];
         if *verified != true && *verified != "true" {
             return Err(invalid(

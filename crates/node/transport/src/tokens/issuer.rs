@@ -49,7 +49,7 @@ pub(super) struct Key {
 impl Key {
     /// Parses a JWK. `None`: it is for encryption, symmetric, or of an unknown type, which RFC 7517
     /// says to ignore.
-    fn read(json: &Value) -> Option<Self> {
+    fn from_jwk(json: &Value) -> Option<Self> {
         let published = Jwk::deserialize(json).ok()?;
         let public = DecodingKey::from_jwk(&published).ok()?;
         let signs = match &published.common.public_key_use {
@@ -159,7 +159,7 @@ impl Issuer {
         let published = set["keys"]
             .as_array()
             .ok_or("this is no JSON Web Key Set: it lacks the list `keys`")?;
-        let keys: Vec<Key> = published.iter().filter_map(Key::read).collect();
+        let keys: Vec<Key> = published.iter().filter_map(Key::from_jwk).collect();
         let mut state = self.state.write();
         let kept = |new: Key| {
             let known = state.keys.iter().find(|known| known.published == new.published);

@@ -98,7 +98,7 @@ impl Latches {
 
     /// How many keys are held.
     #[cfg(test)]
-    fn held(&self) -> usize {
+    fn held_count(&self) -> usize {
         self.queues.0.lock().len()
     }
 }
@@ -166,7 +166,7 @@ mod tests {
             task.await.unwrap();
         }
         assert_eq!(*order.lock(), [0, 1, 2, 3]);
-        assert_eq!(latches.held(), 0);
+        assert_eq!(latches.held_count(), 0);
     }
 
     #[tokio::test]
@@ -181,7 +181,7 @@ mod tests {
         drop(first);
         drop(gone);
         timeout(Duration::from_secs(1), last).await.unwrap();
-        assert_eq!(latches.held(), 0);
+        assert_eq!(latches.held_count(), 0);
     }
 
     #[tokio::test]
@@ -202,6 +202,6 @@ mod tests {
         for task in tasks {
             timeout(Duration::from_secs(10), task).await.unwrap().unwrap();
         }
-        assert_eq!(latches.held(), 0);
+        assert_eq!(latches.held_count(), 0);
     }
 }

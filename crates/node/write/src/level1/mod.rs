@@ -103,7 +103,7 @@ async fn run_with_retries(
     while attempt < EVALUATIONS_MAX {
         let latches = take_latches(writer, request, deadline).await?;
         let term = leader_term(&writer.shard)?;
-        let Evaluated {
+        let EvaluatedRequest {
             rows,
             index,
             evaluation,
@@ -181,14 +181,14 @@ async fn confirm_leadership(shard: &Shard, deadline: Deadline) -> Result<(), Fai
 }
 
 /// A request, evaluated on the state at one log index.
-struct Evaluated {
+struct EvaluatedRequest {
     rows: RowView,
     index: u64,
     evaluation: Result<Plan, NoPlan>,
 }
 
 /// Evaluates the request on the current applied state.
-fn evaluate(shard: &Shard, request: &Request) -> Result<Evaluated, Failure> {
+fn evaluate(shard: &Shard, request: &Request) -> Result<EvaluatedRequest, Failure> {
     stages::enter(Stage::Evaluate);
     let state = shard.group.state();
     let unreadable = |error| shard.stop_on_unreadable_row(&error);
@@ -200,7 +200,7 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<Evaluated, Failure> {
         .sharing(shard.realms.inhabited(request.realm));
     let log_clock = current_stamp(state.stamp, wall).millis();
     let evaluation = evaluate_on(&rows, wall, log_clock, doubt, request).map_err(unreadable)?;
-    Ok(Evaluated {
+    Ok(EvaluatedRequest {
         rows,
         index,
         evaluation,

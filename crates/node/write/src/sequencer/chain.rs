@@ -51,7 +51,7 @@ impl Chain {
 
     /// Appends a proposed entry that holds the requests of `calls` client calls. The returned
     /// closure must be called once, with whether the entry was applied.
-    pub(super) fn add(
+    pub(super) fn append_entry(
         &mut self,
         term: u64,
         tip: State,
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn applied_entries_leave_in_their_order() {
         let mut chain = Chain::default();
-        let mut add = || chain.add(1, State::new(SHARD), Written::default(), 1);
+        let mut add = || chain.append_entry(1, State::new(SHARD), Written::default(), 1);
         let (first, second) = (add(), add());
         second(true);
         assert_eq!(chain.next_outcome(0).now_or_never(), None);
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn a_refused_entry_does_not_wait_for_the_one_before_it() {
         let mut chain = Chain::default();
-        let mut add = || chain.add(1, State::new(SHARD), Written::default(), 1);
+        let mut add = || chain.append_entry(1, State::new(SHARD), Written::default(), 1);
         let (_first, second) = (add(), add());
         second(false);
         assert_eq!(chain.next_outcome(0).now_or_never(), Some(false));

@@ -31,11 +31,11 @@ const ENTRY_BYTES: usize = 512 * 1024;
 /// again. A small request may rewrite a record of a MiB, so a job's rows may be far larger than
 /// its message. If members could not receive an entry, nothing after it would be committed either.
 const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// How many requests are evaluated before yielding to other tasks. Each takes some 30 µs if it must
-/// be evaluated again.
+/// How many requests are evaluated before yielding to other tasks. Each takes about 30 microseconds
+/// if it must be evaluated again.
 const EVALUATIONS_PER_YIELD: usize = 32;
 
-/// An entry under construction.
+/// A Raft log entry that the sequencer is still filling with requests.
 pub(super) struct Entry<'c> {
     writer: &'c Arc<Writer>,
     /// Evaluates on the applied rows, overlaid with the chain and with this entry. Its state is the
@@ -67,7 +67,7 @@ struct Savepoint {
     rows: Vec<Replaced>,
 }
 
-/// An entry to propose.
+/// A complete log entry, ready to be proposed.
 pub(super) struct FinishedEntry {
     /// The only term in which the entry may be proposed.
     pub(super) term: u64,
@@ -154,7 +154,8 @@ impl<'c> Entry<'c> {
             job.progress.mark_waiting();
             return preparation::defer_and_fetch(self.writer, QueueItem::Job(job));
         };
-        // Each write advances the stamp.
+        // Each write advances the state's timestamp, so a new timestamp shows that the job wrote
+        // rows.
         let changes = self.on.state.stamp != undo.stamp;
         if !changes && planted!("answer-before-its-predecessor") {
             return job.finish(answers);
@@ -244,7 +245,7 @@ impl<'c> Entry<'c> {
             fence::refuse_if_fenced(self.successor.as_deref())?;
         }
         if let Some(rules) = &self.rules {
-            evaluation::refuse_stopped(&rules.value, request)?;
+            evaluation::refuse_stopped_caller(&rules.value, request)?;
         }
         evaluation::require_rights(&writer.shard, request, &realm.value, &rights)?;
         let floor = self.on.state.request_floor;

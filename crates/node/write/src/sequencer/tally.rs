@@ -17,7 +17,7 @@ impl OutcomeCounts {
     }
 
     /// Adds the outcomes to the metric, when the requests get their answers.
-    pub(super) fn count(self) {
+    pub(super) fn record_metrics(self) {
         for (outcome, requests) in self.0 {
             metrics::counter!(EVALUATIONS_TOTAL, "outcome" => outcome).increment(requests);
         }

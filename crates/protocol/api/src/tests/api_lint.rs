@@ -24,16 +24,20 @@ fn files() -> Vec<FileDescriptorProto> {
 
 /// All messages, including nested ones, by full name with a leading dot.
 fn messages(files: &[FileDescriptorProto]) -> BTreeMap<String, DescriptorProto> {
-    fn visit(prefix: &str, message: &DescriptorProto, all: &mut BTreeMap<String, DescriptorProto>) {
+    fn collect_messages(
+        prefix: &str,
+        message: &DescriptorProto,
+        all: &mut BTreeMap<String, DescriptorProto>,
+    ) {
         let name = format!("{prefix}.{}", message.name());
         for nested in &message.nested_type {
-            visit(&name, nested, all);
+            collect_messages(&name, nested, all);
         }
         all.insert(name, message.clone());
     }
     let mut all = BTreeMap::new();
     for message in files.iter().flat_map(|file| &file.message_type) {
-        visit(&format!(".{PACKAGE}"), message, &mut all);
+        collect_messages(&format!(".{PACKAGE}"), message, &mut all);
     }
     all
 }

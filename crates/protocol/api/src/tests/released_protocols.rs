@@ -89,7 +89,7 @@ fn add_enum(name: &str, one: &EnumDescriptorProto, found: &mut ApiSurface) {
     }
 }
 
-/// The incompatible differences.
+/// Lists the changes since a release that would break its programs or stored data.
 fn breaking_changes(then: &ApiSurface, today: &ApiSurface) -> Vec<String> {
     let differs = |(name, promise): (&String, &String)| match today.get(name) {
         Some(now) if now == promise => None,

@@ -5,7 +5,7 @@
 
 /// The advice on each value of `Reason`.
 #[rustfmt::skip]
-pub(super) const REASONS: &[(&str, &str)] = &[
+pub(super) const REASON_ADVICE: &[(&str, &str)] = &[
     ("INVALID_FIELD", "Correct the fields that `google.rpc.BadRequest` lists."),
     ("REQUEST_ID_REUSED", "Give each change [its own ID](../clients.md#request-ids), and leave the request unchanged in a retry."),
     ("REQUEST_ID_EXPIRED", "Do not retry. Read the account, and send a new ID if the change is still needed. Check the client's clock."),
@@ -88,7 +88,7 @@ pub(super) const REASONS: &[(&str, &str)] = &[
 
 /// The advice on each value of `AlarmKind`.
 #[rustfmt::skip]
-pub(super) const ALARMS: &[(&str, &str)] = &[
+pub(super) const ALARM_ADVICE: &[(&str, &str)] = &[
     ("DISK_FULL", "[Free some space](../operating.md#the-disk-runs-full), or enlarge the disk."),
     ("NO_LEADER", "[Start the missing nodes](../operating.md#the-quorum-is-lost). The alarm names the addresses that do not answer."),
     ("CLUSTER_REPLACED", "Move the clients to the restored cluster, and stop this one. If the restore was a mistake, [lift the fence](restores.md#the-fence)."),

@@ -38,7 +38,9 @@ pub(super) fn types_page(api: &DescriptorPool) -> String {
 fn collect_sections(message: &MessageDescriptor, sections: &mut BTreeMap<String, String>) {
     for field in message.fields() {
         let kind = value_kind(&field);
-        let Some(name) = own_name(&kind) else { continue };
+        let Some(name) = short_type_name(&kind) else {
+            continue;
+        };
         if sections.contains_key(&name) || external_link(&kind, &name).is_some() {
             continue;
         }
@@ -91,7 +93,7 @@ pub(super) fn table(message: &MessageDescriptor) -> String {
 
 fn type_of(field: &FieldDescriptor) -> String {
     let kind = value_kind(field);
-    let name = match (own_name(&kind), &kind) {
+    let name = match (short_type_name(&kind), &kind) {
         (Some(name), _) => external_link(&kind, &name).unwrap_or_else(|| text::link(&name, "types.md")),
         (None, Kind::Message(known)) => known.name().to_owned(),
         (None, scalar) => format!("{scalar:?}"),
@@ -114,7 +116,7 @@ fn value_kind(field: &FieldDescriptor) -> Kind {
 }
 
 /// The name of a type that Holdfast defines, without its package.
-fn own_name(kind: &Kind) -> Option<String> {
+fn short_type_name(kind: &Kind) -> Option<String> {
     let name = match kind {
         Kind::Message(message) => message.full_name(),
         Kind::Enum(choices) => choices.full_name(),

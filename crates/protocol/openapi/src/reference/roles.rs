@@ -15,8 +15,8 @@ const PAGE_INTRO: &str = "\
 
 ";
 
-/// The page. The methods of a service that admit the same roles share a row. The services for
-/// applications come first, and in each service the methods for the most roles.
+/// The reference page of roles. The methods of a service that admit the same roles share a row. The
+/// services for applications come first, and in each service the methods for the most roles.
 pub(super) fn page() -> String {
     let mut rows: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for method in methods::ALL {

@@ -17,7 +17,7 @@ See also [types](types.md), [errors](errors.md), and the [table of roles](roles.
 ";
 
 /// The page with the first sentence about each method. The services for applications come first.
-pub(super) fn index(api: &DescriptorPool) -> String {
+pub(super) fn index_page(api: &DescriptorPool) -> String {
     let mut services: Vec<ServiceDescriptor> = api.services().collect();
     services.sort_by_key(|service| (!is_on_client_port(service), service.name().to_owned()));
     let mut page = PAGE_INTRO.to_owned();
@@ -25,7 +25,7 @@ pub(super) fn index(api: &DescriptorPool) -> String {
         let (name, file) = (service.name(), text::page_file(service.name()));
         page += &format!(
             "\n## {name}\n\n[{name}]({file}) is on the {} port.\n\n",
-            port(&service)
+            port_name(&service)
         );
         page += "| method | purpose |\n|---|---|\n";
         for method in service.methods() {
@@ -43,7 +43,7 @@ fn is_on_client_port(service: &ServiceDescriptor) -> bool {
     on_client_port.any(|one| one.service_and_verb().0 == service.full_name())
 }
 
-fn port(service: &ServiceDescriptor) -> &'static str {
+fn port_name(service: &ServiceDescriptor) -> &'static str {
     if is_on_client_port(service) {
         "client"
     } else {
@@ -52,13 +52,13 @@ fn port(service: &ServiceDescriptor) -> &'static str {
 }
 
 /// The page of a service.
-pub(super) fn page(service: &ServiceDescriptor) -> Result<String, String> {
+pub(super) fn service_page(service: &ServiceDescriptor) -> Result<String, String> {
     let about = paragraphs(&service.parent_file(), service.path());
     let links: Vec<String> = service.methods().map(|one| text::link(one.name(), "")).collect();
     let mut page = format!(
         "# {}\n\n{about}\n\nMethods on the {} port: {}. [All methods](methods.md).\n",
         service.name(),
-        port(service),
+        port_name(service),
         links.join(", ")
     );
     for method in service.methods() {

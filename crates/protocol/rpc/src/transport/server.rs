@@ -16,7 +16,9 @@ use crate::codegen::http::uri::PathAndQuery;
 use crate::codegen::{BoxMessageStream, RequestExt, Service};
 use crate::connection::{Connection, KeepAlive, Side};
 use crate::network::{self, MessageKind};
-use crate::pipe::{Call, RequestBody, ResponseFrame, await_arrival, request, strip_response, strip_status};
+use crate::pipe::{
+    Call, RequestBody, ResponseFrame, await_arrival, server_request, strip_response, strip_status,
+};
 use crate::{Request, Response, Status};
 
 /// Settings of a server.
@@ -243,7 +245,7 @@ impl RunningServer {
             })
             .boxed(),
         };
-        let mut request = request(metadata, messages);
+        let mut request = server_request(metadata, messages);
         // Any client address will do, because no handler uses it.
         let client = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
         request.set_tcp_connect_info(self.address, client);

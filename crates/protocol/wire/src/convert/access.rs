@@ -16,21 +16,21 @@ use crate::v1;
 /// Maximum length of a caller's name in a rule, bytes.
 pub const CALLER_BYTES_MAX: usize = 255;
 
-/// Reads a GetCaller request.
+/// Parses and validates a GetCaller request.
 pub fn get_caller(message: v1::GetCallerRequest) -> Result<Freshness, Rejection> {
     let mut check = Check::new();
     let freshness = read_freshness(&mut check, message.consistency);
     check.finish(Some(freshness))
 }
 
-/// Reads a GetAccess request.
+/// Parses and validates a GetAccess request.
 pub fn get_access(message: v1::GetAccessRequest) -> Result<Freshness, Rejection> {
     let mut check = Check::new();
     let freshness = read_freshness(&mut check, message.consistency);
     check.finish(Some(freshness))
 }
 
-/// An UpdateAccess request.
+/// A parsed UpdateAccess request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateAccess {
     /// The change of the access rules.
@@ -39,11 +39,11 @@ pub struct UpdateAccess {
     pub etag: String,
     /// Return the expected result, but change nothing.
     pub validate_only: bool,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
 }
 
-/// Reads an UpdateAccess request.
+/// Parses and validates an UpdateAccess request.
 pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, Rejection> {
     let mut check = Check::new();
     let mut rules = BTreeMap::new();
@@ -104,18 +104,18 @@ fn read_realm_rules(check: &mut Check, messages: Vec<v1::RealmRule>) -> RealmRol
     rules
 }
 
-/// A RevokeCertificate request.
+/// A parsed RevokeCertificate request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevokeCertificate {
-    /// The certificate.
+    /// The serial number of the certificate to revoke.
     pub serial: SerialNumber,
     /// Undo the revocation, so that the certificate is accepted again.
     pub undo: bool,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
 }
 
-/// Reads a RevokeCertificate request.
+/// Parses and validates a RevokeCertificate request.
 pub fn revoke_certificate(message: v1::RevokeCertificateRequest) -> Result<RevokeCertificate, Rejection> {
     let mut check = Check::new();
     let serial = SerialNumber::parse(&message.serial_number).map_err(|why| check.wrong("serial_number", why));

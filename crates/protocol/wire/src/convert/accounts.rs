@@ -222,7 +222,7 @@ fn read_attributes(
     for (name, attribute) in messages {
         let path = entry("attributes", &name);
         let update_time = required_time(check, &format!("{path}.update_time"), attribute.update_time);
-        let new = new_attribute(check, || path, attribute);
+        let new = read_new_attribute(check, || path, attribute);
         if let Some((new, update_time)) = new.zip(update_time) {
             attributes.insert(
                 name,
@@ -240,7 +240,7 @@ fn read_attributes(
 fn read_identifier(check: &mut Check, path: &str, message: v1::Identifier) -> Option<Identifier> {
     let create_time = required_time(check, &format!("{path}.create_time"), message.create_time);
     let (text, normalizer) = (message.canonical_value.clone(), message.normalizer_version);
-    let new = new_identifier(check, format_args!("{path}"), message)?;
+    let new = read_new_identifier(check, format_args!("{path}"), message)?;
     let verification = match new.verification {
         Some(NewVerification::Verified { method, time }) => {
             let time = check.required(&format!("{path}.verification.verify_time"), time)?;
@@ -275,16 +275,16 @@ pub(super) fn required_time(
 /// Reads a new account from CreateAccount or ImportAccounts. Output-only fields are ignored, except
 /// for the canonical values of identifiers. Paths of fields are formatted only for violations,
 /// because nearly all requests have none.
-pub(super) fn new_account(check: &mut Check, path: &str, message: v1::Account) -> NewAccount {
+pub(super) fn read_new_account(check: &mut Check, path: &str, message: v1::Account) -> NewAccount {
     let identifiers = message.identifiers.into_iter().enumerate();
     NewAccount {
         display_name: message.display_name,
         locale: message.locale,
         time_zone: message.time_zone,
         identifiers: identifiers
-            .filter_map(|(at, new)| new_identifier(check, format_args!("{path}.identifiers[{at}]"), new))
+            .filter_map(|(at, new)| read_new_identifier(check, format_args!("{path}.identifiers[{at}]"), new))
             .collect(),
-        attributes: new_attributes(check, format_args!("{path}.attributes"), message.attributes),
+        attributes: read_new_attributes(check, format_args!("{path}.attributes"), message.attributes),
         labels: message.labels,
         restriction_terms: restriction_terms(
             check,
@@ -313,7 +313,7 @@ pub(super) fn restriction_codes(
 }
 
 /// Reads an identifier to add.
-pub(super) fn new_identifier(
+pub(super) fn read_new_identifier(
     check: &mut Check,
     path: fmt::Arguments<'_>,
     message: v1::Identifier,
@@ -321,7 +321,7 @@ pub(super) fn new_identifier(
     let kind = read_kind(check, path, message.kind);
     let verification = match message.verification {
         Some(verification) => {
-            new_verification(check, format_args!("{path}.verification"), verification).map(Some)
+            read_verification(check, format_args!("{path}.verification"), verification).map(Some)
         }
         None => Some(None),
     };
@@ -339,7 +339,7 @@ pub(super) fn new_identifier(
     })
 }
 
-fn new_verification(
+fn read_verification(
     check: &mut Check,
     path: fmt::Arguments<'_>,
     message: v1::Verification,
@@ -418,7 +418,7 @@ fn read_kind(check: &mut Check, path: fmt::Arguments<'_>, kind: i32) -> Option<I
 }
 
 /// Reads the attributes to set.
-pub(super) fn new_attributes(
+pub(super) fn read_new_attributes(
     check: &mut Check,
     path: fmt::Arguments<'_>,
     attributes: BTreeMap<String, v1::Attribute>,
@@ -426,13 +426,13 @@ pub(super) fn new_attributes(
     attributes
         .into_iter()
         .filter_map(|(name, attribute)| {
-            let new = new_attribute(check, || entry(&path.to_string(), &name), attribute)?;
+            let new = read_new_attribute(check, || entry(&path.to_string(), &name), attribute)?;
             Some((name, new))
         })
         .collect()
 }
 
-fn new_attribute(
+fn read_new_attribute(
     check: &mut Check,
     path: impl FnOnce() -> String,
     message: v1::Attribute,

@@ -9,12 +9,12 @@ use holdfast_types::{AccountId, AuditEntry, AuditKind, AuditPosition, AuditedCal
 
 use super::accounts::account_name;
 use super::check::Check;
-use super::opaque::{self, INVALID_TOKEN, take};
+use super::opaque::{self, INVALID_TOKEN, take_bytes};
 use super::reads::{Freshness, read_freshness, read_page_size};
 use super::time;
 use crate::v1;
 
-/// A ListAuditRecords request.
+/// A parsed ListAuditRecords request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAuditRecords {
     /// Which records to list. Page tokens are valid only for the same filter.
@@ -32,13 +32,13 @@ pub struct ListAuditRecords {
 pub struct Filter {
     /// Kinds of record; at least one.
     pub kinds: BTreeSet<AuditKind>,
-    /// The caller. Empty: any.
+    /// Only records of this caller match. Empty: any caller.
     pub caller: String,
     /// The name of the account that the records are about. Empty: any.
     pub account: String,
-    /// Records from this time on.
+    /// Only records at or after this time match.
     pub since: Millis,
-    /// Records before this time.
+    /// Only records before this time match.
     pub until: Millis,
 }
 
@@ -98,24 +98,24 @@ impl Start {
     }
 
     fn decode(filter: &Filter, token: &str) -> Result<Self, &'static str> {
-        const WRONG_LIST: &str =
+        const WRONG_LIST_ERROR: &str =
             "belongs to another list; the other fields must be the same as for the previous page";
-        let position = opaque::from_page_token(filter.digest(), token, WRONG_LIST)?;
+        let position = opaque::from_page_token(filter.digest(), token, WRONG_LIST_ERROR)?;
         decode_start(&position).ok_or(INVALID_TOKEN)
     }
 }
 
 fn decode_start(mut rest: &[u8]) -> Option<Start> {
-    let time = Millis(u64::from_be_bytes(take(&mut rest)?));
-    let node = u64::from_be_bytes(take(&mut rest)?);
-    let [kind] = take(&mut rest)?;
+    let time = Millis(u64::from_be_bytes(take_bytes(&mut rest)?));
+    let node = u64::from_be_bytes(take_bytes(&mut rest)?);
+    let [kind] = take_bytes(&mut rest)?;
     let kind = AuditKind::from_u8(kind)?;
-    let skipped = u32::from_be_bytes(take(&mut rest)?);
+    let skipped = u32::from_be_bytes(take_bytes(&mut rest)?);
     let place = AuditPosition { time, node, kind };
     rest.is_empty().then_some(Start { place, skipped })
 }
 
-/// Reads a ListAuditRecords request.
+/// Parses and validates a ListAuditRecords request.
 pub fn list_audit_records(message: v1::ListAuditRecordsRequest) -> Result<ListAuditRecords, Rejection> {
     let mut check = Check::new();
     let page_size = read_page_size(&mut check, message.page_size);

@@ -17,10 +17,10 @@ use crate::v1;
 
 pub use holdfast_api::BATCH_ITEMS_MAX;
 
-/// A BatchLookupAccounts request.
+/// A parsed BatchLookupAccounts request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchLookup {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The identifiers, in the order of the request.
     pub identifiers: Vec<Result<WantedIdentifier, Rejection>>,
@@ -33,14 +33,14 @@ pub struct BatchLookup {
 /// An identifier to look up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedIdentifier {
-    /// The identifier as typed. Problems with it are reported for
+    /// The identifier as the user typed it. Errors in it are reported for
     /// [`super::reads::LOOKUP_VALUE_FIELD`].
     pub identifier: IdentifierRef,
     /// Whether to find only an identifier that may be used to log in.
     pub login_only: bool,
 }
 
-/// Reads a BatchLookupAccounts request.
+/// Parses and validates a BatchLookupAccounts request.
 pub fn look_up_accounts(message: v1::BatchLookupAccountsRequest) -> Result<BatchLookup, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -126,7 +126,7 @@ pub fn error(problem: &Problem) -> v1::BatchError {
     }
 }
 
-/// A violation as a message.
+/// Converts a field violation to its protobuf message.
 pub(super) fn violation_to_message(violation: &FieldViolation) -> v1::FieldViolation {
     v1::FieldViolation {
         field: violation.field.clone(),

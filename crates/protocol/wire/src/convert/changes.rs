@@ -15,7 +15,7 @@ use super::{opaque, time};
 use crate::v1;
 
 /// The fields of an account that a change can name, besides single attributes and collections.
-const FIELDS: [&str; 14] = [
+const CHANGE_FIELDS: [&str; 14] = [
     "attributes",
     "consents",
     "credentials",
@@ -33,17 +33,17 @@ const FIELDS: [&str; 14] = [
 ];
 
 /// Maximum number of fields in a filter. The node keeps them in memory while the stream is open.
-const FIELDS_MAX: usize = 1_000;
+const FILTER_FIELDS_MAX: usize = 1_000;
 
 /// The field to report for a cursor that does not belong to this cluster.
 pub const CURSOR_FIELD: &str = "cursor";
 /// The field to report for a consistency token that does not belong to this cluster.
 pub const TOKEN_FIELD: &str = "consistency_token";
 
-/// A WatchAccounts request.
+/// A parsed WatchAccounts request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchAccounts {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// Where the stream begins.
     pub start: Start,
@@ -77,11 +77,11 @@ pub enum Start {
 /// Selects the changes that a stream delivers. An empty set matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Filter {
-    /// Kinds of change.
+    /// The kinds of change to deliver.
     pub kinds: BTreeSet<ChangeKind>,
-    /// Names of changed fields.
+    /// Only changes of one of these fields are delivered.
     pub fields: BTreeSet<String>,
-    /// Current states of the account.
+    /// Only changes of accounts that are now in one of these states are delivered.
     pub states: BTreeSet<AccountState>,
     /// Whether changes of items are included.
     pub items: bool,
@@ -145,7 +145,7 @@ impl Filter {
     }
 }
 
-/// Reads a WatchAccounts request.
+/// Parses and validates a WatchAccounts request.
 pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -247,20 +247,20 @@ fn read_kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<ChangeKind> {
 }
 
 fn read_fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
-    if fields.len() > FIELDS_MAX {
-        check.wrong("fields", format!("must have at most {FIELDS_MAX} names"));
+    if fields.len() > FILTER_FIELDS_MAX {
+        check.wrong("fields", format!("must have at most {FILTER_FIELDS_MAX} names"));
         return BTreeSet::new();
     }
     for (at, field) in fields.iter().enumerate() {
         let wrong = if field.starts_with("attributes.") {
             search_field(field).err().map(str::to_owned)
         } else {
-            let is_known = FIELDS.contains(&field.as_str())
+            let is_known = CHANGE_FIELDS.contains(&field.as_str())
                 || field.strip_prefix("items.").is_some_and(is_collection_name);
             (!is_known).then(|| {
                 format!(
                     "must be attributes.NAME, items.COLLECTION or one of {}",
-                    FIELDS.join(", ")
+                    CHANGE_FIELDS.join(", ")
                 )
             })
         };
@@ -271,16 +271,16 @@ fn read_fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
     fields.into_iter().collect()
 }
 
-/// A ListAccountChanges request.
+/// A parsed ListAccountChanges request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccountChanges {
     /// The resource name of the list. Page tokens are valid only for the same name.
     pub name: String,
     /// Whether to list the changes of the account's items instead of those of the account itself.
     pub of_items: bool,
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The account.
+    /// The account that the request addresses.
     pub account: AccountId,
     /// The maximum number of changes in the response.
     pub page_size: usize,
@@ -290,7 +290,7 @@ pub struct ListAccountChanges {
     pub freshness: Freshness,
 }
 
-/// Reads a ListAccountChanges request.
+/// Parses and validates a ListAccountChanges request.
 pub fn list_account_changes(message: v1::ListAccountChangesRequest) -> Result<ListAccountChanges, Rejection> {
     let mut check = Check::new();
     let named = match message.of_items {

@@ -11,7 +11,7 @@ pub struct Check {
 }
 
 impl Check {
-    /// A check without violations.
+    /// Creates a collector that has no violations yet.
     pub fn new() -> Self {
         Self::default()
     }
@@ -155,9 +155,13 @@ pub fn etag(etag: String) -> Option<String> {
 /// Makes a caller's text safe to include in a path or a description: short, and without control
 /// characters.
 pub fn shown(text: &str) -> String {
-    const MAX: usize = 64;
-    let shown: String = text.chars().take(MAX).flat_map(char::escape_debug).collect();
-    if text.chars().count() > MAX {
+    const SHOWN_LENGTH_MAX: usize = 64;
+    let shown: String = text
+        .chars()
+        .take(SHOWN_LENGTH_MAX)
+        .flat_map(char::escape_debug)
+        .collect();
+    if text.chars().count() > SHOWN_LENGTH_MAX {
         format!("{shown}…")
     } else {
         shown

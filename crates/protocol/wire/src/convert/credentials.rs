@@ -18,7 +18,7 @@ pub use self::logins::{complete_login, record_login};
 use super::accounts::{self, account_name, identifier_to_message, state};
 use super::check::{Check, etag};
 use super::lifecycle::restriction_to_message;
-use super::mutations::{WriteRequest, finish};
+use super::mutations::{WriteRequest, build_request};
 use super::read_mask::{ReadMask, read_mask};
 use super::reads::{Freshness, read_freshness};
 use super::time;
@@ -28,12 +28,12 @@ use crate::v1;
 const TOTP_DIGITS: u32 = 6;
 const TOTP_PERIOD_SECONDS: u32 = 30;
 
-/// Reads an AddCredential request.
+/// Parses and validates an AddCredential request.
 pub fn add_credential(message: v1::AddCredentialRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let credential = check.required("credential", message.credential);
-    let new = credential.and_then(|credential| new_credential(&mut check, "credential", credential));
+    let new = credential.and_then(|credential| read_new_credential(&mut check, "credential", credential));
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let kept_session = kept_session(&mut check, message.kept_session);
@@ -46,11 +46,11 @@ pub fn add_credential(message: v1::AddCredentialRequest) -> Result<WriteRequest,
             kept_session,
             ends_sessions: message.end_sessions,
         });
-    finish(check, name, request_id, actor, operation)
+    build_request(check, name, request_id, actor, operation)
 }
 
 /// Reads a credential to store. `path` is its path in the request.
-pub(super) fn new_credential(
+pub(super) fn read_new_credential(
     check: &mut Check,
     path: &str,
     message: v1::Credential,
@@ -68,7 +68,7 @@ pub(super) fn new_credential(
     })
 }
 
-/// Reads a ReplaceCredential request.
+/// Parses and validates a ReplaceCredential request.
 pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -104,10 +104,10 @@ pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Write
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let operation = replacement.map(Operation::ReplaceCredential);
-    finish(check, name, request_id, actor, operation)
+    build_request(check, name, request_id, actor, operation)
 }
 
-/// Reads a RevokeCredential request.
+/// Parses and validates a RevokeCredential request.
 pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -120,7 +120,7 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<WriteRe
         kept_session,
         etag: etag(message.account_etag),
     });
-    finish(check, name, request_id, actor, operation)
+    build_request(check, name, request_id, actor, operation)
 }
 
 pub(super) fn kept_session(check: &mut Check, message: Option<v1::KeptSession>) -> Option<KeptSession> {
@@ -137,18 +137,18 @@ pub(super) fn kept_session(check: &mut Check, message: Option<v1::KeptSession>) 
     })
 }
 
-/// A ListCredentials request.
+/// A parsed ListCredentials request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListCredentials {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The account.
+    /// The account that the request addresses.
     pub account: AccountId,
     /// How fresh the response must be.
     pub freshness: Freshness,
 }
 
-/// Reads a ListCredentials request.
+/// Parses and validates a ListCredentials request.
 pub fn list_credentials(message: v1::ListCredentialsRequest) -> Result<ListCredentials, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -171,12 +171,12 @@ pub enum LoginAccount {
     Passkey(Vec<u8>),
 }
 
-/// A GetLoginRecord request.
+/// A parsed GetLoginRecord request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetLoginRecord {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The account.
+    /// The account that the request addresses.
     pub account: LoginAccount,
     /// The kinds of credential to return.
     pub kinds: BTreeSet<CredentialKind>,
@@ -184,11 +184,11 @@ pub struct GetLoginRecord {
     pub mask: Option<ReadMask>,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
 }
 
-/// Reads a GetLoginRecord request.
+/// Parses and validates a GetLoginRecord request.
 pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRecord, Rejection> {
     let mut check = Check::new();
     let account = match (message.name.is_empty(), message.passkey_raw_id.is_empty()) {

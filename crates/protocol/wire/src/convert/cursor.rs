@@ -26,16 +26,16 @@ use holdfast_types::{
 };
 
 use super::changes::Filter;
-use super::opaque::{self, take};
+use super::opaque::{self, take_bytes};
 
 /// The position of a change stream, with the cluster, realm and shard that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
     /// The first 8 bytes of the cluster's id.
     pub cluster: [u8; 8],
-    /// The realm.
+    /// The realm that the stream follows.
     pub realm: RealmNumber,
-    /// The shard.
+    /// The shard whose change log the stream reads.
     pub shard: ShardId,
     /// The stream has delivered every purge between this stamp and its position.
     pub purges_after: Stamp,
@@ -73,9 +73,9 @@ impl Cursor {
 
     /// Decodes the cursor of a stream with this filter. The error says what is wrong with it.
     pub fn decode(filter: &Filter, bytes: &[u8]) -> Result<Self, &'static str> {
-        const WRONG_SCOPE: &str =
+        const WRONG_SCOPE_ERROR: &str =
             "belongs to a stream with another filter; `kinds`, `fields` and `states` must be the same";
-        let mut rest = opaque::decode(filter.digest(), bytes, INVALID_CURSOR, WRONG_SCOPE)?;
+        let mut rest = opaque::decode(filter.digest(), bytes, INVALID_CURSOR, WRONG_SCOPE_ERROR)?;
         decode_cursor(&mut rest).ok_or(INVALID_CURSOR)
     }
 
@@ -89,13 +89,13 @@ impl Cursor {
 const INVALID_CURSOR: &str = "is not a valid cursor; pass the cursor of an earlier message unchanged";
 
 fn decode_cursor(rest: &mut &[u8]) -> Option<Cursor> {
-    let cluster = take(rest)?;
-    let realm = RealmNumber(u32::from_be_bytes(take(rest)?));
-    let shard = ShardId(u32::from_be_bytes(take(rest)?));
-    let purges_after = Stamp(u64::from_be_bytes(take(rest)?));
-    let index = u64::from_be_bytes(take(rest)?);
-    let sequence = u32::from_be_bytes(take(rest)?);
-    let accounts = match take::<1>(rest)? {
+    let cluster = take_bytes(rest)?;
+    let realm = RealmNumber(u32::from_be_bytes(take_bytes(rest)?));
+    let shard = ShardId(u32::from_be_bytes(take_bytes(rest)?));
+    let purges_after = Stamp(u64::from_be_bytes(take_bytes(rest)?));
+    let index = u64::from_be_bytes(take_bytes(rest)?);
+    let sequence = u32::from_be_bytes(take_bytes(rest)?);
+    let accounts = match take_bytes::<1>(rest)? {
         [0] if rest.is_empty() => Delivered::All,
         [1] if rest.is_empty() => Delivered::Through(None),
         [1] => {
@@ -137,17 +137,17 @@ pub fn encode_page(name: &str, place: OlderChange) -> String {
 
 /// Decodes the start of a page. The error says what is wrong with the token.
 pub fn decode_page(name: &str, token: &str) -> Result<OlderChange, &'static str> {
-    const WRONG_SCOPE: &str = "belongs to the changes of another account";
-    let position = opaque::from_page_token(digest(name), token, WRONG_SCOPE)?;
+    const WRONG_SCOPE_ERROR: &str = "belongs to the changes of another account";
+    let position = opaque::from_page_token(digest(name), token, WRONG_SCOPE_ERROR)?;
     decode_position(&position).ok_or(opaque::INVALID_TOKEN)
 }
 
 fn decode_position(mut rest: &[u8]) -> Option<OlderChange> {
-    let place = match take::<1>(&mut rest)? {
-        [0] => OlderChange::At(Stamp(u64::from_be_bytes(take(&mut rest)?))),
+    let place = match take_bytes::<1>(&mut rest)? {
+        [0] => OlderChange::At(Stamp(u64::from_be_bytes(take_bytes(&mut rest)?))),
         [1] => OlderChange::Before {
-            index: u64::from_be_bytes(take(&mut rest)?),
-            sequence: u32::from_be_bytes(take(&mut rest)?),
+            index: u64::from_be_bytes(take_bytes(&mut rest)?),
+            sequence: u32::from_be_bytes(take_bytes(&mut rest)?),
         },
         _ => return None,
     };

@@ -8,9 +8,9 @@ use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, S
 
 use super::accounts::{account_name, identifier_ref};
 use super::check::Check;
-use super::mutations::{WriteRequest, finish, finish_masked};
+use super::mutations::{WriteRequest, build_masked_request, build_request};
 use super::reads::{Freshness, read_freshness};
-use super::realms::whole_ms;
+use super::realms::read_bounded_ms;
 use super::time;
 use crate::v1;
 
@@ -19,19 +19,19 @@ const DEFAULT_CODE_TTL_MS: u64 = 86_400_000;
 /// The longest text that is accepted as a code.
 const CODE_BYTES_MAX: usize = 256;
 
-/// A CheckIdentifier request.
+/// A parsed CheckIdentifier request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckIdentifier {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The identifier as typed. Problems with it are reported for
+    /// The identifier as the user typed it. Errors in it are reported for
     /// [`LOOKUP_VALUE_FIELD`](super::reads::LOOKUP_VALUE_FIELD).
     pub identifier: IdentifierRef,
     /// How fresh the response must be.
     pub freshness: Freshness,
 }
 
-/// Reads a CheckIdentifier request.
+/// Parses and validates a CheckIdentifier request.
 pub fn check_identifier(message: v1::CheckIdentifierRequest) -> Result<CheckIdentifier, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -69,7 +69,7 @@ pub fn checked(realm: &RealmId, found: Availability) -> v1::CheckIdentifierRespo
     }
 }
 
-/// Reads a ReleaseIdentifier request.
+/// Parses and validates a ReleaseIdentifier request.
 pub fn release_identifier(message: v1::ReleaseIdentifierRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -77,7 +77,7 @@ pub fn release_identifier(message: v1::ReleaseIdentifierRequest) -> Result<Write
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let operation = identifier.map(IdentifierOperation::Release);
-    finish(
+    build_request(
         check,
         name,
         request_id,
@@ -101,7 +101,7 @@ pub fn create_verification_code(
         None => Some(DEFAULT_CODE_TTL_MS),
         ttl => {
             let (least, most) = (*VERIFICATION_CODE_MS.start(), *VERIFICATION_CODE_MS.end());
-            whole_ms(&mut check, "ttl", ttl, least, most)
+            read_bounded_ms(&mut check, "ttl", ttl, least, most)
         }
     };
     let request_id = check.request_id("request_id", &message.request_id);
@@ -117,7 +117,7 @@ pub fn create_verification_code(
         })
     })();
     let operation = new.map(IdentifierOperation::CreateCode);
-    finish(
+    build_request(
         check,
         name,
         request_id.map(recorded_id),
@@ -126,7 +126,7 @@ pub fn create_verification_code(
     )
 }
 
-/// Reads a RedeemVerificationCode request.
+/// Parses and validates a RedeemVerificationCode request.
 pub fn redeem_verification_code(
     message: v1::RedeemVerificationCodeRequest,
 ) -> Result<WriteRequest, Rejection> {
@@ -148,7 +148,7 @@ pub fn redeem_verification_code(
             password: message.password_hash.map(password),
         }))
     });
-    finish_masked(check, name, request_id, actor, operation, message.read_mask)
+    build_masked_request(check, name, request_id, actor, operation, message.read_mask)
 }
 
 fn read_purpose(check: &mut Check, number: i32) -> CodePurpose {

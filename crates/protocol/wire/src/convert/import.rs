@@ -11,10 +11,10 @@ use holdfast_accounts::{
 };
 use holdfast_types::{Actor, CredentialId, FieldViolation, Millis, RealmId, Rejection, RequestId};
 
-use super::accounts::new_account;
+use super::accounts::read_new_account;
 use super::batch::violation_to_message;
 use super::check::{Check, etag};
-use super::credentials::new_credential;
+use super::credentials::read_new_credential;
 use super::mutations::{AccountChoice, WriteRequest};
 use super::read_mask::ReadMask;
 use super::restore;
@@ -24,13 +24,13 @@ use crate::v1;
 /// The options of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportOptions {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The import's id.
     pub import_id: RequestId,
     /// How to treat accounts that exist.
     pub mode: ImportMode,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
     /// Restore accounts as they were exported.
     pub restore: bool,
@@ -221,7 +221,7 @@ fn read_operation(
     if options.restore {
         return Some(Operation::Restore {
             skip_existing: options.mode == ImportMode::Skip,
-            past: restore::read_past(check, "account", &account),
+            past: restore::read_timestamps(check, "account", &account),
             account: with_secrets(check, account, beside),
         });
     }
@@ -255,7 +255,7 @@ fn read_source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Op
         return Some(SourceRow::Absent);
     }
     let beside = read_secrets(check, id, item.credentials, item.secrets);
-    let past = restore::read_past(check, "account", &account);
+    let past = restore::read_timestamps(check, "account", &account);
     Some(SourceRow::Present(Box::new((
         with_secrets(check, account, beside),
         past,
@@ -286,7 +286,7 @@ fn with_secrets(check: &mut Check, account: v1::Account, (credentials, secrets):
     NewAccount {
         credentials,
         secrets,
-        ..new_account(check, "account", account)
+        ..read_new_account(check, "account", account)
     }
 }
 
@@ -298,7 +298,7 @@ fn imported_credentials(
     messages: Vec<v1::Credential>,
 ) -> Vec<ImportedCredential> {
     let read = messages.into_iter().enumerate().filter_map(|(at, message)| {
-        let new = new_credential(check, &format!("credentials[{at}]"), message)?;
+        let new = read_new_credential(check, &format!("credentials[{at}]"), message)?;
         let id = item_request_id(item, at as u64, item.birth());
         Some(ImportedCredential {
             id: CredentialId::of_request(id),
@@ -316,7 +316,7 @@ pub fn valid_credentials(messages: Vec<v1::Credential>) -> (Vec<v1::Credential>,
     for (at, message) in messages.into_iter().enumerate() {
         let path = format!("credentials[{at}]");
         let mut check = Check::new();
-        let new = new_credential(&mut check, &path, message.clone());
+        let new = read_new_credential(&mut check, &path, message.clone());
         let new = match check.finish(new) {
             Ok(new) => new,
             Err(rejection) => {

@@ -163,7 +163,7 @@ pub fn get_collection(message: &v1::GetCollectionRequest) -> Result<(RealmId, Fr
 /// A GetItem or BatchGetItems request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetItems {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The items, in the order of the request.
     pub keys: Vec<ItemKey>,
@@ -171,7 +171,7 @@ pub struct GetItems {
     pub freshness: Freshness,
 }
 
-/// Reads a GetItem request.
+/// Parses and validates a GetItem request.
 pub fn get_item(message: v1::GetItemRequest) -> Result<GetItems, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
@@ -183,10 +183,10 @@ pub fn get_item(message: v1::GetItemRequest) -> Result<GetItems, Rejection> {
     }))
 }
 
-/// A LookupItem request.
+/// A parsed LookupItem request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LookupItem {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The collection and the key.
     pub place: ItemPlace,
@@ -196,7 +196,7 @@ pub struct LookupItem {
     pub mask: Option<ReadMask>,
 }
 
-/// Reads a LookupItem request.
+/// Parses and validates a LookupItem request.
 pub fn lookup_item(message: &v1::LookupItemRequest) -> Result<LookupItem, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -216,7 +216,7 @@ pub fn lookup_item(message: &v1::LookupItemRequest) -> Result<LookupItem, Reject
     }))
 }
 
-/// Reads a BatchGetItems request.
+/// Parses and validates a BatchGetItems request.
 pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -240,10 +240,10 @@ pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, R
     }))
 }
 
-/// A ListItems request.
+/// A parsed ListItems request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListItems {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The account. `None`: all accounts, or the realm if the collection belongs to the realm.
     pub account: Option<AccountId>,
@@ -295,9 +295,9 @@ pub fn lists_all_accounts(parent: &str) -> bool {
     split_name(parent).is_some_and(|([_, account, _], _)| account == WILDCARD)
 }
 
-/// Reads a ListItems request.
+/// Parses and validates a ListItems request.
 pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection> {
-    const WRONG_LIST: &str = "belongs to another list; `parent`, `prefix`, the range and the order must be the same as for the previous page";
+    const WRONG_LIST_ERROR: &str = "belongs to another list; `parent`, `prefix`, the range and the order must be the same as for the previous page";
     let mut check = Check::new();
     let page_size = read_page_size(&mut check, message.page_size);
     let freshness = read_freshness(&mut check, message.consistency);
@@ -319,7 +319,7 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
     let digest = opaque::digest(&blake3::hash(named.as_bytes()));
     let token = Some(&message.page_token).filter(|token| !token.is_empty());
     let after = token.and_then(|token| {
-        let position = opaque::from_page_token(digest, token, WRONG_LIST);
+        let position = opaque::from_page_token(digest, token, WRONG_LIST_ERROR);
         position.map_err(|why| check.wrong("page_token", why)).ok()
     });
     let list = check

@@ -9,12 +9,12 @@ use holdfast_types::{AccountId, LegalHold, Merge, RealmId, Rejection, Restrictio
 
 use super::accounts::required_time;
 use super::check::{Check, etag};
-use super::mutations::{WriteRequest, finish_masked};
+use super::mutations::{WriteRequest, build_masked_request};
 use super::reads::{Freshness, read_freshness};
 use super::time;
 use crate::v1;
 
-/// Reads an AddRestriction request.
+/// Parses and validates an AddRestriction request.
 pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteRequest, Rejection> {
     use v1::add_restriction_request::End;
     let mut check = Check::new();
@@ -25,7 +25,7 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteReques
             time::millis(&mut check, "expire_time", time).map(|time| Some(RestrictionEnd::At(time)))
         }
         Some(End::Duration(duration)) => {
-            whole_ms(&mut check, "duration", duration).map(|ms| Some(RestrictionEnd::After(ms)))
+            read_whole_ms(&mut check, "duration", duration).map(|ms| Some(RestrictionEnd::After(ms)))
         }
     };
     let request_id = check.request_id("request_id", &message.request_id);
@@ -38,7 +38,7 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteReques
             etag: etag(message.etag),
         })
     });
-    finish_masked(
+    build_masked_request(
         check,
         name,
         request_id,
@@ -48,7 +48,7 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteReques
     )
 }
 
-/// Reads a RemoveRestriction request.
+/// Parses and validates a RemoveRestriction request.
 pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::RemoveRestriction {
         code: message.code,
@@ -63,7 +63,7 @@ pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<Write
     )
 }
 
-/// Reads a PlaceLegalHold request.
+/// Parses and validates a PlaceLegalHold request.
 pub fn place_legal_hold(message: v1::PlaceLegalHoldRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::PlaceLegalHold {
         case_reference: message.case_reference,
@@ -77,12 +77,12 @@ pub fn place_legal_hold(message: v1::PlaceLegalHoldRequest) -> Result<WriteReque
     )
 }
 
-/// A GetHeldAccount request.
+/// A parsed GetHeldAccount request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetHeldAccount {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The account.
+    /// The account that the request addresses.
     pub account: AccountId,
     /// The case reference of the legal hold.
     pub case_reference: String,
@@ -90,7 +90,7 @@ pub struct GetHeldAccount {
     pub freshness: Freshness,
 }
 
-/// Reads a GetHeldAccount request.
+/// Parses and validates a GetHeldAccount request.
 pub fn get_held_account(message: v1::GetHeldAccountRequest) -> Result<GetHeldAccount, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -107,7 +107,7 @@ pub fn get_held_account(message: v1::GetHeldAccountRequest) -> Result<GetHeldAcc
     }))
 }
 
-/// Reads a LiftLegalHold request.
+/// Parses and validates a LiftLegalHold request.
 pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::LiftLegalHold {
         case_reference: message.case_reference,
@@ -121,7 +121,7 @@ pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<WriteRequest
     )
 }
 
-/// Reads a PurgeAccount request.
+/// Parses and validates a PurgeAccount request.
 pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::PurgeNow {
         etag: etag(message.etag),
@@ -135,7 +135,7 @@ pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<WriteRequest, R
     )
 }
 
-/// Reads an EndSessions request.
+/// Parses and validates an EndSessions request.
 pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -143,7 +143,7 @@ pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rej
     let actor = check.actor(message.context);
     let kept_session = super::credentials::kept_session(&mut check, message.kept_session);
     let operation = Operation::Lifecycle(Lifecycle::EndSessions { kept_session });
-    super::mutations::finish(check, name, request_id, actor, Some(operation))
+    super::mutations::build_request(check, name, request_id, actor, Some(operation))
 }
 
 /// Converts the lists of collections that were and were not affected by ending all sessions.
@@ -154,16 +154,16 @@ pub fn reach_to_message(reach: holdfast_types::SessionReach) -> v1::SessionReach
     }
 }
 
-/// Reads a MergeAccounts request.
+/// Parses and validates a MergeAccounts request.
 pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest, Rejection> {
-    const FIELD: &str = "merged_account";
+    const MERGED_FIELD: &str = "merged_account";
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let merged = check.account_name(FIELD, &message.merged_account);
+    let merged = check.account_name(MERGED_FIELD, &message.merged_account);
     if let (Some((realm, _)), Some((other, _))) = (&name, &merged)
         && realm != other
     {
-        check.wrong(FIELD, "must be in the realm of the survivor");
+        check.wrong(MERGED_FIELD, "must be in the realm of the survivor");
     }
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
@@ -173,10 +173,10 @@ pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest,
             key_seed: None,
         })
     });
-    finish_masked(check, name, request_id, actor, change, message.read_mask)
+    build_masked_request(check, name, request_id, actor, change, message.read_mask)
 }
 
-/// Reads an UndoMerge request.
+/// Parses and validates an UndoMerge request.
 pub fn undo_merge(message: v1::UndoMergeRequest) -> Result<WriteRequest, Rejection> {
     lifecycle_write(
         &message.name,
@@ -198,7 +198,7 @@ fn lifecycle_write(
     let name = check.account_name("name", name);
     let request_id = check.request_id("request_id", request_id);
     let actor = check.actor(context);
-    finish_masked(
+    build_masked_request(
         check,
         name,
         request_id,
@@ -208,7 +208,7 @@ fn lifecycle_write(
     )
 }
 
-fn whole_ms(check: &mut Check, field: &str, duration: prost_types::Duration) -> Option<u64> {
+fn read_whole_ms(check: &mut Check, field: &str, duration: prost_types::Duration) -> Option<u64> {
     let duration = time::not_negative(check, field, duration)?;
     let ms = u64::try_from(duration.as_millis()).ok();
     if ms.is_none() || !duration.subsec_nanos().is_multiple_of(1_000_000) {

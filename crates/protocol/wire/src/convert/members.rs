@@ -19,11 +19,11 @@ pub struct Terms {
     pub expected_membership_id: Option<String>,
     /// Return the expected result, but change nothing.
     pub validate_only: bool,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
 }
 
-fn read_terms(
+fn read_change_options(
     check: &mut Check,
     expected_membership_id: String,
     validate_only: bool,
@@ -43,7 +43,7 @@ pub fn add_learner(
     let mut check = Check::new();
     let node = read_node_id(&mut check, "node_id", message.node_id);
     let addresses = read_addresses(&mut check, message.addresses);
-    let terms = read_terms(
+    let terms = read_change_options(
         &mut check,
         message.expected_membership_id,
         message.validate_only,
@@ -59,7 +59,7 @@ pub fn add_learner(
 pub fn promote_member(message: v1::PromoteMemberRequest) -> Result<(NodeId, Terms), Rejection> {
     let mut check = Check::new();
     let node = read_node_id(&mut check, "node_id", message.node_id);
-    let terms = read_terms(
+    let terms = read_change_options(
         &mut check,
         message.expected_membership_id,
         message.validate_only,
@@ -79,7 +79,7 @@ pub fn remove_member(message: v1::RemoveMemberRequest) -> Result<(NodeId, Terms)
     })
 }
 
-/// A ReplaceMember request.
+/// A parsed ReplaceMember request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReplaceMember {
     /// The member to remove.
@@ -92,7 +92,7 @@ pub struct ReplaceMember {
     pub terms: Terms,
 }
 
-/// Reads a ReplaceMember request.
+/// Parses and validates a ReplaceMember request.
 pub fn replace_member(message: v1::ReplaceMemberRequest) -> Result<ReplaceMember, Rejection> {
     let mut check = Check::new();
     let old = read_node_id(&mut check, "old_node_id", message.old_node_id);
@@ -104,7 +104,7 @@ pub fn replace_member(message: v1::ReplaceMemberRequest) -> Result<ReplaceMember
         );
     }
     let addresses = read_addresses(&mut check, message.addresses);
-    let terms = read_terms(
+    let terms = read_change_options(
         &mut check,
         message.expected_membership_id,
         message.validate_only,
@@ -167,7 +167,7 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
     check.finish(time.map(|time| (time, actor)))
 }
 
-/// What may be unreachable when a cluster is bootstrapped.
+/// Which checks a bootstrap may skip if their targets are unreachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Excused {
     /// The backup location may be unreachable.
@@ -176,7 +176,7 @@ pub struct Excused {
     pub nodes: bool,
 }
 
-/// Reads an InitCluster request.
+/// Parses and validates an InitCluster request.
 pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(Excused, Actor), Rejection> {
     let mut check = Check::new();
     let actor = check.actor(message.context);

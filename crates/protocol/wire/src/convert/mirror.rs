@@ -8,10 +8,10 @@ use crate::v1;
 const SOURCE_BYTES_MAX: usize = 128;
 const CALLER_BYTES_MAX: usize = 2_048;
 
-/// A SetMirror request.
+/// A parsed SetMirror request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetMirror {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The etag that the realm must have.
     pub etag: String,
@@ -23,7 +23,7 @@ pub struct SetMirror {
     pub validate_only: bool,
 }
 
-/// Reads a SetMirror request.
+/// Parses and validates a SetMirror request.
 pub fn set_mirror(message: v1::SetMirrorRequest) -> Result<SetMirror, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("name", &message.name);

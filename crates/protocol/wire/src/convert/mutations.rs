@@ -9,7 +9,9 @@ use holdfast_accounts::{ChangeIdentifiers, IdentifierChange, Operation, Request,
 use holdfast_types::{AccountId, Actor, Caller, ItemPlace, Realm, RealmId, Rejection, RequestId};
 use prost_types::FieldMask;
 
-use super::accounts::{identifier_ref, new_account, new_attributes, new_identifier, restriction_codes};
+use super::accounts::{
+    identifier_ref, read_new_account, read_new_attributes, read_new_identifier, restriction_codes,
+};
 use super::check::{Check, etag, shown};
 use super::lifecycle::restriction_terms;
 use super::read_mask::{ReadMask, read_mask};
@@ -22,15 +24,15 @@ const UPDATE_PATHS: &str = "display_name, labels, locale, restrictions, time_zon
 /// A well-formed request to change one account.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WriteRequest {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The account.
+    /// The account that the request addresses.
     pub account: AccountChoice,
     /// The idempotency key.
     pub request_id: RequestId,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
-    /// The change.
+    /// The change to make to the account.
     pub operation: Operation,
     /// The account fields to return.
     pub mask: ReadMask,
@@ -39,7 +41,7 @@ pub struct WriteRequest {
 /// The account that a mutation changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccountChoice {
-    /// The caller chose the id.
+    /// The caller chose the account's ID.
     Named(AccountId),
     /// A new account. Its ID is derived from this request ID, so every retry gets the same one. A
     /// transaction with parts has such an ID too, which only determines where its request record is
@@ -81,14 +83,14 @@ impl WriteRequest {
     }
 }
 
-/// Reads a CreateAccount request.
+/// Parses and validates a CreateAccount request.
 pub fn create_account(message: v1::CreateAccountRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     let account = check.optional_account_id("account_id", &message.account_id);
     let new = check
         .required("account", message.account)
-        .map(|new| new_account(&mut check, "account", new));
+        .map(|new| read_new_account(&mut check, "account", new));
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let mask = read_mask(&mut check, message.read_mask);
@@ -106,7 +108,7 @@ pub fn create_account(message: v1::CreateAccountRequest) -> Result<WriteRequest,
     check.finish(mutation)
 }
 
-/// Reads an UpdateAccount request.
+/// Parses and validates an UpdateAccount request.
 pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let account = check.required("account", message.account).unwrap_or_default();
@@ -123,7 +125,7 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest,
     };
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    finish_masked(
+    build_masked_request(
         check,
         name,
         request_id,
@@ -142,7 +144,7 @@ pub(super) fn read_update(
     remove_attributes: Vec<String>,
 ) -> Update {
     let mut update = Update {
-        set_attributes: new_attributes(check, format_args!("set_attributes"), set_attributes),
+        set_attributes: read_new_attributes(check, format_args!("set_attributes"), set_attributes),
         remove_attributes: remove_attributes.into_iter().collect(),
         ..Update::default()
     };
@@ -181,7 +183,7 @@ pub(super) fn read_update(
 /// Rejects fields that are set although the mask is empty. They would be ignored, which the caller
 /// cannot have intended. With a mask, the account may be complete, as it was read (AIP-134).
 fn reject_unmasked_fields(check: &mut Check, account: &v1::Account) {
-    const IN_MASK: &str = "is set, but is not in `update_mask`; add it there, or leave it out here";
+    const NOT_IN_MASK_ERROR: &str = "is set, but is not in `update_mask`; add it there, or leave it out here";
     let v1::Account {
         display_name,
         locale,
@@ -193,11 +195,11 @@ fn reject_unmasked_fields(check: &mut Check, account: &v1::Account) {
         ..
     } = account;
     let ignored = [
-        ("display_name", display_name.is_empty(), IN_MASK),
-        ("locale", locale.is_empty(), IN_MASK),
-        ("time_zone", time_zone.is_empty(), IN_MASK),
-        ("labels", labels.is_empty(), IN_MASK),
-        ("restrictions", restrictions.is_empty(), IN_MASK),
+        ("display_name", display_name.is_empty(), NOT_IN_MASK_ERROR),
+        ("locale", locale.is_empty(), NOT_IN_MASK_ERROR),
+        ("time_zone", time_zone.is_empty(), NOT_IN_MASK_ERROR),
+        ("labels", labels.is_empty(), NOT_IN_MASK_ERROR),
+        ("restrictions", restrictions.is_empty(), NOT_IN_MASK_ERROR),
         (
             "attributes",
             attributes.is_empty(),
@@ -214,7 +216,7 @@ fn reject_unmasked_fields(check: &mut Check, account: &v1::Account) {
     }
 }
 
-/// Reads a ChangeIdentifiers request.
+/// Parses and validates a ChangeIdentifiers request.
 pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -228,7 +230,7 @@ pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<Write
             changes,
         })
     });
-    finish_masked(check, name, request_id, actor, operation, message.read_mask)
+    build_masked_request(check, name, request_id, actor, operation, message.read_mask)
 }
 
 /// Reads the list in `field`. All changes are converted, so that all violations are found.
@@ -253,7 +255,7 @@ fn identifier_change(
     use v1::identifier_change::Change;
     match message.change {
         Some(Change::Add(new)) => {
-            new_identifier(check, format_args!("{path}.add"), new).map(IdentifierChange::Add)
+            read_new_identifier(check, format_args!("{path}.add"), new).map(IdentifierChange::Add)
         }
         Some(Change::Remove(old)) => {
             identifier_ref(check, &format!("{path}.remove"), old).map(IdentifierChange::Remove)
@@ -266,7 +268,7 @@ fn identifier_change(
             let new_path = format!("{path}.replace.new_identifier");
             let new = check
                 .required(&new_path, replacement.new_identifier)
-                .and_then(|new| new_identifier(check, format_args!("{new_path}"), new));
+                .and_then(|new| read_new_identifier(check, format_args!("{new_path}"), new));
             Some(IdentifierChange::Replace { old: old?, new: new? })
         }
         Some(Change::Move(moved)) => identifier_move(check, &format!("{path}.move"), realm, moved),
@@ -298,7 +300,7 @@ fn identifier_move(
     })
 }
 
-/// Reads a DeleteAccount request.
+/// Parses and validates a DeleteAccount request.
 pub fn delete_account(message: v1::DeleteAccountRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -307,10 +309,10 @@ pub fn delete_account(message: v1::DeleteAccountRequest) -> Result<WriteRequest,
     let operation = Operation::Delete {
         etag: etag(message.etag),
     };
-    finish_masked(check, name, request_id, actor, Some(operation), message.read_mask)
+    build_masked_request(check, name, request_id, actor, Some(operation), message.read_mask)
 }
 
-/// Reads an UndeleteAccount request.
+/// Parses and validates an UndeleteAccount request.
 pub fn undelete_account(message: v1::UndeleteAccountRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -319,21 +321,21 @@ pub fn undelete_account(message: v1::UndeleteAccountRequest) -> Result<WriteRequ
     let operation = Operation::Undelete {
         etag: etag(message.etag),
     };
-    finish_masked(check, name, request_id, actor, Some(operation), message.read_mask)
+    build_masked_request(check, name, request_id, actor, Some(operation), message.read_mask)
 }
 
-pub(super) fn finish(
+pub(super) fn build_request(
     check: Check,
     name: Option<(RealmId, AccountId)>,
     request_id: Option<RequestId>,
     actor: Actor,
     operation: Option<Operation>,
 ) -> Result<WriteRequest, Rejection> {
-    finish_masked(check, name, request_id, actor, operation, None)
+    build_masked_request(check, name, request_id, actor, operation, None)
 }
 
-/// Like [`finish`], for a request whose response has the account.
-pub(super) fn finish_masked(
+/// Like [`build_request`], for a request whose response has the account.
+pub(super) fn build_masked_request(
     mut check: Check,
     name: Option<(RealmId, AccountId)>,
     request_id: Option<RequestId>,

@@ -12,7 +12,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 /// What is wrong with a page token that this cluster did not issue.
 pub(super) const INVALID_TOKEN: &str = "is not a valid page token; pass `next_page_token` unchanged";
@@ -26,7 +26,7 @@ pub(super) fn digest(hash: &blake3::Hash) -> [u8; 8] {
 
 /// Encodes a position with the digest of its parameters and a checksum.
 pub(super) fn encode(digest: [u8; 8], position: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![FORMAT];
+    let mut bytes = vec![FORMAT_VERSION];
     bytes.extend_from_slice(&digest);
     bytes.extend_from_slice(position);
     let crc = crc32fast::hash(&bytes);
@@ -53,7 +53,7 @@ pub(super) fn decode<'a>(
 /// Decodes the digest and the position. `None`: the bytes are damaged.
 pub(super) fn decode_any(bytes: &[u8]) -> Option<([u8; 8], &[u8])> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
-    let (digest, position) = body.strip_prefix(&[FORMAT])?.split_first_chunk::<8>()?;
+    let (digest, position) = body.strip_prefix(&[FORMAT_VERSION])?.split_first_chunk::<8>()?;
     (crc32fast::hash(body) == u32::from_be_bytes(*crc)).then_some((*digest, position))
 }
 
@@ -74,7 +74,7 @@ pub(super) fn from_page_token(
 }
 
 /// Removes the first `N` bytes from `rest` and returns them.
-pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+pub(super) fn take_bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (head, tail) = rest.split_first_chunk::<N>()?;
     *rest = tail;
     Some(*head)

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{AccountId, AccountState, RealmId, Slot};
 
-use super::opaque::{self, INVALID_TOKEN, take};
+use super::opaque::{self, INVALID_TOKEN, take_bytes};
 
 /// The end of a page. The next page begins after this account, in (slot, id) order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +22,7 @@ pub struct Position {
 /// parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parameters {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The requested states.
     pub states: BTreeSet<AccountState>,
@@ -48,14 +48,14 @@ pub fn encode(parameters: &Parameters, position: &Position) -> String {
 
 /// Decodes the end of the previous page. The error says what is wrong with the token.
 pub fn decode(parameters: &Parameters, token: &str) -> Result<Position, &'static str> {
-    const WRONG_LIST: &str =
+    const WRONG_LIST_ERROR: &str =
         "belongs to another list; the other fields must be the same as for the previous page";
-    let position = opaque::from_page_token(parameters.digest(), token, WRONG_LIST)?;
+    let position = opaque::from_page_token(parameters.digest(), token, WRONG_LIST_ERROR)?;
     decode_position(&position).ok_or(INVALID_TOKEN)
 }
 
 fn decode_position(mut rest: &[u8]) -> Option<Position> {
-    let slot = Slot(u16::from_be_bytes(take(&mut rest)?));
+    let slot = Slot(u16::from_be_bytes(take_bytes(&mut rest)?));
     let account = AccountId::new(std::str::from_utf8(rest).ok()?).ok()?;
     Some(Position { slot, account })
 }

@@ -10,9 +10,9 @@ use super::accounts::account_name;
 use super::changes::is_consumer_name;
 use super::check::{Check, entry};
 use super::cursor::Cursor;
-use super::mutations::{WriteRequest, finish};
+use super::mutations::{WriteRequest, build_request};
 use super::reads::{Freshness, read_freshness, read_names};
-use super::realms::whole_ms;
+use super::realms::read_bounded_ms;
 use super::{collections, page, time};
 use crate::v1;
 
@@ -46,7 +46,7 @@ pub fn record_consent(
         text_version: message.text_version,
         source: message.source,
     };
-    finish(
+    build_request(
         check,
         name,
         request_id,
@@ -58,9 +58,9 @@ pub fn record_consent(
 /// A read about one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AboutAccount {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The account.
+    /// The account that the request addresses.
     pub account: AccountId,
     /// How fresh the response must be.
     pub freshness: Freshness,
@@ -131,7 +131,7 @@ pub fn give_up_secrets(message: &v1::GiveUpSecretsRequest) -> Result<(), Rejecti
     check.finish(Some(()))
 }
 
-/// Reads a BatchGetPurposeKeys request.
+/// Parses and validates a BatchGetPurposeKeys request.
 pub fn batch_get_purpose_keys(
     message: &v1::BatchGetPurposeKeysRequest,
 ) -> Result<(RealmId, Vec<AccountId>), Rejection> {
@@ -142,7 +142,7 @@ pub fn batch_get_purpose_keys(
     check.finish(realm.map(|realm| (realm, accounts)))
 }
 
-/// Reads an AcknowledgeChanges request.
+/// Parses and validates an AcknowledgeChanges request.
 pub fn acknowledge_changes(
     message: &v1::AcknowledgeChangesRequest,
 ) -> Result<(RealmId, Option<Cursor>), Rejection> {
@@ -156,7 +156,7 @@ pub fn acknowledge_changes(
     check.finish(realm.zip(cursor.ok()))
 }
 
-/// Reads a DeleteConsumer request.
+/// Parses and validates a DeleteConsumer request.
 pub fn delete_consumer(message: &v1::DeleteConsumerRequest) -> Result<RealmId, Rejection> {
     let mut check = Check::new();
     let realm = check_consumer(&mut check, &message.parent, &message.consumer);
@@ -174,10 +174,10 @@ fn check_consumer(check: &mut Check, parent: &str, name: &str) -> Option<RealmId
     check.realm_name("parent", parent)
 }
 
-/// A ListRetentionEffects request.
+/// A parsed ListRetentionEffects request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListRetentionEffects {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The retention rules to preview. `None`: the realm's current rules.
     pub rules: Option<Retention>,
@@ -201,7 +201,7 @@ impl ListRetentionEffects {
     }
 }
 
-/// Reads a ListRetentionEffects request.
+/// Parses and validates a ListRetentionEffects request.
 pub fn list_retention_effects(
     message: v1::ListRetentionEffectsRequest,
 ) -> Result<ListRetentionEffects, Rejection> {
@@ -225,7 +225,7 @@ pub fn list_retention_effects(
     }))
 }
 
-/// Converts a decision for a response.
+/// Converts a consent decision for a response.
 pub fn decision_to_message(realm: &RealmId, decision: Decision) -> v1::ConsentRecord {
     let decided = match decision.is_granted {
         true => v1::ConsentDecision::Granted,
@@ -279,7 +279,7 @@ pub(super) fn purposes_to_message(all: &BTreeMap<String, Purpose>) -> BTreeMap<S
 pub(super) fn read_retention(check: &mut Check, field: &str, message: &v1::Retention) -> Retention {
     let inactive = format!("{field}.inactive_accounts");
     let inactive_ms = message.inactive_accounts.and_then(|time| {
-        whole_ms(
+        read_bounded_ms(
             check,
             &inactive,
             Some(time),
@@ -298,7 +298,7 @@ pub(super) fn read_retention(check: &mut Check, field: &str, message: &v1::Reten
         }
         Some((
             name.clone(),
-            whole_ms(check, &field, Some(*time), 1_000, RETENTION_MS_MAX)?,
+            read_bounded_ms(check, &field, Some(*time), 1_000, RETENTION_MS_MAX)?,
         ))
     };
     Retention {

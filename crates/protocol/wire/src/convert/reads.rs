@@ -23,7 +23,7 @@ pub const PAGE_SIZE_MAX: usize = 1_000;
 /// How fresh a response must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Freshness {
-    /// Which changes may be missing.
+    /// Whether the read is linearizable, or how stale it may be.
     pub mode: ReadMode,
     /// A log position that the response must reflect, whatever the mode. The node checks that the
     /// token is from this cluster, and reports [`AT_LEAST_FIELD`] if not.
@@ -33,7 +33,7 @@ pub struct Freshness {
 /// The field to report for a token of another cluster.
 pub const AT_LEAST_FIELD: &str = "consistency.at_least_token";
 
-/// Which changes may be missing from a response.
+/// The consistency of a read: which recent changes may be missing from its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReadMode {
     /// No change that was acknowledged before the read began may be missing.
@@ -68,12 +68,12 @@ pub(super) fn read_freshness(check: &mut Check, message: Option<v1::Consistency>
     Freshness { mode, at_least }
 }
 
-/// A GetAccount request.
+/// A parsed GetAccount request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetAccount {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The account.
+    /// The account that the request addresses.
     pub account: AccountId,
     /// How fresh the response must be.
     pub freshness: Freshness,
@@ -81,7 +81,7 @@ pub struct GetAccount {
     pub mask: ReadMask,
 }
 
-/// Reads a GetAccount request.
+/// Parses and validates a GetAccount request.
 pub fn get_account(message: v1::GetAccountRequest) -> Result<GetAccount, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -95,10 +95,10 @@ pub fn get_account(message: v1::GetAccountRequest) -> Result<GetAccount, Rejecti
     }))
 }
 
-/// A BatchGetAccounts request.
+/// A parsed BatchGetAccounts request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchGetAccounts {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The requested accounts.
     pub accounts: Vec<AccountId>,
@@ -108,7 +108,7 @@ pub struct BatchGetAccounts {
     pub mask: ReadMask,
 }
 
-/// Reads a BatchGetAccounts request.
+/// Parses and validates a BatchGetAccounts request.
 pub fn batch_get_accounts(message: v1::BatchGetAccountsRequest) -> Result<BatchGetAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -150,13 +150,13 @@ pub(super) fn read_names(check: &mut Check, realm: Option<&RealmId>, names: &[St
     accounts
 }
 
-/// A LookupAccount request.
+/// A parsed LookupAccount request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LookupAccount {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The identifier as typed. Its canonical form depends on the realm's rules. Problems with it
-    /// are reported for [`LOOKUP_VALUE_FIELD`].
+    /// The identifier as the user typed it. Its canonical form depends on the realm's rules. Errors
+    /// in it are reported for [`LOOKUP_VALUE_FIELD`].
     pub identifier: IdentifierRef,
     /// Whether to find only an identifier that may be used to log in.
     pub login_only: bool,
@@ -169,7 +169,7 @@ pub struct LookupAccount {
 /// The field to report for an identifier that is malformed and so has no canonical form.
 pub const LOOKUP_VALUE_FIELD: &str = "identifier.value";
 
-/// Reads a LookupAccount request.
+/// Parses and validates a LookupAccount request.
 pub fn lookup_account(message: v1::LookupAccountRequest) -> Result<LookupAccount, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -202,7 +202,7 @@ pub(super) fn read_page_size(check: &mut Check, size: i32) -> usize {
     }
 }
 
-/// A ListAccounts request.
+/// A parsed ListAccounts request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccounts {
     /// Which accounts the list contains. Page tokens are valid only for the same parameters.
@@ -217,7 +217,7 @@ pub struct ListAccounts {
     pub mask: ReadMask,
 }
 
-/// Reads a ListAccounts request.
+/// Parses and validates a ListAccounts request.
 pub fn list_accounts(message: v1::ListAccountsRequest) -> Result<ListAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -242,10 +242,10 @@ pub fn list_accounts(message: v1::ListAccountsRequest) -> Result<ListAccounts, R
     }))
 }
 
-/// An ExportAccounts request.
+/// A parsed ExportAccounts request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportAccounts {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The requested states.
     pub states: BTreeSet<AccountState>,
@@ -257,7 +257,7 @@ pub struct ExportAccounts {
     pub include_secrets: bool,
 }
 
-/// Reads an ExportAccounts request.
+/// Parses and validates an ExportAccounts request.
 pub fn export_accounts(message: v1::ExportAccountsRequest) -> Result<ExportAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -276,12 +276,12 @@ pub fn export_accounts(message: v1::ExportAccountsRequest) -> Result<ExportAccou
     }))
 }
 
-/// An ExportState request.
+/// A parsed ExportState request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportState {
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
     /// Whether the node should keep the exported state on its disk, so that the export can resume.
     pub keep: bool,
@@ -289,7 +289,7 @@ pub struct ExportState {
     pub continued: Option<(uuid::Uuid, bytes::Bytes)>,
 }
 
-/// Reads an ExportState request.
+/// Parses and validates an ExportState request.
 pub fn export_state(message: v1::ExportStateRequest) -> Result<ExportState, Rejection> {
     let is_continued = !message.kept_state.is_empty() || !message.after_row.is_empty();
     let name = is_continued
@@ -319,16 +319,16 @@ fn parse_state_id(name: &str) -> Result<uuid::Uuid, Rejection> {
     name.parse().map_err(|_| Rejection::Invalid(vec![violation()]))
 }
 
-/// A GetRealm request.
+/// A parsed GetRealm request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetRealm {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// How fresh the response must be.
     pub freshness: Freshness,
 }
 
-/// Reads a GetRealm request.
+/// Parses and validates a GetRealm request.
 pub fn get_realm(message: v1::GetRealmRequest) -> Result<GetRealm, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("name", &message.name);

@@ -8,7 +8,7 @@ use holdfast_types::{Actor, RealmId, Rejection, Usage};
 use super::check::Check;
 use super::opaque;
 use super::reads::{Freshness, read_freshness, read_page_size};
-use super::realms::{NewRules, whole_ms};
+use super::realms::{NewRules, read_bounded_ms};
 use super::update_mask::update_paths;
 use crate::v1;
 
@@ -17,7 +17,7 @@ const DEFAULT_GRACE_MS: u64 = 30 * 86_400_000;
 /// The digest in the page tokens of ListRealms, which has no parameters.
 const TOKEN_DIGEST: [u8; 8] = *b"realms/-";
 
-/// A ListRealms request.
+/// A parsed ListRealms request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListRealms {
     /// The maximum number of realms in the response.
@@ -28,7 +28,7 @@ pub struct ListRealms {
     pub freshness: Freshness,
 }
 
-/// Reads a ListRealms request.
+/// Parses and validates a ListRealms request.
 pub fn list_realms(message: v1::ListRealmsRequest) -> Result<ListRealms, Rejection> {
     let mut check = Check::new();
     let after = match message.page_token.as_str() {
@@ -68,17 +68,17 @@ pub fn usage_to_message(usage: Usage, callers: BTreeMap<String, Usage>) -> v1::R
 /// A request that creates or deletes a realm, or undoes that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RealmChange<T> {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The fields that are specific to the method.
     pub details: T,
     /// Return the expected result, but change nothing.
     pub validate_only: bool,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
 }
 
-fn finish<T>(
+fn build_realm_change<T>(
     mut check: Check,
     realm: Option<RealmId>,
     details: T,
@@ -113,7 +113,7 @@ pub fn create_realm(
         );
     }
     let rules = NewRules::read(&mut check, &paths, &config);
-    finish(
+    build_realm_change(
         check,
         name,
         (rules_of, rules),
@@ -132,8 +132,8 @@ pub fn delete_realm(message: v1::DeleteRealmRequest) -> Result<RealmChange<u64>,
     check_confirmation(&mut check, realm.as_ref(), &message.confirm);
     let grace_ms = message
         .grace
-        .and_then(|grace| whole_ms(&mut check, "grace", Some(grace), 0, DELETION_GRACE_MS_MAX));
-    finish(
+        .and_then(|grace| read_bounded_ms(&mut check, "grace", Some(grace), 0, DELETION_GRACE_MS_MAX));
+    build_realm_change(
         check,
         realm,
         grace_ms.unwrap_or(DEFAULT_GRACE_MS),
@@ -148,17 +148,17 @@ fn check_confirmation(check: &mut Check, realm: Option<&RealmId>, confirm: &str)
     }
 }
 
-/// Reads an EndRealmSessions request.
+/// Parses and validates an EndRealmSessions request.
 pub fn end_realm_sessions(message: v1::EndRealmSessionsRequest) -> Result<RealmChange<()>, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("name", &message.name);
     check_confirmation(&mut check, realm.as_ref(), &message.confirm);
-    finish(check, realm, (), false, message.context)
+    build_realm_change(check, realm, (), false, message.context)
 }
 
-/// Reads an UndeleteRealm request.
+/// Parses and validates an UndeleteRealm request.
 pub fn undelete_realm(message: v1::UndeleteRealmRequest) -> Result<RealmChange<()>, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("name", &message.name);
-    finish(check, realm, (), message.validate_only, message.context)
+    build_realm_change(check, realm, (), message.validate_only, message.context)
 }

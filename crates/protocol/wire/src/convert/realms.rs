@@ -29,10 +29,10 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
 
 const COLLECTIONS_PATH: &str = "config.collections";
 /// A predicate for whether a collection sets a rule.
-type SetsRule = fn(&v1::Collection) -> bool;
+type RulePredicate = fn(&v1::Collection) -> bool;
 /// Mask paths that are redundant with [`COLLECTIONS_PATH`]. They exist so that releases without
 /// these rules reject the request.
-const NEWER_RULE_PATHS: [(&str, SetsRule); 4] = [
+const NEWER_RULE_PATHS: [(&str, RulePredicate); 4] = [
     ("config.collections.evict_oldest", v1::Collection::evict_oldest),
     ("config.collections.sessions", v1::Collection::sessions),
     ("config.collections.unique_keys", v1::Collection::unique_keys),
@@ -138,16 +138,16 @@ pub fn etag(realm: &Realm) -> String {
     realm.revision.to_string()
 }
 
-/// An UpdateRealm request.
+/// A parsed UpdateRealm request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateRealm {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
     /// The etag that the realm must have.
     pub etag: String,
     /// Return the expected result, but change nothing.
     pub validate_only: bool,
-    /// Actor and reason.
+    /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
     /// The rules that change.
     pub rules: NewRules,
@@ -239,7 +239,7 @@ impl NewRules {
     }
 }
 
-/// Reads an UpdateRealm request.
+/// Parses and validates an UpdateRealm request.
 pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Rejection> {
     let mut check = Check::new();
     let realm = check.required("realm", message.realm).unwrap_or_default();
@@ -271,13 +271,14 @@ fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::Realm
     let field = format!("realm.{path}");
     match path {
         "config.quarantine" => {
-            whole_ms(check, &field, config.quarantine, 0, 3_650 * DAY_MS).map(NewRule::QuarantineMs)
+            read_bounded_ms(check, &field, config.quarantine, 0, 3_650 * DAY_MS).map(NewRule::QuarantineMs)
         }
-        "config.deletion_grace" => {
-            whole_ms(check, &field, config.deletion_grace, 0, 3_650 * DAY_MS).map(NewRule::DeletionGraceMs)
+        "config.deletion_grace" => read_bounded_ms(check, &field, config.deletion_grace, 0, 3_650 * DAY_MS)
+            .map(NewRule::DeletionGraceMs),
+        "config.request_window" => {
+            read_bounded_ms(check, &field, config.request_window, MINUTE_MS, 7 * DAY_MS)
+                .map(NewRule::RequestWindowMs)
         }
-        "config.request_window" => whole_ms(check, &field, config.request_window, MINUTE_MS, 7 * DAY_MS)
-            .map(NewRule::RequestWindowMs),
         "config.max_record_bytes" => {
             let ok = (1_024..=1_048_576).contains(&config.max_record_bytes);
             if !ok {
@@ -309,7 +310,7 @@ fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::Realm
         }
         "config.change_retention" => {
             let retention = config.change_retention;
-            whole_ms(check, &field, retention, HOUR_MS, 3_650 * DAY_MS).map(NewRule::ChangeRetentionMs)
+            read_bounded_ms(check, &field, retention, HOUR_MS, 3_650 * DAY_MS).map(NewRule::ChangeRetentionMs)
         }
         "config.change_log_bytes_max" => {
             let ok = config.change_log_bytes_max >= 1_048_576;
@@ -321,9 +322,8 @@ fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::Realm
         "config.displace_unverified" => Some(NewRule::DisplaceUnverified(config.displace_unverified)),
         "config.search_indexes" => Some(read_indexes(check, &field, &config.search_indexes)),
         "config.login_failures_max" => Some(NewRule::LoginFailuresMax(config.login_failures_max)),
-        "config.login_lockout" => {
-            whole_ms(check, &field, config.login_lockout, 1_000, 365 * DAY_MS).map(NewRule::LoginLockoutMs)
-        }
+        "config.login_lockout" => read_bounded_ms(check, &field, config.login_lockout, 1_000, 365 * DAY_MS)
+            .map(NewRule::LoginLockoutMs),
         "config.quarantine_by_kind" => Some(read_durations(check, &field, &config.quarantine_by_kind)),
         "config.passkey_counter_may_reset" => {
             Some(NewRule::PasskeyCounterMayReset(config.passkey_counter_may_reset))
@@ -385,7 +385,10 @@ fn read_durations(
             check.wrong(field, "the key must be email, phone, username or external");
             return None;
         };
-        Some((kind, whole_ms(check, &field, Some(*length), 0, 3_650 * DAY_MS)?))
+        Some((
+            kind,
+            read_bounded_ms(check, &field, Some(*length), 0, 3_650 * DAY_MS)?,
+        ))
     });
     NewRule::QuarantineByKindMs(read.collect())
 }
@@ -405,7 +408,7 @@ fn read_indexes(check: &mut Check, field: &str, names: &[String]) -> NewRule {
 }
 
 /// Reads a duration within these bounds.
-pub(super) fn whole_ms(
+pub(super) fn read_bounded_ms(
     check: &mut Check,
     field: &str,
     duration: Option<prost_types::Duration>,

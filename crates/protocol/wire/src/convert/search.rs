@@ -13,12 +13,12 @@ use super::{opaque, time};
 use crate::v1;
 use crate::v1::search_accounts_request::Query;
 
-/// A SearchAccounts request.
+/// A parsed SearchAccounts request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SearchAccounts {
-    /// The realm.
+    /// The realm that the request addresses.
     pub realm: RealmId,
-    /// What to find.
+    /// The condition that the accounts must match.
     pub search: Search,
     /// The maximum number of accounts in the response.
     pub page_size: usize,
@@ -38,7 +38,7 @@ impl SearchAccounts {
     }
 }
 
-/// Reads a SearchAccounts request.
+/// Parses and validates a SearchAccounts request.
 pub fn search_accounts(message: v1::SearchAccountsRequest) -> Result<SearchAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
@@ -169,9 +169,9 @@ fn digest(realm: &RealmId, search: &Search) -> [u8; 8] {
 
 /// Decodes the end of the previous page. The error says what is wrong with the token.
 fn decode_token(realm: &RealmId, search: &Search, token: &str) -> Result<Vec<u8>, &'static str> {
-    const WRONG_SEARCH: &str =
+    const WRONG_SEARCH_ERROR: &str =
         "belongs to another search; the other fields must be the same as for the previous page";
-    opaque::from_page_token(digest(realm, search), token, WRONG_SEARCH)
+    opaque::from_page_token(digest(realm, search), token, WRONG_SEARCH_ERROR)
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use super::read_mask::read_mask;
 use super::time;
 use crate::v1;
 
-/// Reads a PutItem request.
+/// Parses and validates a PutItem request.
 pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> {
     use v1::put_item_request::Value;
     let mut check = Check::new();
@@ -59,7 +59,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> 
     )
 }
 
-/// Reads an UpdateItem request.
+/// Parses and validates an UpdateItem request.
 pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejection> {
     use v1::update_item_request::Value;
     let mut check = Check::new();
@@ -94,7 +94,7 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
     )
 }
 
-/// Reads a DeleteItem request.
+/// Parses and validates a DeleteItem request.
 pub fn delete_item(message: v1::DeleteItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
@@ -113,7 +113,7 @@ pub fn delete_item(message: v1::DeleteItemRequest) -> Result<WriteRequest, Rejec
     )
 }
 
-/// Reads a TakeItem request.
+/// Parses and validates a TakeItem request.
 pub fn take_item(message: v1::TakeItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
@@ -127,7 +127,7 @@ pub fn take_item(message: v1::TakeItemRequest) -> Result<WriteRequest, Rejection
     )
 }
 
-/// Reads an IncrementItem request.
+/// Parses and validates an IncrementItem request.
 pub fn increment_item(message: v1::IncrementItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
@@ -155,7 +155,7 @@ pub fn increment_item(message: v1::IncrementItemRequest) -> Result<WriteRequest,
     )
 }
 
-/// Reads a DeleteCollection request.
+/// Parses and validates a DeleteCollection request.
 pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.collection_name("name", &message.name);

@@ -12,7 +12,7 @@ const MASK_TYPE: &str = "google.protobuf.FieldMask";
 const ESCAPED_UNDERSCORE: &str = "\0";
 
 /// A function that rewrites the text of a mask or of a path.
-type Rewrite = fn(&str) -> String;
+type RewriteFn = fn(&str) -> String;
 
 /// Replaces the underscores of a mask by the placeholder.
 pub(super) fn escape(text: &str) -> String {
@@ -25,7 +25,7 @@ pub(super) fn unescape(text: &str) -> String {
 }
 
 /// Rewrites all field masks in the JSON of a message of this type.
-pub(super) fn rewrite_json(json: &mut Value, message: &MessageDescriptor, change: Rewrite) {
+pub(super) fn rewrite_json(json: &mut Value, message: &MessageDescriptor, change: RewriteFn) {
     match json {
         Value::String(text) if message.full_name() == MASK_TYPE => *text = change(text),
         Value::Array(values) => values
@@ -45,7 +45,7 @@ pub(super) fn rewrite_json(json: &mut Value, message: &MessageDescriptor, change
 }
 
 /// Rewrites all field masks in a message.
-pub(super) fn rewrite_message(message: &mut DynamicMessage, change: Rewrite) {
+pub(super) fn rewrite_message(message: &mut DynamicMessage, change: RewriteFn) {
     use prost_reflect::Value::{List, Message, String};
     let is_mask = message.descriptor().full_name() == MASK_TYPE;
     for (_, value) in message.fields_mut() {

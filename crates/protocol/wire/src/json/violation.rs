@@ -17,7 +17,7 @@ enum ExpectedType {
     Map(Kind),
 }
 
-/// Converts an error of the JSON parser into a problem. `path` is where the parser stopped.
+/// Converts an error of the JSON parser into an API error. `path` is where the parser stopped.
 pub(super) fn to_problem(request: &MessageDescriptor, path: &Path, error: &serde_json::Error) -> Problem {
     if !error.is_data() {
         // The message of a syntax error contains a position, but no value.

@@ -1,4 +1,4 @@
-//! The problems of ItemService. None quotes an item key, because messages end up in logs.
+//! The errors of ItemService. None quotes an item key, because messages end up in logs.
 
 use holdfast_accounts::{Operation, StepPath, Transaction};
 use holdfast_types::{ItemObstacle, Refusal};
@@ -9,12 +9,12 @@ use super::{Problem, Reason};
 const FIELD_KEY: &str = "field";
 
 impl Problem {
-    /// A read of items whose account is absent, purged or merged.
+    /// The error for a read of items whose account is absent, purged or merged.
     pub fn without_items(refusal: &Refusal) -> Self {
         Problem::refused(refusal, &Operation::Transact(Transaction::default()))
     }
 
-    /// An item does not meet the request's requirements.
+    /// The error for an item that does not meet the request's requirements.
     pub fn of_item(obstacle: ItemObstacle) -> Self {
         match obstacle {
             ItemObstacle::Absent => {
@@ -58,11 +58,11 @@ impl Problem {
     }
 }
 
-/// The refusal of the step at `index`.
-pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation) -> Problem {
+/// The error for a transaction whose step at `index` was refused.
+pub(super) fn step_refusal(obstacle: ItemObstacle, index: u32, operation: &Operation) -> Problem {
     if operation.required_session().is_some() {
         let why = "the session has ended, or is that of another account; the person must log in again";
-        return at_field("kept_session", Problem::new(Reason::ItemNotFound, why));
+        return with_field_path("kept_session", Problem::new(Reason::ItemNotFound, why));
     }
     let problem = Problem::of_item(obstacle);
     let step = operation
@@ -79,13 +79,13 @@ pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation)
     let (list, at) = match (step.map(|step| step.path), field) {
         (Some(StepPath::Condition(at)), _) => ("conditions", at),
         (Some(StepPath::Write(at)), _) => ("writes", at),
-        (Some(StepPath::Session), "") => return at_field("session.key", problem),
-        (Some(StepPath::Session), _) => return at_field(&format!("session{field}"), problem),
+        (Some(StepPath::Session), "") => return with_field_path("session.key", problem),
+        (Some(StepPath::Session), _) => return with_field_path(&format!("session{field}"), problem),
         (_, "") => return problem,
-        (_, ".key") => return at_field("name", problem),
-        _ => return at_field(&field[1..], problem),
+        (_, ".key") => return with_field_path("name", problem),
+        _ => return with_field_path(&field[1..], problem),
     };
-    at_field(&format!("{list}[{at}]{field}"), problem).fact("index", at)
+    with_field_path(&format!("{list}[{at}]{field}"), problem).fact("index", at)
 }
 
 /// The refusal of one part of a transaction: the same as for a transaction on that account alone,
@@ -104,8 +104,8 @@ pub(super) fn part_refused(part: u32, refusal: &Refusal, operation: &Operation) 
     let problem = Problem::refused(refusal, &Operation::Transact(own));
     let mut problem = match (refusal, problem.violations.first().map(|one| one.field.clone())) {
         (Refusal::Item { .. }, _) => problem,
-        (Refusal::EtagAhead { .. }, _) => at_field("account_etag", problem),
-        (_, limited) => at_field(limited.as_deref().unwrap_or(account), problem),
+        (Refusal::EtagAhead { .. }, _) => with_field_path("account_etag", problem),
+        (_, limited) => with_field_path(limited.as_deref().unwrap_or(account), problem),
     };
     let fields = problem.violations.iter_mut().map(|one| &mut one.field);
     for text in fields
@@ -118,7 +118,7 @@ pub(super) fn part_refused(part: u32, refusal: &Refusal, operation: &Operation) 
 }
 
 /// Names the field of the request that a refusal is about.
-fn at_field(field: &str, mut problem: Problem) -> Problem {
+fn with_field_path(field: &str, mut problem: Problem) -> Problem {
     problem.message = format!("{field}: {}", problem.message);
     problem.fact(FIELD_KEY, field)
 }

@@ -1,11 +1,11 @@
-//! The problems of LifecycleService: refusals about restrictions, legal holds and merges.
+//! The errors of LifecycleService: refused requests about restrictions, legal holds and merges.
 
 use holdfast_types::{MergeObstacle, Refusal};
 
 use super::{Problem, Reason};
 
-/// The problem for a refusal about a restriction or a legal hold.
-pub(super) fn refused(refusal: &Refusal) -> Problem {
+/// The error for a refused request about a restriction or a legal hold.
+pub(super) fn refusal_problem(refusal: &Refusal) -> Problem {
     let (reason, message) = match refusal {
         Refusal::RestrictionNotFound => (
             Reason::RestrictionNotFound,
@@ -23,7 +23,7 @@ pub(super) fn refused(refusal: &Refusal) -> Problem {
     Problem::new(reason, message)
 }
 
-/// The problem for a refused merge, or a refused undo of a merge.
+/// The error for a refused merge, or a refused undo of a merge.
 pub(super) fn merge_forbidden(obstacle: MergeObstacle) -> Problem {
     let (name, message) = match obstacle {
         MergeObstacle::NotFound => ("NOT_FOUND", "the account to merge does not exist"),

@@ -30,7 +30,7 @@ impl Problem {
         }
     }
 
-    /// A message of more than `limit` bytes.
+    /// The error for a message of more than `limit` bytes.
     pub fn message_too_large(limit: u64) -> Self {
         message_limit(format!("must be at most {limit} bytes")).fact("limit", limit)
     }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long after a caller's first account its count resets.
-const PERIOD: Duration = Duration::from_secs(86_400);
+/// A caller's count of accounts resets this long after the first account was counted.
+const QUOTA_PERIOD: Duration = Duration::from_secs(86_400);
 
 /// The accounts that each caller has seen, by the caller's name.
 #[derive(Debug, Default)]
@@ -60,8 +60,8 @@ impl Allowances {
         })
     }
 
-    /// Counts these accounts, even beyond the limit.
-    pub(super) fn add(&self, caller: &str, accounts: &[&str], now: Instant) {
+    /// Adds these accounts to the caller's count, even if that exceeds the limit.
+    pub(super) fn count_accounts(&self, caller: &str, accounts: &[&str], now: Instant) {
         self.with_caller(caller, now, |seen| seen.accounts.extend(name_hashes(accounts)));
     }
 
@@ -69,7 +69,7 @@ impl Allowances {
         let mut callers = self.0.lock();
         callers.retain(|_, seen| seen.until > now);
         change(callers.entry(caller.to_owned()).or_insert_with(|| SeenAccounts {
-            until: now + PERIOD,
+            until: now + QUOTA_PERIOD,
             accounts: BTreeSet::new(),
             changing: Reservation::default(),
         }))
@@ -94,8 +94,8 @@ mod tests {
         let (allowances, first) = (Allowances::default(), Instant::now());
         let take = |caller, accounts: &[&str], now| allowances.take(caller, accounts, 3, now);
         assert_eq!(take("crm", &["ann", "bob", "ann"], first), Ok(()));
-        let later = first + PERIOD / 4;
-        assert_eq!(take("crm", &["cleo", "dan"], later), Err(PERIOD / 4 * 3));
+        let later = first + QUOTA_PERIOD / 4;
+        assert_eq!(take("crm", &["cleo", "dan"], later), Err(QUOTA_PERIOD / 4 * 3));
         let last = allowances.reserve("crm", 3, later);
         assert!(last.is_ok(), "a refused page does not count");
         assert!(
@@ -107,6 +107,6 @@ mod tests {
         assert!(allowances.reserve("crm", 3, later).is_err() && take("crm", &["dan"], later).is_err());
         assert_eq!(take("crm", &["ann"], later), Ok(()));
         assert_eq!(take("desk", &["dan"], later), Ok(()));
-        assert_eq!(take("crm", &["dan", "eve", "fay"], first + PERIOD), Ok(()));
+        assert_eq!(take("crm", &["dan", "eve", "fay"], first + QUOTA_PERIOD), Ok(()));
     }
 }

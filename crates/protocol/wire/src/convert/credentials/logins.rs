@@ -5,17 +5,17 @@ use holdfast_types::Rejection;
 
 use super::credential_id;
 use crate::convert::check::{Check, etag};
-use crate::convert::mutations::{WriteRequest, finish};
+use crate::convert::mutations::{WriteRequest, build_request};
 use crate::convert::{time, transactions};
 use crate::v1;
 use crate::v1::record_login_request::Used;
 
-/// Reads a RecordLogin request.
+/// Parses and validates a RecordLogin request.
 pub fn record_login(message: v1::RecordLoginRequest) -> Result<WriteRequest, Rejection> {
     read_login(Check::new(), message, Login::default())
 }
 
-/// Reads a CompleteLogin request.
+/// Parses and validates a CompleteLogin request.
 pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequest, Rejection> {
     use v1::complete_login_request::Used as Factor;
     let mut check = Check::new();
@@ -29,7 +29,7 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
         (message.session).map(|session| transactions::read_session(&mut Check::new(), session))
     };
     let more = Login {
-        password: (message.password).and_then(|used| used_credential(&mut check, Used::Password(used))),
+        password: (message.password).and_then(|used| read_used_credential(&mut check, Used::Password(used))),
         session: session.map(Box::new),
         ..Login::default()
     };
@@ -68,7 +68,7 @@ fn read_login(
         None => Some(None),
     };
     let used = match message.used {
-        Some(used) => used_credential(&mut check, used).map(Some),
+        Some(used) => read_used_credential(&mut check, used).map(Some),
         None => Some(None),
     };
     let request_id = check.request_id("request_id", &message.request_id);
@@ -82,10 +82,10 @@ fn read_login(
             ..more
         })
     })();
-    finish(check, name, request_id, actor, login.map(Operation::RecordLogin))
+    build_request(check, name, request_id, actor, login.map(Operation::RecordLogin))
 }
 
-fn used_credential(check: &mut Check, used: Used) -> Option<UsedCredential> {
+fn read_used_credential(check: &mut Check, used: Used) -> Option<UsedCredential> {
     let (path, id, expected, what) = match used {
         Used::Passkey(used) => {
             let what = Use::Passkey {

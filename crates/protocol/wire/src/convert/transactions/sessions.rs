@@ -9,7 +9,7 @@ use crate::convert::mutations::WriteRequest;
 use crate::convert::time;
 use crate::v1;
 
-/// Reads a SlideSession request.
+/// Parses and validates a SlideSession request.
 pub fn slide_session(message: v1::SlideSessionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
@@ -24,7 +24,7 @@ pub fn slide_session(message: v1::SlideSessionRequest) -> Result<WriteRequest, R
     single_step(check, named, condition, action, &message.request_id, None)
 }
 
-/// Reads a RotateSession request.
+/// Parses and validates a RotateSession request.
 pub fn rotate_session(message: v1::RotateSessionRequest) -> Result<WriteRequest, Rejection> {
     use v1::rotate_session_request::Value;
     let mut check = Check::new();

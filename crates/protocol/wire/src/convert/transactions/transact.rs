@@ -11,7 +11,7 @@ use holdfast_accounts::{
 use holdfast_types::{AccountId, FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
 
 use super::{check_value, read_expiry, read_stamp, update_action};
-use crate::convert::accounts::new_account;
+use crate::convert::accounts::read_new_account;
 use crate::convert::batch::check_count;
 use crate::convert::check::{Check, etag};
 use crate::convert::mutations::{self, AccountChoice, WriteRequest};
@@ -19,7 +19,7 @@ use crate::convert::read_mask::read_mask;
 use crate::status::MESSAGE;
 use crate::v1;
 
-/// Reads a Transact request.
+/// Parses and validates a Transact request.
 pub fn transact(mut message: v1::TransactRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let (realm, account, transaction, field) = if message.parts.is_empty() && message.parent.is_empty() {
@@ -78,14 +78,14 @@ fn read_single_account(
     realm: Option<&RealmId>,
     message: &mut v1::TransactRequest,
 ) -> Option<Transaction> {
-    at_most(
+    check_max_count(
         check,
         "conditions",
         message.conditions.len(),
         TRANSACTION_STEPS_MAX,
         "entries",
     )?;
-    at_most(
+    check_max_count(
         check,
         "writes",
         message.writes.len(),
@@ -138,15 +138,15 @@ fn read_parts(
     let parts = take(&mut message.parts);
     let conditions = parts.iter().map(|part| part.conditions.len()).sum();
     let writes = parts.iter().map(|part| part.writes.len()).sum();
-    at_most(check, "parts", parts.len(), TRANSACTION_PARTS_MAX, "accounts")?;
-    at_most(
+    check_max_count(check, "parts", parts.len(), TRANSACTION_PARTS_MAX, "accounts")?;
+    check_max_count(
         check,
         "parts",
         conditions,
         TRANSACTION_STEPS_MAX,
         "conditions together",
     )?;
-    at_most(check, "parts", writes, TRANSACTION_STEPS_MAX, "writes together")?;
+    check_max_count(check, "parts", writes, TRANSACTION_STEPS_MAX, "writes together")?;
     let read = |check: &mut Check, mut message: v1::TransactionPart| {
         if let Some(new) = message.new_account.take() {
             return Some(read_creating_part(check, new, message));
@@ -196,7 +196,7 @@ fn read_creating_part(check: &mut Check, new: v1::NewAccount, mut rest: v1::Tran
     if rest != v1::TransactionPart::default() {
         check.wrong("new_account", "can be set together only with `writes`");
     }
-    let account = new_account(check, "new_account.account", new.account.unwrap_or_default());
+    let account = read_new_account(check, "new_account.account", new.account.unwrap_or_default());
     let transaction = Transaction {
         create: Some(Box::new(account)),
         steps: read_steps(check, Vec::new(), writes),
@@ -219,7 +219,7 @@ fn check_owner(check: &mut Check, owner: &AccountId, transaction: &Transaction) 
     }
 }
 
-fn at_most(check: &mut Check, field: &str, count: usize, max: usize, what: &str) -> Option<()> {
+fn check_max_count(check: &mut Check, field: &str, count: usize, max: usize, what: &str) -> Option<()> {
     if count > max {
         check.wrong(field, format!("must have at most {max} {what}, but has {count}"));
     }
