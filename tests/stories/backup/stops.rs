@@ -213,8 +213,12 @@ async fn directories_disprove_the_records_of_an_earlier_shutdown() {
     // Confirming a clean shutdown archives nothing, so the cluster can run again.
     let log = site.path().join(format!("place/log-{}", old.cluster_id));
     let files = fs::read_dir(&log).unwrap().count();
-    for node in NODES {
-        site.ok(&new, &archive(&old, node, &given_up)).await;
+    for (node, verdict) in [(1, "repeat this"), (2, "the end is complete")] {
+        assert!(
+            site.ok(&new, &archive(&old, node, &given_up))
+                .await
+                .contains(verdict)
+        );
     }
     site.ok(
         &new,
@@ -226,11 +230,10 @@ async fn directories_disprove_the_records_of_an_earlier_shutdown() {
     let (place, away) = (site.path().join("place"), site.path().join("away"));
     fs::rename(&place, &away).unwrap();
     fs::write(&place, "").unwrap();
-    for node in NODES {
+    // Node 3 misses this run, so its directory agrees with the stale records.
+    for node in [1, 2] {
         old.spawn(node);
     }
-    let leader = old.leader().await;
-    let [first, second] = [leader, leader % 3 + 1].map(|node| archive(&old, node, &new_id));
     site.ok(&old, "account create --id late").await;
     old.kill_all();
     fs::remove_file(&place).unwrap();
@@ -238,9 +241,11 @@ async fn directories_disprove_the_records_of_an_earlier_shutdown() {
 
     let check = format!("backup check place --confirmed --new-cluster {new_id}");
     site.refuses(&new, &check, 4, &["too few data directories"]).await;
-    assert!(site.ok(&new, &first).await.contains("repeat this"));
-    site.refuses(&new, &check, 4, &["may lack its last writes"]).await;
-    site.ok(&new, &format!("{second}\n{check}")).await;
+    let said = site.ok(&new, &archive(&old, 3, &new_id)).await;
+    assert!(said.contains("repeat this"), "{said}");
+    site.refuses(&new, &check, 4, &["too few data directories"]).await;
+    let [first, second] = [1, 2].map(|node| archive(&old, node, &new_id));
+    site.ok(&new, &format!("{first}\n{second}\n{check}")).await;
     let said = site
         .ok(&new, "backup restore place --config new.toml --replace")
         .await;

@@ -204,12 +204,11 @@ async fn a_restore_gets_the_last_writes_from_the_old_volumes() {
     let log = succeeded(machines.run_job("fill")).stdout;
     assert!(log.contains("the end is complete"), "{log}");
     // A complete archive is left as it is, even after a restored cluster has fenced it.
-    let again = succeeded(machines.run_job("archive-20"));
-    assert!(
-        again.stdout.is_empty() && again.stderr.contains("is complete"),
-        "{}",
-        again.stderr
-    );
+    let list_log = || machines.helm.succeed("sh", &["-c", "ls shared/log-*"]).stdout;
+    let before = list_log();
+    let again = succeeded(machines.run_job("archive-20")).stdout;
+    assert!(again.contains("the end is complete"), "{again}");
+    assert_eq!(list_log(), before);
     start_the_restored_cluster(&mut machines).await;
     succeeded(machines.exec(10, "account get last"));
 }

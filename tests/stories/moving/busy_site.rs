@@ -144,7 +144,10 @@ async fn an_unconfirmed_address_does_not_stand_for_a_ban() {
         return;
     };
     let sql = include_str!("../../../examples/moving/move.sql").replace("CREATE ", "CREATE OR REPLACE ");
-    let sql = sql.replace("'banned' END", "'banned' WHEN id = 2 THEN 'unconfirmed' END");
+    let sql = sql.replace(
+        "'banned' END",
+        "'banned' WHEN id IN (2, 3) THEN 'unconfirmed' END",
+    );
     site.sql(&sql.replace(
         "SET banned = account->>'state' = 'SUSPENDED'",
         "SET banned = banned",
@@ -155,13 +158,22 @@ async fn an_unconfirmed_address_does_not_stand_for_a_ban() {
     site.holdfast("account restrict 2 fraud", 0, "").await;
     site.expect("verify", 7, "one side lacks a ban").await;
     site.expect("back", 4, "such as user \"2\"").await;
+    site.holdfast("account unrestrict 2 unconfirmed", 0, "").await;
+    site.expect("verify", 7, "one side lacks a ban").await;
 
     // A function that would store the ban is not enough: the row must have it.
     site.sql(&sql[sql.find("CREATE OR REPLACE FUNCTION").unwrap()..]);
     site.expect("verify", 7, "one side lacks a ban").await;
     site.expect("verify --repair", 0, "").await;
+    // This function would ban an unconfirmed user, so a lockout must not reach it.
+    site.holdfast("realm update --login-failures-max 1 --login-lockout 1h", 0, "")
+        .await;
+    let traffic = Traffic::start(&site, &["3"], "4");
+    until_locked_out(&site, &["3"]).await;
+    site.expect("verify", 0, "").await;
     site.expect("back", 0, "the source takes the writes").await;
-    assert_eq!(site.sql("SELECT banned FROM users WHERE id = 2"), "t");
+    traffic.stop();
+    assert_eq!(site.sql("SELECT array_agg(id) FROM users WHERE banned"), "{2}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,8 +2,7 @@
 //! has every write that it acknowledged.
 //!
 //! ```text
-//! stops-CLUSTER/NODE       how far a stopped voter has archived; `null` once it has started again
-//! stops-CLUSTER/NODE-NEW   empty: its directory was archived for the restore to the cluster NEW
+//! stops-CLUSTER/NODE   how far a stopped voter has archived; `null` once it has started again
 //! ```
 //!
 //! A write is acknowledged by a node that has applied it, and after a majority has logged it. So
@@ -17,7 +16,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use holdfast_types::{Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +35,10 @@ pub struct StopRecord {
     pub is_whole_log: bool,
     /// The voters. During a change of members, these are the old and the new ones.
     pub voter_sets: Vec<Vec<NodeId>>,
+    /// Set if the node's data directory has confirmed this record for a restore: the ID of the new
+    /// cluster, or empty if the operator has named none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmed_for: Option<String>,
 }
 
 /// The shutdown records of one cluster's voters in one backup location.
@@ -67,27 +69,24 @@ impl StopRecords {
         }
     }
 
-    /// Withdraws all shutdown records that end before this committed entry.
-    pub async fn withdraw_before(&self, log_index: u64) -> Result<(), BackupError> {
+    /// Withdraws the shutdown records that end before this committed entry, unless they are
+    /// confirmed for this restore.
+    pub async fn withdraw_before(&self, log_index: u64, restore: &str) -> Result<(), BackupError> {
         for (node, stop) in self.all().await? {
-            if stop.log_index < log_index {
+            if stop.log_index < log_index && stop.confirmed_for.as_deref() != Some(restore) {
                 self.write(node, None).await?;
             }
         }
         Ok(())
     }
 
-    /// Records that a node's directory has nothing more for the restore to the cluster `new_id`.
-    pub async fn confirm(&self, node: NodeId, new_id: &str) -> Result<(), BackupError> {
-        let (store, name) = (&self.place.store, format!("{node}-{new_id}"));
-        store.rewrite(&self.directory, &name, Bytes::new()).await
-    }
-
-    /// Whether half of the voters at this shutdown have called [`confirm`](Self::confirm).
-    pub async fn is_confirmed(&self, stop: &StopRecord, new_id: &str) -> Result<bool, BackupError> {
-        let names = self.place.files(&self.directory).await?;
-        let has_confirmed = |node: &NodeId| names.contains(&format!("{node}-{new_id}"));
-        Ok((stop.voter_sets.iter()).all(|voters| holds_for_half(voters, has_confirmed)))
+    /// Whether the records of half of the voters at the `last` shutdown are confirmed for a
+    /// restore.
+    pub async fn is_confirmed(&self, last: &StopRecord, restore: &str) -> Result<bool, BackupError> {
+        let all = self.all().await?;
+        let confirmed_for = |node: &NodeId| all.get(node).and_then(|stop| stop.confirmed_for.as_deref());
+        let is_confirmed = |node: &NodeId| confirmed_for(node) == Some(restore);
+        Ok((last.voter_sets.iter()).all(|voters| holds_for_half(voters, is_confirmed)))
     }
 
     /// Lets the nodes overwrite a shutdown record that another user has written.
@@ -146,8 +145,10 @@ mod tests {
     #[test]
     fn a_note_keeps_its_form() {
         let stored = r#"{"log_index":7,"log_time":9,"is_whole_log":true,"voter_sets":[[1,2,3]]}"#;
-        let stop: StopRecord = serde_json::from_str(stored).unwrap();
-        assert_eq!(serde_json::to_string(&stop).unwrap(), stored);
+        for stored in [stored, &stored.replace('}', r#","confirmed_for":"new"}"#)] {
+            let stop: StopRecord = serde_json::from_str(stored).unwrap();
+            assert_eq!(serde_json::to_string(&stop).unwrap(), stored);
+        }
     }
 
     #[test]
@@ -159,6 +160,7 @@ mod tests {
                     log_time: Millis(0),
                     is_whole_log,
                     voter_sets: sets.iter().map(|set| set.to_vec()).collect(),
+                    confirmed_for: None,
                 };
                 (node, stop)
             };

@@ -1,86 +1,87 @@
-//! Finds out whether a ban in a row also stands for the account's other bans.
+//! Compares bans that have other codes in the row than in the account.
 //!
-//! Suppose that an account has the bans `inactive` and `fraud`, and its row only `inactive`. If
-//! that is the source's one flag for all bans, nothing is lost. If it means "address not
-//! confirmed", the user can lift it, and `fraud` is lost. The data cannot tell, but a dry run of
-//! `put_back` can: only a flag for `fraud` is set with that ban alone, and cleared without it.
+//! Suppose that an account has the ban `fraud`, and its row `inactive`. If that is the source's
+//! flag for all bans, nothing is lost. If it means "address not confirmed", the user can lift it,
+//! and `fraud` is lost. The data cannot tell, but a dry run of `put_back` can. The *flags* of a ban
+//! are the codes that the row has with that ban alone, but not without any ban.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_client::v1;
 use holdfast_formats::providers::Converted;
 
 use crate::put_back::{self, Arguments, PutBack};
-use crate::restrictions::{FIELD, align_ends, end_ms, restrictions_of_row, unmatched_bans};
+use crate::restrictions::{
+    CODE, EXPIRE_TIME, FIELD, active_bans, ban_codes, end_ms, is_lockout, restrictions_of_row,
+};
 use crate::session::Session;
 use crate::{Attempt, message_with_hint};
 
+/// The flags of each ban of an account, by the ban's code.
+type Flags = BTreeMap<String, BTreeSet<String>>;
+
 impl Session<'_> {
-    /// Whether the row has a ban that `put_back` sets for those of the account's bans that the row
-    /// lacks, and that lasts as long. Changes nothing. The source must be fenced.
-    pub(crate) async fn has_flag_for_bans(
+    /// The paths in which the bans of an account and its row differ. Changes nothing. The source
+    /// must be fenced.
+    pub(crate) async fn compare_bans(
         &self,
         account: &v1::Account,
         row: &Converted,
         now_ms: i64,
-    ) -> Attempt<bool> {
-        let stored = row.item.account.as_ref().map_or(&[][..], |row| &row.restrictions);
-        let missing: Vec<_> = unmatched_bans(&account.restrictions, stored, now_ms)
-            .cloned()
-            .collect();
-        let Some(end) = missing.iter().map(end_ms).max() else {
-            return Ok(false);
-        };
-        let lasting: Vec<_> = stored.iter().filter(|ban| end_ms(ban) >= end).collect();
-        if lasting.is_empty() {
-            return Ok(false);
-        }
-        let changes = [&[][..], &missing].map(|bans| change_of_bans(account, row, bans));
+    ) -> Attempt<&'static [&'static str]> {
+        let bans = active_bans(&account.restrictions, now_ms);
+        let mut changes = vec![change_of_bans(account, row, None)];
+        changes.extend(bans.map(|ban| change_of_bans(account, row, Some(ban))));
         let mut put_back = PutBack::prepare(self.db, &self.migration.settings).await?;
-        let calls = Box::pin(put_back.arguments(self, changes.into())).await?;
-        let id = self.view.source_id(&account.account_id);
+        let calls = Box::pin(put_back.arguments(self, changes)).await?;
         self.db.batch_execute(put_back::BEGIN).await?;
-        let dry_run = async {
-            let without = self.restrictions_after(&put_back, &calls[..1], &id).await?;
-            let mut with = self.restrictions_after(&put_back, &calls[1..], &id).await?;
-            align_ends(&missing, &mut with, now_ms);
-            Attempt::Ok(lasting.iter().any(|ban| {
-                without.iter().all(|one| one.code != ban.code)
-                    && with.iter().any(|one| one.code == ban.code && end_ms(one) >= end)
-            }))
-        };
-        let has_flag = Box::pin(dry_run).await;
+        let flags = Box::pin(self.find_flags(&put_back, &calls, account, now_ms)).await;
         self.db.batch_execute("ROLLBACK").await?;
-        // An error must not stop the replication of other users. This user keeps a problem.
-        Ok(has_flag.unwrap_or_else(|trouble| {
-            let why = message_with_hint(&trouble);
-            (self.migration.notify)(&format!(
-                "warning: the bans of the user {id:?} count as different, because a dry run has failed: {why}"
-            ));
-            false
-        }))
+        let stored = row.item.account.as_ref().map_or(&[][..], |row| &row.restrictions);
+        Ok(match flags {
+            Ok(flags) => differing_paths(&account.restrictions, stored, &flags, now_ms),
+            // An error must not stop the replication of other users. This user keeps a problem.
+            Err(trouble) => {
+                let (name, why) = (&account.name, message_with_hint(&trouble));
+                (self.migration.notify)(&format!(
+                    "warning: the bans of {name} count as different, because a dry run has failed: {why}"
+                ));
+                &[FIELD]
+            }
+        })
     }
 
-    /// Calls `put_back`, and reads the restrictions that the view then has for this user.
-    async fn restrictions_after(
+    /// Makes the `calls`: one without bans, and then one for each active ban of the account.
+    async fn find_flags(
         &self,
         put_back: &PutBack,
         calls: &[Arguments],
-        id: &str,
-    ) -> Attempt<Vec<v1::Restriction>> {
-        put_back.call(self.db, calls).await?;
-        let users = self.view.users(self.db, &[id.to_owned()].into()).await?;
-        Ok(restrictions_of_row(&users[id]).to_vec())
+        account: &v1::Account,
+        now_ms: i64,
+    ) -> Attempt<Flags> {
+        let (id, mut codes) = (self.view.source_id(&account.account_id), Vec::new());
+        for call in calls.chunks(1) {
+            put_back.call(self.db, call).await?;
+            let users = self.view.users(self.db, &[id.clone()].into()).await?;
+            codes.push(ban_codes(restrictions_of_row(&users[&id]), now_ms));
+        }
+        let bans = active_bans(&account.restrictions, now_ms).zip(&codes[1..]);
+        Ok(bans
+            .map(|(ban, with)| (ban.code.clone(), with - &codes[0]))
+            .collect())
     }
 }
 
-/// A change that gives the account exactly these bans.
-fn change_of_bans(account: &v1::Account, row: &Converted, bans: &[v1::Restriction]) -> v1::AccountChange {
-    let mut account = v1::Account {
-        restrictions: bans.to_vec(),
+/// A change that leaves the account with only this ban.
+fn change_of_bans(
+    account: &v1::Account,
+    row: &Converted,
+    ban: Option<&v1::Restriction>,
+) -> v1::AccountChange {
+    let account = v1::Account {
+        restrictions: ban.into_iter().cloned().collect(),
         ..account.clone()
     };
-    if bans.is_empty() {
-        account.set_state(v1::AccountState::Active);
-    }
     v1::AccountChange {
         name: account.name.clone(),
         account: Some(account),
@@ -88,5 +89,104 @@ fn change_of_bans(account: &v1::Account, row: &Converted, bans: &[v1::Restrictio
         secrets: row.item.secrets.clone(),
         fields: vec![FIELD.to_owned()],
         ..v1::AccountChange::default()
+    }
+}
+
+/// Each ban that the row lacks needs a flag that lasts as long. Each ban that only the row has must
+/// be a flag, and must not outlast the bans that set it.
+fn differing_paths(
+    account: &[v1::Restriction],
+    row: &[v1::Restriction],
+    flags: &Flags,
+    now_ms: i64,
+) -> &'static [&'static str] {
+    let is_in = |all: &[v1::Restriction], ban: &v1::Restriction| {
+        (all.iter()).any(|other| other.code == ban.code && end_ms(other) == end_ms(ban))
+    };
+    let is_covered = |ban: &v1::Restriction| {
+        let own = &flags[&ban.code];
+        let mut lasting = active_bans(row, now_ms).filter(|stored| end_ms(stored) >= end_ms(ban));
+        // A status column holds one code, so the flag of another ban may have displaced this one's.
+        lasting.any(|stored| own.contains(&stored.code) || !own.is_empty() && !is_in(account, stored))
+    };
+    let lockout_end = account.iter().find(|one| is_lockout(one)).map(end_ms);
+    let (mut is_longer, mut is_unexplained) = (false, false);
+    for stored in active_bans(row, now_ms).filter(|stored| !is_in(account, stored)) {
+        let causes = active_bans(account, now_ms).filter(|ban| flags[&ban.code].contains(&stored.code));
+        let end = causes.map(end_ms).max();
+        if Some(end_ms(stored)) > end.max(lockout_end) {
+            is_longer = true;
+            is_unexplained |= end.is_none();
+        }
+    }
+    if is_unexplained || !active_bans(account, now_ms).all(|ban| is_in(row, ban) || is_covered(ban)) {
+        &[FIELD]
+    } else if is_longer {
+        &[CODE, EXPIRE_TIME]
+    } else {
+        &[CODE]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restrictions::tests::restrictions;
+
+    /// Checks accounts and rows. `flag_of` says which code `put_back` stores for a ban.
+    fn check(flag_of: impl Fn(&str) -> Option<&str>, cases: &[(&str, &str, &[&str])]) {
+        for (account, row, expected) in cases {
+            let all = restrictions(account);
+            let flags = all.iter().map(|ban| {
+                let flag = flag_of(&ban.code).map(str::to_owned);
+                (ban.code.clone(), flag.into_iter().collect())
+            });
+            let found = differing_paths(&all, &restrictions(row), &flags.collect(), 10_000);
+            assert_eq!(found, *expected, "{account} / {row}");
+        }
+    }
+
+    #[test]
+    fn one_flag_stands_for_all_bans() {
+        check(
+            |code| (code != "unconfirmed").then_some("banned"),
+            &[
+                ("fraud", "banned", &[CODE]),
+                ("fraud spam=50", "banned", &[CODE]),
+                ("banned fraud", "banned", &[CODE]),
+                ("unconfirmed fraud", "unconfirmed banned", &[CODE]),
+                ("fraud=50 login_failures=20", "banned=50", &[CODE]),
+                ("fraud=50", "banned", &[CODE, EXPIRE_TIME]),
+                ("unconfirmed spam=50", "unconfirmed banned", &[CODE, EXPIRE_TIME]),
+                ("unconfirmed fraud", "unconfirmed", &[FIELD]),
+                ("unconfirmed fraud", "unconfirmed banned=50", &[FIELD]),
+                ("unconfirmed login_failures=20", "unconfirmed banned", &[FIELD]),
+                ("fraud", "unconfirmed", &[FIELD]),
+                ("fraud", "unconfirmed banned", &[FIELD]),
+                ("fraud", "banned=50", &[FIELD]),
+                ("fraud spam=50", "spam=50", &[FIELD]),
+                ("fraud login_failures=20", "login_failures=20", &[FIELD]),
+                ("login_failures=20", "banned", &[FIELD]),
+                ("login_failures", "", &[FIELD]),
+                ("expired=5", "banned", &[FIELD]),
+            ],
+        );
+    }
+
+    #[test]
+    fn a_status_column_holds_only_one_code() {
+        check(
+            |code| match code {
+                "unconfirmed" => Some(code),
+                "dropped" => None,
+                _ => Some("banned"),
+            },
+            &[
+                ("unconfirmed fraud", "banned", &[CODE]),
+                ("unconfirmed spam=50", "banned", &[CODE, EXPIRE_TIME]),
+                ("unconfirmed fraud", "unconfirmed", &[FIELD]),
+                ("dropped fraud", "banned", &[FIELD]),
+            ],
+        );
     }
 }

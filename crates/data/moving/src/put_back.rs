@@ -1,5 +1,7 @@
 //! Calls `put_back`, the operator's SQL function that writes an account to the source's tables.
 
+use std::collections::BTreeSet;
+
 use futures::{TryStreamExt, stream::FuturesOrdered};
 use holdfast_accounts::{LOCKED_OUT, hash};
 use holdfast_client::v1;
@@ -15,7 +17,7 @@ use crate::encoding::{Encoding, without_nul};
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::view::User;
-use crate::{Attempt, catalog, message_with_hint, redact_error, refusal, restrictions};
+use crate::{Attempt, catalog, message_with_hint, redact_error, refusal, restrictions, withheld};
 
 /// Begins a transaction that bypasses the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
@@ -68,14 +70,19 @@ impl PutBack {
         let ids = changes.iter().map(|change| session.user_of(change)).collect();
         let rows = session.view.users(session.db, &ids).await?;
         let stores_lockouts = session.view.mapping.has_end_of(LOCKED_OUT);
-        let mut all = Vec::new();
+        let (mut all, mut called) = (Vec::new(), BTreeSet::new());
         for mut change in changes {
-            let id = session.user_of(&change);
+            let (id, is_automatic) = (session.user_of(&change), withheld::is_automatic(&change));
             // Only the purge of a whole realm has no accounts, and it must not empty the source.
             let mut account = change
                 .account
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
             restrictions::hide_lockout(&mut account, stores_lockouts);
+            // A needless call could turn another restriction of a locked-out user into a ban.
+            if is_automatic && !called.contains(&id) && restrictions::are_stored(&account, &rows[&id]) {
+                continue;
+            }
+            called.insert(id.clone());
             let mut secrets = change.secrets.unwrap_or_default();
             // `put_back` would delete the credentials that could not be converted. So they are left
             // alone, and the user keeps a problem.

@@ -3,7 +3,7 @@
 //! A *lockout* is the restriction that Holdfast adds for a while after too many failed logins.
 //! Anyone can cause one, so it never counts as a difference, and must not set the source's flag.
 //! Every other restriction is a *ban*. For bans, what counts is how long the user cannot log in.
-//! A ban that both sides have covers the others only if [`ban_flag`](crate::ban_flag) proves it.
+//! [`ban_flag`](crate::ban_flag) compares bans with different codes.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -55,55 +55,26 @@ pub(crate) fn end_ms(restriction: &v1::Restriction) -> i64 {
     restriction.expire_time.map_or(i64::MAX, millis)
 }
 
-/// Whether a restriction is a ban that has not ended.
-fn is_active_ban(restriction: &v1::Restriction, now_ms: i64) -> bool {
-    !is_lockout(restriction) && end_ms(restriction) > now_ms
-}
-
-/// The bans in `all` that `others` does not have with the same code and end.
-pub(crate) fn unmatched_bans<'r>(
-    all: &'r [v1::Restriction],
-    others: &'r [v1::Restriction],
-    now_ms: i64,
-) -> impl Iterator<Item = &'r v1::Restriction> {
-    let is_same = |one: &v1::Restriction, other: &v1::Restriction| {
-        other.code == one.code && end_ms(other) == end_ms(one)
-    };
+/// The bans that have not ended.
+pub(crate) fn active_bans(all: &[v1::Restriction], now_ms: i64) -> impl Iterator<Item = &v1::Restriction> {
     all.iter()
-        .filter(move |one| is_active_ban(one, now_ms) && !others.iter().any(|other| is_same(one, other)))
+        .filter(move |one| !is_lockout(one) && end_ms(one) > now_ms)
 }
 
-/// The differing paths if both sides have bans with different codes. `None` if the codes are the
-/// same, because the cluster's comparison of each pair is then exact.
-fn differing_paths(
-    account: &[v1::Restriction],
-    row: &[v1::Restriction],
-    now_ms: i64,
-) -> Option<&'static [&'static str]> {
-    let codes = |all: &[v1::Restriction]| -> BTreeSet<String> {
-        let bans = all.iter().filter(|one| is_active_ban(one, now_ms));
-        bans.map(|one| one.code.clone()).collect()
-    };
-    if codes(account) == codes(row) {
-        return None;
-    }
-    let account_end = unmatched_bans(account, row, now_ms).map(end_ms).max();
-    let row_end = unmatched_bans(row, account, now_ms).map(end_ms).max();
-    let lockout_end = account.iter().find(|one| is_lockout(one)).map(end_ms);
-    Some(
-        if (account_end..=account_end.max(lockout_end)).contains(&row_end) {
-            &[CODE]
-        } else if account_end.is_some() && row_end > account_end {
-            &[CODE, EXPIRE_TIME]
-        } else {
-            &[FIELD]
-        },
-    )
+pub(crate) fn ban_codes(all: &[v1::Restriction], now_ms: i64) -> BTreeSet<String> {
+    active_bans(all, now_ms).map(|ban| ban.code.clone()).collect()
+}
+
+/// Whether a row has exactly the codes and ends of an account's restrictions.
+pub(crate) fn are_stored(account: &v1::Account, row: &User) -> bool {
+    let terms =
+        |all: &[v1::Restriction]| BTreeSet::from_iter(all.iter().map(|one| (one.code.clone(), end_ms(one))));
+    matches!(row, User::Present(_)) && terms(&account.restrictions) == terms(restrictions_of_row(row))
 }
 
 /// Gives each of a row's restrictions the end of one of the account's, if the two differ only in
 /// how the source stores them.
-pub(crate) fn align_ends(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: i64) {
+fn align_ends(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: i64) {
     let capped = |one: &v1::Restriction| end_ms(one).min(now_ms + FOREVER_MS);
     for one in row {
         let near = account
@@ -184,18 +155,14 @@ impl Session<'_> {
         // The first result is not enough, because a difference hides a collision.
         let again = users.iter().filter(|(id, _)| accounts.contains_key(*id));
         for (id, mut result) in comparer.send(again).await? {
-            if differs(&result)
-                && let Some(mut own) = differing_paths(
-                    &accounts[&id].restrictions,
-                    restrictions_of_row(&users[&id]),
-                    now_ms,
-                )
+            let (account, user) = (&accounts[&id], &users[&id]);
+            // With equal codes, the cluster's comparison of each pair is exact.
+            if let User::Present(row) = user
+                && is_switched
+                && differs(&result)
+                && ban_codes(&account.restrictions, now_ms) != ban_codes(restrictions_of_row(user), now_ms)
             {
-                if let (&[FIELD], User::Present(row), true) = (own, &users[&id], is_switched)
-                    && Box::pin(self.has_flag_for_bans(&accounts[&id], row, now_ms)).await?
-                {
-                    own = &[CODE];
-                }
+                let own = Box::pin(self.compare_bans(account, row, now_ms)).await?;
                 let mut paths = problems::paths(&result);
                 paths.retain(|path| problems::field_of(path) != FIELD);
                 paths.extend(own.iter().copied().map(str::to_owned));
@@ -239,11 +206,11 @@ impl Session<'_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// Reads `code` and `code=SECONDS`, with spaces between them.
-    fn restrictions(text: &str) -> Vec<v1::Restriction> {
+    pub(crate) fn restrictions(text: &str) -> Vec<v1::Restriction> {
         let restriction = |word: &str| {
             let (code, end) = word.split_once('=').unwrap_or((word, ""));
             v1::Restriction {
@@ -253,31 +220,6 @@ mod tests {
             }
         };
         text.split_whitespace().map(restriction).collect()
-    }
-
-    #[test]
-    fn only_the_code_differs_if_the_user_is_banned_for_equally_long() {
-        for (account, row, expected) in [
-            ("fraud", "banned", Some(&[CODE][..])),
-            ("fraud spam=50", "banned", Some(&[CODE])),
-            ("inactive fraud", "inactive banned", Some(&[CODE])),
-            ("inactive fraud", "inactive", Some(&[FIELD])),
-            ("inactive fraud", "inactive banned=50", Some(&[FIELD])),
-            ("inactive login_failures=20", "inactive banned", Some(&[FIELD])),
-            ("inactive spam=50", "inactive banned", Some(&[CODE, EXPIRE_TIME])),
-            ("fraud=50 login_failures=20", "banned=50", Some(&[CODE])),
-            ("fraud=50", "banned", Some(&[CODE, EXPIRE_TIME])),
-            ("fraud", "banned=50", Some(&[FIELD])),
-            ("fraud spam=50", "spam=50", Some(&[FIELD])),
-            ("fraud login_failures=20", "login_failures=20", Some(&[FIELD])),
-            ("login_failures=20", "banned", Some(&[FIELD])),
-            ("login_failures", "", Some(&[FIELD])),
-            ("expired=5", "banned", Some(&[FIELD])),
-            ("banned=50 login_failures=20", "banned", None),
-        ] {
-            let found = differing_paths(&restrictions(account), &restrictions(row), 10_000);
-            assert_eq!(found, expected, "{account} / {row}");
-        }
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub(crate) fn has_restriction(account: &v1::Account, code: &str) -> bool {
 
 /// Whether a change has only added a lockout, or let a restriction expire. A stranger's wrong
 /// passwords cause both, so they must not undo the acceptance of a problem.
-fn is_automatic(change: &v1::AccountChange) -> bool {
+pub(crate) fn is_automatic(change: &v1::AccountChange) -> bool {
     let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
     let is_lockout = (change.context.as_ref()).is_some_and(|context| context.reason == LOCKOUT_REASON)
         && restrictions.any(restrictions::is_lockout);

@@ -16,8 +16,9 @@ use crate::support::{SHARD, local_error};
 /// A file ends once it has this many bytes, before compression.
 const FILE_BYTES: usize = 32 << 20;
 
-/// Archives the rest of a stopped node's ledger and log, and records its stop. `copy` is a copy of
-/// its directory. Returns whether the backup location now has every acknowledged write.
+/// Archives what only a stopped node has, and confirms its shutdown record for a `restore`. `copy`
+/// is a copy of its directory. Returns whether enough directories have confirmed that the backup
+/// location has every acknowledged write.
 ///
 /// The last entries of the log may not be committed. So the cluster must not run again, unless it
 /// had shut down cleanly, in which case nothing is archived.
@@ -29,16 +30,51 @@ pub async fn archive_rest(
     survivor: &Survivor,
     copy: Arc<dyn Engine>,
     keys: &Keys,
+    restore: &str,
 ) -> Result<bool, BackupError> {
     let (id, places) = (survivor.cluster_id.to_string(), std::slice::from_ref(place));
-    let (archive, stops) = (LogArchive::new(place, &id), StopRecords::new(place, &id));
-    let life = Liveness::find(places, &id).await?;
-    match stops.read(survivor.node_id).await? {
+    let (stops, life) = (StopRecords::new(place, &id), Liveness::find(places, &id).await?);
+    let last = life.as_ref().and_then(Liveness::stop);
+    // A standby records no shutdown. It can only contradict the last record of the voters.
+    let as_standby = last
+        .filter(|last| !last.voter_sets.concat().contains(&survivor.node_id))
+        .map(|last| StopRecord {
+            is_whole_log: false,
+            ..last.clone()
+        });
+    let own = stops.read(survivor.node_id).await?.or(as_standby);
+    let is_stale = own.as_ref().is_some_and(|own| has_run_since(survivor, own));
+    if is_stale {
         // The other voters may have failed to withdraw their records, too.
-        Some(own) if has_run_since(survivor, &own) => stops.withdraw_before(survivor.applied_index).await?,
-        Some(_) if life.as_ref().is_some_and(|life| life.stop().is_some()) => return Ok(true),
-        _ => {}
+        stops.withdraw_before(survivor.applied_index, restore).await?;
     }
+    let mut own = match own.filter(|_| !is_stale && last.is_some()) {
+        Some(own) => own,
+        None => Box::pin(archive_whole_log(place, survivor, copy, keys)).await?,
+    };
+    own.confirmed_for = Some(restore.to_owned());
+    stops.record(survivor.node_id, &own).await?;
+    stops.grant_access().await?;
+    match Liveness::find(places, &id)
+        .await?
+        .as_ref()
+        .and_then(Liveness::stop)
+    {
+        Some(last) => stops.is_confirmed(last, restore).await,
+        None => Ok(false),
+    }
+}
+
+/// Archives the rest of a stopped node's ledger and log, and returns its shutdown record.
+async fn archive_whole_log(
+    place: &Place,
+    survivor: &Survivor,
+    copy: Arc<dyn Engine>,
+    keys: &Keys,
+) -> Result<StopRecord, BackupError> {
+    let id = survivor.cluster_id.to_string();
+    let archive = LogArchive::new(place, &id);
+    let life = Liveness::find(std::slice::from_ref(place), &id).await?;
     let (Some(life), Some(end)) = (life, archive.newest(None, 0).await?) else {
         return Err(RefusalKind::Input.because(
             format!("{} has no archived log of cluster {id}", place.shown()),
@@ -63,18 +99,14 @@ pub async fn archive_rest(
             "use `holdfast recover` on this directory",
         ));
     }
-    let stop = StopRecord {
+    Ok(StopRecord {
         // A later leader may have replaced the entries after the archive's end.
         log_index: last.index.min(end.last),
         log_time: state.stamp.millis(),
         is_whole_log: true,
         voter_sets: survivor.voter_sets.clone(),
-    };
-    stops.record(survivor.node_id, &stop).await?;
-    stops.grant_access().await?;
-    Ok(Liveness::find(places, &id)
-        .await?
-        .is_some_and(|life| life.stop().is_some()))
+        confirmed_for: None,
+    })
 }
 
 /// Whether a node's directory has an entry that it lacked at this shutdown.

@@ -144,6 +144,7 @@ async fn archive_all(shard: Arc<Shard>, backups: Arc<Backups>, location: String)
         log_time: state.stamp.millis(),
         is_whole_log: status.last_log.is_some_and(|last| last.index == log_index),
         voter_sets: status.voter_sets,
+        confirmed_for: None,
     };
     stop_records(shard, &place).record(shard.node.id(), &stop).await?;
     Ok(log_index)

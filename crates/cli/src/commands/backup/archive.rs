@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_backup::{StopRecords, time_text};
+use holdfast_backup::time_text;
 use holdfast_restore::archive_rest;
 use serde_json::json;
 use uuid::Uuid;
@@ -32,7 +32,7 @@ pub(crate) struct Archive {
     /// File with the key of the cluster's backups. May be repeated, if the key was changed.
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
     key_file: Vec<PathBuf>,
-    /// ID of the cluster that will be restored. Records a confirmation for `backup check`.
+    /// ID of the cluster that will be restored. Only directories that were read for it count.
     #[arg(long, value_name = "ID")]
     new_cluster: Option<Uuid>,
 }
@@ -54,12 +54,9 @@ async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Fail
     let copied = engine.checkpoint(&scratch.data()).await;
     copied.map_err(|error| with_advice(Failure::new(Exit::Conflict, error.to_string())))?;
     let copy = open_engine(&scratch.data()).await?;
-    let archived = Box::pin(archive_rest(&place, &survivor, copy, &keys)).await;
+    let restore = archive.new_cluster.map(|id| id.to_string()).unwrap_or_default();
+    let archived = Box::pin(archive_rest(&place, &survivor, copy, &keys, &restore)).await;
     let (is_complete, log_time) = (archived.map_err(failed)?, time_text(survivor.log_time));
-    if let Some(new_id) = archive.new_cluster {
-        let stops = StopRecords::new(&place, &survivor.cluster_id.to_string());
-        (stops.confirm(survivor.node_id, &new_id.to_string()).await).map_err(failed)?;
-    }
     let document = json!({
         "cluster_id": survivor.cluster_id.to_string(),
         "node_id": survivor.node_id,

@@ -42,7 +42,8 @@ fn advice_after_switch(paths: &[String]) -> String {
             .to_owned()
     } else if has(FIELD) {
         format!(
-            "one side lacks a ban of the other; correct the account, put_back or the view, and run {REPAIR_COMMAND}"
+            "one side lacks a ban of the other; correct the account, put_back or the view, and run {REPAIR_COMMAND}; \
+             if the row can hold only one ban, keep only the strictest one in the account"
         )
     } else if has(EXPIRE_TIME) {
         format!(
