@@ -324,7 +324,7 @@ impl Watch {
             states: &self.state,
             is_continued,
             connect_timeout: global.timeout.unwrap_or(CONNECT_TIMEOUT),
-            print_notice,
+            notify: print_notice,
         };
         Ok(destination.open(options).await?)
     }

@@ -236,7 +236,7 @@ fn no_usable_backup(new: &Provenance, why: &str) -> BackupError {
         format!(
             "its archived log can be restored only from its first full backup on; if it still runs, let that backup \
              complete; if one of its nodes is left, `holdfast recover` keeps its writes; as a last resort, you can \
-             give up all its writes since {since}, except erasures and bans: `holdfast backup restore {place} \
+             give up all its writes since {since}, except archived erasures and bans: `holdfast backup restore {place} \
              --config FILE --replace --fence {id} --cluster {} --to-index {}{spared}`, with any --spare of its own \
              restore",
             new.from, new.log_index

@@ -46,7 +46,7 @@ mod tests {
         };
         metrics::with_local_recorder(&recorder, || {
             evaluated().count_as_failed();
-            evaluated().count();
+            evaluated().record_metrics();
         });
         let metrics = recorder.handle().render();
         for (outcome, requests) in [("guard_failed", 3), ("applied", 2), ("refused", 1)] {
