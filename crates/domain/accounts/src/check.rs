@@ -337,7 +337,7 @@ impl<'a> Check<'a> {
     fn reject_identifier(&mut self, path: &dyn fmt::Display, field: &str, kind: IdentifierKind, why: &str) {
         self.violations.push(FieldViolation::new(
             format!("{path}.{field}"),
-            with_kind_name(kind, why),
+            with_identifier_kind(kind, why),
         ));
     }
 
@@ -509,12 +509,13 @@ impl<'a> Check<'a> {
 
 /// Adds the kind of identifier to the text of a violation. The violation's path contains only a
 /// position in the request, which a person who typed the identifier into a form does not know.
-fn with_kind_name(kind: IdentifierKind, what: &str) -> String {
+fn with_identifier_kind(kind: IdentifierKind, what: &str) -> String {
     format!("{what} ({})", kind.name())
 }
 
-/// Whether the new identifier is a bare phone number, without flags. Replacing a number by the same
-/// spelling then means that it should be parsed again under the realm's current rules.
+/// Whether the new identifier is only a phone number as typed, without flags such as `primary`. If
+/// it replaces a stored number with the same spelling, the caller wants that spelling parsed again
+/// under the realm's current rules.
 fn is_bare_phone_number(new: &NewIdentifier) -> bool {
     new.kind == IdentifierKind::Phone
         && new.primary.is_none()

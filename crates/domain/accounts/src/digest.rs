@@ -190,7 +190,7 @@ impl DigestInput {
                 hash.put_number(time.0);
             });
         }
-        self.put_lifecycle_past(past);
+        self.put_restored_lifecycle_fields(past);
     }
 
     fn put_update(&mut self, update: &Update) {
@@ -337,8 +337,9 @@ impl DigestInput {
         }
     }
 
-    /// Hashes the parts that release 0.3.0 added to a request, if it has any. So earlier requests
-    /// keep their digests. No other data at these positions begins with this tag.
+    /// Adds the request fields that were introduced in release 0.3.0 to the digest, but only if the
+    /// request sets any. So requests of earlier releases keep their digests. The fields follow
+    /// `EXTENSION_TAG`, which begins no other data at these positions.
     fn put_extension(&mut self, is_present: bool, parts: impl FnOnce(&mut Self)) {
         const EXTENSION_TAG: u8 = 0xf9;
         if is_present {

@@ -24,7 +24,7 @@ pub(crate) use losses::OtherAccount;
 const GUARDS_CAPACITY: usize = 8;
 
 /// Why an operation ends without an effect.
-pub(crate) enum Stop<E> {
+pub(crate) enum OperationError<E> {
     Refused(Refusal),
     Rejected(Rejection),
     View(E),
@@ -32,23 +32,23 @@ pub(crate) enum Stop<E> {
 }
 
 /// The result of an operation, or of one of its steps, on the view `V`.
-pub(crate) type OpResult<T, V> = Result<T, Stop<<V as View>::Error>>;
+pub(crate) type OpResult<T, V> = Result<T, OperationError<<V as View>::Error>>;
 
-impl<E> From<Refusal> for Stop<E> {
+impl<E> From<Refusal> for OperationError<E> {
     fn from(refusal: Refusal) -> Self {
-        Stop::Refused(refusal)
+        OperationError::Refused(refusal)
     }
 }
 
-impl<E> From<Rejection> for Stop<E> {
+impl<E> From<Rejection> for OperationError<E> {
     fn from(rejection: Rejection) -> Self {
-        Stop::Rejected(rejection)
+        OperationError::Rejected(rejection)
     }
 }
 
 /// The effect of an operation on its account. `evaluate` then sets the revision and the update
 /// time.
-pub(crate) struct Effect {
+pub(crate) struct AccountEffect {
     /// The account as it was read. `None` if the operation creates the account or leaves it
     /// unchanged.
     pub(crate) before: Option<Account>,
@@ -68,9 +68,9 @@ pub(crate) struct Effect {
     pub(crate) refusal: Option<Refusal>,
 }
 
-impl Effect {
+impl AccountEffect {
     pub(crate) fn new(kind: ChangeKind, before: Option<Account>, after: Account) -> Self {
-        Effect {
+        AccountEffect {
             before,
             after,
             kind: Some(kind),
@@ -83,7 +83,7 @@ impl Effect {
 
     /// Sets the reason for the change log.
     pub(crate) fn with_reason(self, reason: &'static str) -> Self {
-        Effect {
+        AccountEffect {
             reason: Some(reason),
             ..self
         }
@@ -91,14 +91,14 @@ impl Effect {
 
     /// A change that concerns an identifier of this kind, but leaves the account's record as it is.
     pub(crate) fn about(kind: ChangeKind, account: Account, identifier: IdentifierKind) -> Self {
-        Effect {
+        AccountEffect {
             about: Some(identifier),
-            ..Effect::new(kind, Some(account.clone()), account)
+            ..AccountEffect::new(kind, Some(account.clone()), account)
         }
     }
 
     pub(crate) fn none(account: Account) -> Self {
-        Effect {
+        AccountEffect {
             before: None,
             after: account,
             kind: None,
@@ -117,7 +117,7 @@ pub(crate) struct CredentialChange {
     pub(crate) after: Vec<Credential>,
 }
 
-pub(crate) struct Draft<'a, V: View> {
+pub(crate) struct PlanDraft<'a, V: View> {
     view: &'a V,
     pub(crate) ctx: &'a Context<'a>,
     pub(crate) request: &'a Request,
@@ -142,9 +142,9 @@ pub(crate) struct Draft<'a, V: View> {
     pub(crate) credentials_ignored: u32,
 }
 
-impl<'a, V: View> Draft<'a, V> {
+impl<'a, V: View> PlanDraft<'a, V> {
     pub(crate) fn new(view: &'a V, ctx: &'a Context<'a>, request: &'a Request) -> Self {
-        Draft {
+        PlanDraft {
             view,
             ctx,
             request,
@@ -167,7 +167,7 @@ impl<'a, V: View> Draft<'a, V> {
 
     /// Reads a stored row, or `None`, and adds a guard for it to the plan.
     pub(crate) fn find<K: Kind>(&mut self, key: &K::Key) -> OpResult<Option<K::Value>, V> {
-        self.read::<K>(key).map_err(Stop::View)
+        self.read::<K>(key).map_err(OperationError::View)
     }
 
     /// Like [`Self::find`], but an absent row yields the default (empty) value.
@@ -203,7 +203,7 @@ impl<'a, V: View> Draft<'a, V> {
     /// Reads an account's state and revision, and adds a guard. The result may lack the personal
     /// data.
     pub(crate) fn account_header(&mut self, id: &AccountId) -> OpResult<Option<Account>, V> {
-        let row = self.view.account_header(id).map_err(Stop::View)?;
+        let row = self.view.account_header(id).map_err(OperationError::View)?;
         Ok(self.add_guard(RowKey::Account(id.clone()), row))
     }
 
@@ -218,19 +218,19 @@ impl<'a, V: View> Draft<'a, V> {
         self.writes.iter().any(|(key, _)| is_it(key))
     }
 
-    /// Reads the claim on another canonical form of an identifier, without a guard. None is needed:
-    /// an account that takes an identifier in an older form also writes the claim on today's form.
-    /// So if two plans take the same identifier, each has a guard on a claim that the other one
-    /// writes.
+    /// Reads the claim on another canonical form of an identifier (from older or newer
+    /// normalisation rules), without adding a guard. No guard is needed: an account that takes an
+    /// identifier in an older form also writes the claim on the current form. So if two plans take
+    /// the same identifier, each has a guard on a claim that the other plan writes.
     pub(crate) fn peek_claim(&self, form: &CanonicalIdentifier) -> OpResult<Option<Claim>, V> {
-        let row = self.view.claim(form).map_err(Stop::View)?;
+        let row = self.view.claim(form).map_err(OperationError::View)?;
         Ok(row.map(|row| row.value))
     }
 
     /// Reads another account without a guard, only to see which of its identifiers a claim belongs
     /// to.
     pub(crate) fn peek_account(&self, id: &AccountId) -> OpResult<Option<Account>, V> {
-        let row = self.view.account(id).map_err(Stop::View)?;
+        let row = self.view.account(id).map_err(OperationError::View)?;
         Ok(row.map(|row| row.value))
     }
 
@@ -313,7 +313,7 @@ impl<'a, V: View> Draft<'a, V> {
     /// Whether the cluster has ever discarded secrets after losing a root key. Earlier backups may
     /// then contain secrets that the current state has no record of.
     pub(crate) fn has_given_up_secrets(&self) -> OpResult<bool, V> {
-        self.view.has_given_up_secrets().map_err(Stop::View)
+        self.view.has_given_up_secrets().map_err(OperationError::View)
     }
 
     /// Records that the caller needs this right for the plan.

@@ -4,7 +4,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Feature, IdentifierKind, Refusal, Rejection, RequestId};
 
 use crate::digest::digest;
-use crate::draft::{Draft, Effect, OpResult, OtherAccount, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OtherAccount, OperationError};
 use crate::limits::{ATTRIBUTES_MAX, CLOCK_SKEW_MS_MAX};
 use crate::lookup::stored_id;
 use crate::size::record_bytes;
@@ -58,7 +58,7 @@ fn evaluate_as_stored<V: View>(
         request.realm, ctx.realm.number,
         "the context is that of the request's realm"
     );
-    let mut draft = Draft::new(view, ctx, request);
+    let mut draft = PlanDraft::new(view, ctx, request);
     let record_key = RequestKey::of(request).map(|key| (key, digest(ctx.realm, request)));
     if let Some((key, digest)) = &record_key {
         match draft.read::<kind::Request>(key).map_err(EvaluateError::View)? {
@@ -76,14 +76,14 @@ fn evaluate_as_stored<V: View>(
     let (outcome, events, account_after) =
         match run_operation(&mut draft).and_then(|effect| write_effect(&mut draft, effect)) {
             Ok(completed) => completed,
-            Err(Stop::Refused(refusal)) => {
+            Err(OperationError::Refused(refusal)) => {
                 draft.discard_writes();
                 let account = request.account.clone();
                 (Outcome::Refused { account, refusal }, Vec::new(), None)
             }
-            Err(Stop::Rejected(rejection)) => return Err(EvaluateError::Rejected(rejection)),
-            Err(Stop::View(error)) => return Err(EvaluateError::View(error)),
-            Err(Stop::Inconsistent(what)) => return Err(EvaluateError::Inconsistent(what)),
+            Err(OperationError::Rejected(rejection)) => return Err(EvaluateError::Rejected(rejection)),
+            Err(OperationError::View(error)) => return Err(EvaluateError::View(error)),
+            Err(OperationError::Inconsistent(what)) => return Err(EvaluateError::Inconsistent(what)),
         };
     let unrecorded = matches!(outcome, Outcome::Refused { .. }) && planted!("refusal-not-recorded");
     if let Some((key, digest)) = record_key
@@ -103,7 +103,7 @@ fn evaluate_as_stored<V: View>(
     Ok(Evaluation::Propose(Box::new(plan)))
 }
 
-fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
+fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffect, V> {
     let request = draft.request;
     draft.check.validate_actor(&request.actor);
     let kept = request.operation.kept_session();
@@ -162,11 +162,11 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
 type OperationResult = (Outcome, Vec<ChangeEvent>, Option<Account>);
 
 /// Writes the accounts that the operation changed, and the side effects of those changes.
-fn write_effect<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> OpResult<OperationResult, V> {
+fn write_effect<V: View>(draft: &mut PlanDraft<'_, V>, effect: AccountEffect) -> OpResult<OperationResult, V> {
     side_effects::add_credential_effects(draft, &effect)?;
     let request = draft.request;
     let account = request.account.clone();
-    let Effect {
+    let AccountEffect {
         before,
         mut after,
         kind,
@@ -210,7 +210,7 @@ fn write_effect<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> OpResult<O
 
 /// Writes the request's account and those that lose identifiers to it, and returns their events.
 fn write_accounts<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,
     after: &mut Account,
@@ -228,7 +228,7 @@ fn write_accounts<V: View>(
 }
 
 /// Writes the other accounts that the request changes, and returns their events.
-fn write_other_accounts<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Vec<ChangeEvent>, V> {
+fn write_other_accounts<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Vec<ChangeEvent>, V> {
     let account = &draft.request.account;
     let mut events = Vec::new();
     for other in draft.take_other_accounts() {
@@ -247,7 +247,7 @@ fn write_other_accounts<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Vec<Chang
 /// Writes a changed account as its next revision, and returns the event. `about` is the kind of an
 /// identifier that the event names although the identifier itself has not changed.
 fn write_account<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,
     after: &mut Account,

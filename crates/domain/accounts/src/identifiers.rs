@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 
 use crate::check::{IdentifierArg, IdentifierToAdd};
-use crate::draft::{Draft, OpResult, Stop};
+use crate::draft::{PlanDraft, OpResult, OperationError};
 use crate::limits::IDENTIFIERS_MAX;
 use crate::normalize::{current_form, form_as_typed, is_legacy, is_same, is_same_mailbox, other_forms};
 use crate::operation::check_count_limit;
@@ -69,7 +69,7 @@ impl IdentifierList {
         let identifier = Identifier {
             value: new.value.clone(),
             canonical: match &same {
-                Some(same) if named.keeps_form_of(same) => same.canonical.clone(),
+                Some(same) if named.keeps_old_canonical_form(same) => same.canonical.clone(),
                 _ => named.canonical,
             },
             primary,
@@ -139,7 +139,7 @@ impl IdentifierList {
     /// account's current list.
     pub(crate) fn finish<V: View>(
         mut self,
-        draft: &mut Draft<'_, V>,
+        draft: &mut PlanDraft<'_, V>,
         before: &[Identifier],
     ) -> OpResult<Vec<Identifier>, V> {
         check_count_limit(IDENTIFIERS_MAX, "identifiers", self.entries.len())?;
@@ -176,7 +176,7 @@ impl IdentifierList {
     /// Releases the claims of identifiers that are only in `before`, and takes claims on those that
     /// are only in this list. Also updates the claims of identifiers whose verification was added
     /// or removed.
-    fn update_claims<V: View>(&self, draft: &mut Draft<'_, V>, before: &[Identifier]) -> OpResult<(), V> {
+    fn update_claims<V: View>(&self, draft: &mut PlanDraft<'_, V>, before: &[Identifier]) -> OpResult<(), V> {
         let mut had: BTreeMap<Vec<u8>, &Identifier> = before
             .iter()
             .map(|identifier| (identifier.canonical.claim_bytes(), identifier))
@@ -204,8 +204,9 @@ impl IdentifierList {
         }
         taken.retain(|taken| is_legacy(&taken.canonical));
         record_old_forms(draft, &taken);
-        // This step comes last, because the account may also have taken the current canonical form.
-        // That claim has then been written already, and a plan may write each row only once.
+        // For identifiers in an older canonical form, also write the claim on the current form.
+        // This comes last, because the account may have taken the current form too. That claim has
+        // then been written already, and a plan may write each row only once.
         for identifier in taken {
             touch_current_claim(draft, identifier)?;
         }
@@ -236,7 +237,7 @@ impl IdentifierArg<'_> {
     /// Whether the stored identifier keeps its canonical form although today's rules give it
     /// another. A phone number keeps it only if its spelling stays the same, because older rules
     /// may have misread the number.
-    fn keeps_form_of(&self, stored: &Identifier) -> bool {
+    fn keeps_old_canonical_form(&self, stored: &Identifier) -> bool {
         let differs = stored.canonical.text != self.canonical.text;
         differs && (stored.canonical.kind != IdentifierKind::Phone || self.is_spelt_like(stored))
     }
@@ -255,7 +256,7 @@ impl Entry {
     }
 }
 
-fn acquire_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier, index: u32) -> OpResult<(), V> {
+fn acquire_claim<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier, index: u32) -> OpResult<(), V> {
     let request = draft.request;
     match draft.claim(&identifier.canonical)? {
         Some(claim) if !is_claimable(draft, &claim)? => {
@@ -263,7 +264,7 @@ fn acquire_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier, ind
                 reached!("claim.in-quarantine");
             }
             if !take_from_owner(draft, &claim, identifier)? {
-                return Err(Stop::Refused(Refusal::IdentifierUnavailable {
+                return Err(OperationError::Refused(Refusal::IdentifierUnavailable {
                     kind: identifier.canonical.kind,
                     index,
                 }));
@@ -275,7 +276,7 @@ fn acquire_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier, ind
     }
     if has_other_owner(draft, identifier)? {
         reached!("claim.in-an-older-form");
-        return Err(Stop::Refused(Refusal::IdentifierUnavailable {
+        return Err(OperationError::Refused(Refusal::IdentifierUnavailable {
             kind: identifier.canonical.kind,
             index,
         }));
@@ -287,8 +288,8 @@ fn acquire_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier, ind
 /// Whether the request's account may take the identifier of this claim. A returning user has just
 /// proved control of it, so no quarantine applies, unless that would bypass a restriction or a hold
 /// of the former owner. In a mirrored realm, the source database decides.
-fn is_claimable<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> OpResult<bool, V> {
-    if claim.free_for(&draft.request.account, draft.ctx.sure_time()) {
+fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bool, V> {
+    if claim.is_claimable_by(&draft.request.account, draft.ctx.sure_time()) {
         return Ok(true);
     }
     match (&draft.request.operation, claim.state) {
@@ -308,12 +309,12 @@ fn is_claimable<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> OpResult<bool, 
 /// if the request moves the identifier, or if the realm allows displacement and only the request's
 /// account has verified the identifier. Restored and mirrored accounts never take anything.
 fn take_from_owner<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     claim: &Claim,
     identifier: &Identifier,
 ) -> OpResult<bool, V> {
     let request = draft.request;
-    if draft.takes_from(&claim.owner, &identifier.canonical) {
+    if draft.takes_identifier_from(&claim.owner, &identifier.canonical) {
         return Ok(true);
     }
     let displaces = draft.ctx.realm.config.displace_unverified
@@ -333,7 +334,7 @@ fn take_from_owner<V: View>(
 /// Whether another account has the same identifier, but in the canonical form of older or newer
 /// rules, and therefore under another claim. Restores are an exception: two accounts may have it if
 /// older rules considered their identifiers different.
-fn has_other_owner<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) -> OpResult<bool, V> {
+fn has_other_owner<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) -> OpResult<bool, V> {
     let realm = draft.ctx.realm;
     let config = &realm.config;
     let named = current_form(identifier, config);
@@ -349,8 +350,9 @@ fn has_other_owner<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) -
             continue;
         };
         let account = &draft.request.account;
-        // The other account may have both forms, and lose both.
-        let is_lost = draft.takes_from(&claim.owner, &form);
+        // The other account may have the identifier in both the old and the current canonical form.
+        // There is no conflict if this request takes this form from it too.
+        let is_lost = draft.takes_identifier_from(&claim.owner, &form);
         if claim.owner == *account || is_lost || is_claimable(draft, &claim)? {
             continue;
         }
@@ -364,9 +366,9 @@ fn has_other_owner<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) -
                         && !(is_restored && is_legacy(&listed.canonical))
                 })
             }
-            // Old rules misread some phone numbers as numbers of other people. Only the spelling
-            // could show whether they misread this number, and the account no longer stores the
-            // spelling. So the claim is ignored.
+            // Ignore the quarantine of a phone number in another canonical form. Old normalisation
+            // rules misread some numbers as those of other people. Only the typed spelling could
+            // show whether that happened here, and it was deleted with the identifier.
             ClaimState::Quarantined { .. } => named.kind != IdentifierKind::Phone,
         };
         if is_it {
@@ -381,7 +383,7 @@ fn has_other_owner<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) -
 /// Records in the realm that it has identifiers in the forms of older rules, so that new claims and
 /// lookups check these forms from now on. Every plan depends on the realm's row, so an earlier plan
 /// fails its guard and is evaluated again.
-fn record_old_forms<V: View>(draft: &mut Draft<'_, V>, taken: &[&Identifier]) {
+fn record_old_forms<V: View>(draft: &mut PlanDraft<'_, V>, taken: &[&Identifier]) {
     let realm = draft.ctx.realm;
     let oldest = taken.iter().map(|taken| taken.canonical.normalizer).min();
     if let Some(oldest_normalizer) = oldest.filter(|oldest| *oldest < realm.oldest_normalizer) {
@@ -400,7 +402,7 @@ fn record_old_forms<V: View>(draft: &mut Draft<'_, V>, taken: &[&Identifier]) {
 /// At the same time, another account may be taking the identifier in today's form. The two plans
 /// claim different forms, so without this write neither would change a row that the other guards,
 /// and both would be applied.
-fn touch_current_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) -> OpResult<(), V> {
+fn touch_current_claim<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) -> OpResult<(), V> {
     let form = current_form(identifier, &draft.ctx.realm.config);
     if draft.writes_claim(&form) {
         return Ok(());
@@ -415,7 +417,7 @@ fn touch_current_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifie
     Ok(())
 }
 
-fn write_held_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) {
+fn write_held_claim<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) {
     let state = ClaimState::Held {
         verified: identifier.verification.is_some(),
     };
@@ -427,7 +429,7 @@ fn write_held_claim<V: View>(draft: &mut Draft<'_, V>, identifier: &Identifier) 
 }
 
 /// Puts the claim into quarantine, or deletes it if the realm has no quarantine.
-fn release_claim<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentifier) -> OpResult<(), V> {
+fn release_claim<V: View>(draft: &mut PlanDraft<'_, V>, canonical: &CanonicalIdentifier) -> OpResult<(), V> {
     require_own_claim(draft, canonical)?;
     if planted!("claim-not-released") {
         return Ok(());
@@ -451,14 +453,14 @@ fn release_claim<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentif
 }
 
 /// Reads the claim of an identifier that the account lists, and checks that the account holds it.
-fn require_own_claim<V: View>(draft: &mut Draft<'_, V>, canonical: &CanonicalIdentifier) -> OpResult<(), V> {
+fn require_own_claim<V: View>(draft: &mut PlanDraft<'_, V>, canonical: &CanonicalIdentifier) -> OpResult<(), V> {
     let account = &draft.request.account;
     match draft.claim(canonical)? {
         Some(Claim {
             owner,
             state: ClaimState::Held { .. },
         }) if owner == *account => Ok(()),
-        _ => Err(Stop::Inconsistent(format!(
+        _ => Err(OperationError::Inconsistent(format!(
             "account {account} lists an identifier of kind {} that it does not hold",
             canonical.kind.name()
         ))),

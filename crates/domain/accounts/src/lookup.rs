@@ -245,5 +245,5 @@ pub(crate) fn stored_id<V: View>(view: &V, id: &AccountId) -> Result<Option<Acco
             return Ok(Some(spelling));
         }
     }
-    Ok(Some(id.of_new_account()))
+    Ok(Some(id.spelling_for_new_account()))
 }

@@ -31,7 +31,7 @@ impl Context<'_> {
 
     /// The stamp to store with a lifetime that starts now, if the log clock is unconfirmed and may
     /// be corrected later.
-    pub(crate) fn doubted_stamp(&self) -> Option<Stamp> {
+    pub(crate) fn unconfirmed_clock_stamp(&self) -> Option<Stamp> {
         (self.doubt.unconfirmed_ms > 0).then(|| self.doubt.era.at(self.now))
     }
 }

@@ -50,7 +50,7 @@ fn session_violation(rules: &Collection) -> Option<(&'static str, &'static str)>
             "default_ttl",
             "is the idle timeout, and must be at most the absolute timeout in `ttl_max`",
         ),
-        _ if evicts && !rules.lists_logins() => ("items_max", "must be at most 32 with `evict_oldest`"),
+        _ if evicts && !rules.tracks_login_sessions() => ("items_max", "must be at most 32 with `evict_oldest`"),
         _ if !rules.unique_keys => ("unique_keys", "must be true, because its key finds a session"),
         _ if rules.secret != Some(true) => ("secret", "must be true, because a session lets a person in"),
         _ if rules.on_merge != OnMerge::Delete => ("on_merge", "must be DELETE for sessions"),

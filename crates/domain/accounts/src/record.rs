@@ -31,7 +31,7 @@ pub enum ClaimState {
 
 impl Claim {
     /// Whether `claimant` may take the identifier when the log clock shows `log_clock`.
-    pub fn free_for(&self, claimant: &AccountId, log_clock: Millis) -> bool {
+    pub fn is_claimable_by(&self, claimant: &AccountId, log_clock: Millis) -> bool {
         match self.state {
             ClaimState::Held { .. } => false,
             ClaimState::Quarantined { until } => self.owner == *claimant || log_clock >= until,

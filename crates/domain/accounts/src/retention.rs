@@ -7,7 +7,7 @@
 
 use holdfast_types::{Account, AccountState, Feature, Idle, LoginActivity, Millis, Retention, Stamp};
 
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::operation::LOCKED_OUT;
 use crate::{ChangeKind, Row, RowKey, Versioned, View, kind};
 
@@ -50,7 +50,7 @@ pub fn expired<V: View>(
 }
 
 /// Whether the realm's rules delete this account, which the plan has read.
-pub(crate) fn is_inactive<V: View>(draft: &mut Draft<'_, V>, account: &Account) -> OpResult<bool, V> {
+pub(crate) fn is_inactive<V: View>(draft: &mut PlanDraft<'_, V>, account: &Account) -> OpResult<bool, V> {
     let (ctx, id) = (draft.ctx, &account.id);
     let Some(limit) = inactivity_cutoff(&ctx.realm.config.retention, account, ctx.sure_time()) else {
         return Ok(false);
@@ -98,7 +98,7 @@ fn last_change(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Mil
 
 /// Records that a change does not count as account activity, unless a caller requested it.
 pub(crate) fn track_idle_time<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     change: ChangeKind,
     before: &Account,
     after: &Account,

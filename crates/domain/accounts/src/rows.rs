@@ -46,7 +46,7 @@ macro_rules! rows {
             }
 
             /// The account that owns this row, if it is an [auxiliary row](Self::beside).
-            pub fn beside_of(&self) -> Option<&AccountId> {
+            pub fn auxiliary_row_owner(&self) -> Option<&AccountId> {
                 match self {
                     $(RowKey::$beside(account))|* => Some(account),
                     _ => None,

@@ -17,7 +17,7 @@ use unicode_segmentation::UnicodeSegmentation;
 
 use crate::check::is_valid_name;
 use crate::limits::{INDEXED_TEXT_BYTES_MAX, INDEXED_VALUES_MAX};
-use crate::normalize::{is_unspaced, national_digits, phone_digits, searchable, words};
+use crate::normalize::{is_in_script_without_spaces, national_digits, phone_digits, searchable, words};
 
 /// A value by which an index finds an account.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -191,7 +191,7 @@ fn plain_word_suffixes(name: &str) -> Vec<String> {
     let begins_word = |(at, character): &(usize, &str)| {
         let before = name[..*at].chars().next_back();
         *character != " "
-            && (character.starts_with(is_unspaced) || before.is_none_or(|c| c == ' ' || is_unspaced(c)))
+            && (character.starts_with(is_in_script_without_spaces) || before.is_none_or(|c| c == ' ' || is_in_script_without_spaces(c)))
     };
     let starts = name.grapheme_indices(true).filter(begins_word);
     starts

@@ -14,14 +14,14 @@ use holdfast_types::{
 use crate::normalize::NORMALIZER_VERSION;
 
 /// The secrets of a credential, each with its replay protection as in [`RetiredSecret::used`].
-fn secrets_with_usage(value: &CredentialValue) -> Vec<(&[u8], u64)> {
+fn secrets_with_replay_counters(value: &CredentialValue) -> Vec<(&[u8], u64)> {
     match value {
         CredentialValue::PasswordHash(hash) => vec![(hash.0.as_bytes(), 0)],
         CredentialValue::Passkey(passkey) => vec![(&passkey.raw_id, passkey.sign_count.into())],
         CredentialValue::Totp(totp) => vec![(&totp.secret.0, totp.used_until_s)],
         CredentialValue::RecoveryCodes(codes) => codes
             .iter()
-            // A login may have the time 0, which must not read as unused.
+            // 0 means unused, so a code that was used at time 0 gets the value 1.
             .map(|code| {
                 (
                     code.hash.0.as_bytes(),
@@ -35,19 +35,19 @@ fn secrets_with_usage(value: &CredentialValue) -> Vec<(&[u8], u64)> {
 /// The secrets of these credentials.
 pub(crate) fn secrets(credentials: &[Credential]) -> impl Iterator<Item = (CredentialKind, &[u8])> {
     credentials.iter().flat_map(|credential| {
-        let parts = secrets_with_usage(&credential.value).into_iter();
+        let parts = secrets_with_replay_counters(&credential.value).into_iter();
         parts.map(|(secret, _)| (credential.value.kind(), secret))
     })
 }
 
 /// Whether two credentials have the same secrets, ignoring their usage.
 pub(crate) fn has_same_secrets(one: &CredentialValue, other: &CredentialValue) -> bool {
-    let secrets = |value| secrets_with_usage(value).into_iter().map(|(secret, _)| secret);
+    let secrets = |value| secrets_with_replay_counters(value).into_iter().map(|(secret, _)| secret);
     one.kind() == other.kind() && secrets(one).eq(secrets(other))
 }
 
 /// The entries that an account would store if this credential's secrets were retired.
-fn to_retired(realm: &Realm, value: &CredentialValue) -> Vec<RetiredSecret> {
+fn to_retired_secrets(realm: &Realm, value: &CredentialValue) -> Vec<RetiredSecret> {
     // Fingerprints are stored, so these tags must not change.
     let tag: &[u8] = match value.kind() {
         CredentialKind::PasswordHash => b"secret-p",
@@ -65,23 +65,23 @@ fn to_retired(realm: &Realm, value: &CredentialValue) -> Vec<RetiredSecret> {
             .fill(&mut fingerprint);
         RetiredSecret { fingerprint, used }
     };
-    secrets_with_usage(value).into_iter().map(remember).collect()
+    secrets_with_replay_counters(value).into_iter().map(remember).collect()
 }
 
 /// The fingerprint and the replay protection of each secret of these credentials.
-pub(crate) fn secret_usages<'c>(
+pub(crate) fn secret_replay_counters<'c>(
     realm: &'c Realm,
     credentials: &'c [Credential],
 ) -> impl Iterator<Item = RetiredSecret> + 'c {
     credentials
         .iter()
-        .flat_map(|credential| to_retired(realm, &credential.value))
+        .flat_map(|credential| to_retired_secrets(realm, &credential.value))
 }
 
 /// Whether all secrets of a credential are among the retired ones.
 pub(crate) fn is_retired(realm: &Realm, value: &CredentialValue, retired: &[RetiredSecret]) -> bool {
     let is_among = |secret: &RetiredSecret| retired.iter().any(|old| old.fingerprint == secret.fingerprint);
-    !retired.is_empty() && to_retired(realm, value).iter().all(is_among)
+    !retired.is_empty() && to_retired_secrets(realm, value).iter().all(is_among)
 }
 
 /// The highest known replay counter of each secret, by fingerprint.
@@ -96,9 +96,9 @@ pub(crate) fn max_counters(known: impl Iterator<Item = RetiredSecret>) -> BTreeM
 
 /// Sets each secret's replay counter to its value in `highest`, which must contain all their
 /// fingerprints.
-pub(crate) fn raise_usage(realm: &Realm, credentials: &mut [Credential], highest: &BTreeMap<[u8; 16], u64>) {
+pub(crate) fn raise_replay_counters(realm: &Realm, credentials: &mut [Credential], highest: &BTreeMap<[u8; 16], u64>) {
     for credential in credentials {
-        for (at, secret) in to_retired(realm, &credential.value).into_iter().enumerate() {
+        for (at, secret) in to_retired_secrets(realm, &credential.value).into_iter().enumerate() {
             let used = highest[&secret.fingerprint];
             match &mut credential.value {
                 _ if used == secret.used => {}

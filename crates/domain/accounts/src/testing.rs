@@ -111,9 +111,9 @@ impl MemoryView {
     }
 
     /// The accounts that have [auxiliary rows](RowKey::beside).
-    pub fn used_accounts(&self) -> impl Iterator<Item = &AccountId> {
+    pub fn accounts_with_auxiliary_rows(&self) -> impl Iterator<Item = &AccountId> {
         self.rows.keys().filter_map(|name| match name {
-            StorageKey::Other(key) => key.beside_of(),
+            StorageKey::Other(key) => key.auxiliary_row_owner(),
             StorageKey::Claim(_) => None,
         })
     }

@@ -590,7 +590,7 @@ impl History {
             if matches!(account.state(), AccountState::Deleted | AccountState::Merged) {
                 assert!(account.identifiers.is_empty() && account.display_name.is_empty());
                 assert!(
-                    view.used_accounts().all(|id| *id != account.id),
+                    view.accounts_with_auxiliary_rows().all(|id| *id != account.id),
                     "credentials and logins are purged"
                 );
             }

@@ -245,7 +245,7 @@ impl AccessRules {
 
     /// Gives the role `none` to each of these callers that has no rule left. Otherwise losing a
     /// role in one realm would give the caller the roles of a pattern or of the default rule.
-    fn block_wider_rules<'a>(&mut self, callers: impl Iterator<Item = &'a String>) {
+    fn deny_callers_without_rule<'a>(&mut self, callers: impl Iterator<Item = &'a String>) {
         for caller in callers {
             let has_wider_rule = self.has_rule(OTHER_CALLERS) || self.patterns().next().is_some();
             if has_wider_rule && !self.has_rule(caller) {
@@ -300,7 +300,7 @@ impl AccessRules {
             stopped: self.stopped.clone(),
         };
         if let AccessChange::Set(new, _) = change {
-            after.block_wider_rules(self.realm_roles.keys().filter(|name| !new.contains_key(*name)));
+            after.deny_callers_without_rule(self.realm_roles.keys().filter(|name| !new.contains_key(*name)));
         }
         let actual = after.roles.len() + after.realm_roles.values().map(BTreeMap::len).sum::<usize>();
         if actual > ACCESS_RULES_MAX {
@@ -316,7 +316,7 @@ impl AccessRules {
             realms.remove(realm);
             !realms.is_empty()
         });
-        after.block_wider_rules(self.realm_roles.keys());
+        after.deny_callers_without_rule(self.realm_roles.keys());
         after.revision += 1;
         (after.realm_roles != self.realm_roles).then_some(after)
     }

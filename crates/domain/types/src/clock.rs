@@ -127,7 +127,8 @@ pub struct Corrections(pub Vec<Correction>);
 
 impl Correction {
     fn covers(&self, stamp: Stamp) -> bool {
-        // A leader of an earlier release may have stamped wrong times before `from`.
+        // Also cover stamps before `from` whose time is later than the correction itself: a leader
+        // of an earlier release may have written wrong times before `from`.
         stamp.era() == self.from.era() && (stamp >= self.from || stamp.millis() > self.next.millis())
     }
 }
@@ -147,9 +148,9 @@ impl Corrections {
         self.corrected(stamp).millis()
     }
 
-    /// Corrects an expiry that is stored in a row with this stamp. An expiry far behind the wrong
-    /// clock predates the error, and is left unchanged. Any other may have been computed from the
-    /// wrong clock.
+    /// Corrects the expiry `end` of a row that was written with the stamp `row`, perhaps while the
+    /// log clock was ahead. An expiry far earlier than the wrong clock's time was computed before
+    /// the clock jumped, and is left unchanged. Any other is moved back by the clock's error.
     pub fn end_of(&self, row: Stamp, end: Millis) -> Millis {
         let error_ms = row.millis().0 - self.time_of(row).0;
         let near = row.millis().minus(error_ms / 2);

@@ -88,7 +88,7 @@ pub struct PasswordSet {
 
 impl Credential {
     /// The revision and time at which the password was set. A rehash or rename does not count.
-    pub fn last_real_change(&self) -> PasswordSet {
+    pub fn last_password_change(&self) -> PasswordSet {
         self.password_set.unwrap_or(PasswordSet {
             revision: self.revision,
             time: self.update_time,
@@ -98,7 +98,7 @@ impl Credential {
     /// Whether this credential has the same password as `other`, another version of it, although
     /// the hashes may differ.
     pub fn is_rehash_of(&self, other: &Credential) -> bool {
-        self.id == other.id && self.password_set == Some(other.last_real_change())
+        self.id == other.id && self.password_set == Some(other.last_password_change())
     }
 
     /// The etag, which changes with each replacement.

@@ -186,7 +186,7 @@ impl AccountId {
     /// A UUID in mixed case and a version-8 UUID in upper case are changed to lower case. Their
     /// lower-case spelling does not [lead back](Self::other_spellings) to them, so it could become
     /// the id of a second account.
-    pub fn of_new_account(&self) -> AccountId {
+    pub fn spelling_for_new_account(&self) -> AccountId {
         let leads_here = |other: &AccountId| other.other_spellings().contains(self);
         match self.other_spellings().iter().all(leads_here) {
             true => self.clone(),
@@ -337,7 +337,7 @@ mod tests {
             let lower = format!("e621e1f8-c36c-{version}95a-93fc-0c247a3e6e5f");
             let mixed = lower.replace("fc", "Fc");
             for chosen in [&lower, &lower.to_uppercase(), &mixed] {
-                let stored = AccountId::new(chosen).unwrap().of_new_account();
+                let stored = AccountId::new(chosen).unwrap().spelling_for_new_account();
                 for typed in [&lower, &lower.to_uppercase(), &mixed] {
                     let typed = AccountId::new(typed).unwrap();
                     let leads = typed == stored || typed.other_spellings().contains(&stored);
@@ -346,7 +346,7 @@ mod tests {
             }
         }
         for kept in ["Ann", "E621E1F8-C36C-495A-93FC-0C247A3E6E5F"] {
-            assert_eq!(AccountId::new(kept).unwrap().of_new_account().as_str(), kept);
+            assert_eq!(AccountId::new(kept).unwrap().spelling_for_new_account().as_str(), kept);
         }
     }
 

@@ -95,7 +95,7 @@ impl Collection {
     }
 
     /// Whether inventories list this collection's login sessions in [`Tally::logins`].
-    pub fn lists_logins(&self) -> bool {
+    pub fn tracks_login_sessions(&self) -> bool {
         self.sessions && self.items_max <= SessionRules::LISTED_MAX
     }
 }
@@ -152,7 +152,7 @@ impl ItemPlace {
 
     /// The address of the copy of an item that was taken at this revision of the inventory. `write`
     /// is the position of the take in a transaction.
-    pub fn of_taken(revision: u64, write: Option<usize>) -> Self {
+    pub fn for_taken_copy(revision: u64, write: Option<usize>) -> Self {
         let key = write.map_or_else(|| revision.to_string(), |at| format!("{revision}/{at}"));
         ItemPlace::new(TAKEN_ITEMS, key)
     }
@@ -250,8 +250,8 @@ pub struct Inventory {
     pub moving: Option<Moving>,
     /// When the next cleanup of the items is due. It stays set until that cleanup has finished.
     pub due: Option<Millis>,
-    /// The earliest time at which an item that was scanned or written since the last cleanup began
-    /// needs another cleanup.
+    /// The earliest time at which another cleanup is needed, among the items that were scanned or
+    /// written since the last cleanup began.
     pub soonest: Option<Millis>,
     /// The last item that the current cleanup has scanned.
     pub visited: Option<ItemPlace>,
@@ -341,9 +341,9 @@ pub struct Tally {
     pub floor: u64,
     /// The session stamp, if the items above `floor` are sessions.
     pub stamp: Option<SessionStamp>,
-    /// The keys of the sessions that logins have created, if [`Collection::lists_logins`]. A plan
-    /// cannot scan, so a login picks sessions to evict from this list. An older session is added at
-    /// its next write.
+    /// The keys of the sessions that logins have created, if [`Collection::tracks_login_sessions`].
+    /// A plan cannot scan, so a login picks sessions to evict from this list. An older session is
+    /// added at its next write.
     pub logins: Vec<String>,
 }
 

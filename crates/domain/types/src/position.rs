@@ -20,8 +20,9 @@ impl StreamPosition {
     /// A sentinel sequence number. No log entry has this many changes.
     const REALM_PURGED_SEQUENCE: u32 = u32::MAX;
 
-    /// The position of a stream whose realm is purged. It stopped reading the log at `index`, and
-    /// has delivered the purges of `accounts`, in the order of their ids.
+    /// The position of a change stream whose realm is purged. The stream stopped reading the log at
+    /// `index`, and now delivers a purge event for each account, in id order. `accounts` says how
+    /// far it has got.
     pub fn ending(index: u64, accounts: Delivered) -> Self {
         StreamPosition {
             index,

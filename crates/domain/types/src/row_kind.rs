@@ -107,122 +107,125 @@ macro_rules! row_kinds {
 
 // Kind: family, form of the key, owner, content of the key, content of the record.
 row_kinds! {
-    /// An account, or its tombstone. Placement, slot, realm, account id.
+    /// An account, or its tombstone. Key: placement, slot, realm, account id.
     Account: Account, Any, Account, Plain, Personal;
-    /// The credentials of an account. The account's key.
+    /// The credentials of an account. Key: the account's key.
     Credentials: Credential, OfAccount, Account, Plain, Secret;
-    /// The verification codes of an account. The account's key, suffix.
+    /// The verification codes of an account. Key: the account's key, suffix.
     VerificationCodes: Credential, Suffix(b'v'), Account, Plain, Secret;
-    /// An account's replaced and revoked secrets. The account's key, suffix.
+    /// An account's replaced and revoked secrets. Key: the account's key, suffix.
     Retired: Credential, Suffix(b'r'), Account, Plain, Secret;
-    /// The undo data of merges. The survivor's key, suffix.
+    /// The undo data of merges. Key: the survivor's key, suffix.
     Remains: Credential, Suffix(b'm'), Account, Plain, Secret;
-    /// An account as a legal hold keeps it. The account's key, suffix, revision.
+    /// An account as a legal hold keeps it. Key: the account's key, suffix, revision.
     Held: Credential, Suffix(b'h'), Account, Plain, Personal;
-    /// A person's consent decisions and purpose keys. The account's key, suffix.
+    /// A person's consent decisions and purpose keys. Key: the account's key, suffix.
     Consents: Credential, Suffix(b'k'), Account, Plain, Secret;
-    /// The last logins to an account. The account's key.
+    /// The last logins to an account. Key: the account's key.
     Activity: Activity, OfAccount, Account, Plain, Personal;
-    /// The metadata of an account's items. The account's key, suffix.
+    /// The metadata of an account's items. Key: the account's key, suffix.
     Inventory: Activity, Suffix(b'c'), Account, Plain, Personal;
-    /// An item. The account's key, suffix, collection, `/`, the item's key.
+    /// An item. Key: the account's key, suffix, collection, `/`, the item's key.
     Item: Activity, Suffix(b'i'), Account, Personal, Secret;
-    /// When an item of the realm expires. The key of `-`, suffix, stamp, collection, `/`, its key.
-    Expiry: Activity, Suffix(b'e'), Realm, Personal, Plain;
-    /// The owner of an identifier, a passkey or a unique key. Placement, slot, realm, namespace,
-    /// key id, HMAC.
-    Claim: Claim, Any, Account, Plain, Personal;
-    /// The outcome of a request. Bucket, request id, realm, the caller's hash.
-    Request: Request, Any, Account, Plain, Plain;
-    /// A deadline. Bucket, deadline, realm, account id, action.
-    Due: Due, Bucketed, Account, Plain, Plain;
-    /// The deadline of a session. Prefix, realm, deadline, account id, `/`, collection, `/`, its
+    /// When an item of the realm expires. Key: the key of `-`, suffix, stamp, collection, `/`, its
     /// key.
+    Expiry: Activity, Suffix(b'e'), Realm, Personal, Plain;
+    /// The owner of an identifier, a passkey or a unique key. Key: placement, slot, realm,
+    /// namespace, key id, HMAC.
+    Claim: Claim, Any, Account, Plain, Personal;
+    /// The outcome of a request. Key: bucket, request id, realm, the caller's hash.
+    Request: Request, Any, Account, Plain, Plain;
+    /// A deadline. Key: bucket, deadline, realm, account id, action.
+    Due: Due, Bucketed, Account, Plain, Plain;
+    /// The deadline of a session. Key: prefix, realm, deadline, account id, `/`, collection, `/`,
+    /// its key.
     SessionDue: Due, AfterBuckets, Account, Personal, Plain;
-    /// A change of an account, with its actor and reason. Shard, log index, sequence.
+    /// A change of an account, with its actor and reason. Key: shard, log index, sequence.
     Change: Change, Any, Account, Plain, Personal;
 
-    /// An entry of a search index. Prefix, realm, field, state, value, account id.
+    /// An entry of a search index. Key: prefix, realm, field, state, value, account id.
     Index: Search, Prefix(b'i'), Account, Personal, Plain;
-    /// The list of an account's index entries. Prefix, realm, account id.
+    /// The list of an account's index entries. Key: prefix, realm, account id.
     Indexed: Search, Prefix(b'a'), Account, Plain, Personal;
-    /// A part of the audit log. Prefix, kind of call, time, node id.
+    /// A part of the audit log. Key: prefix, kind of call, time, node id.
     Audit: Audit, Prefix(b'u'), Cluster, Plain, Personal;
-    /// An entry of the erasure ledger. Prefix, number.
+    /// An entry of the erasure ledger. Key: prefix, number.
     Erasure: Audit, Prefix(b'e'), Cluster, Plain, Plain;
-    /// The number of the entry for an account's purge. Prefix, realm, account id.
+    /// The number of the entry for an account's purge. Key: prefix, realm, account id.
     Erased: Audit, Prefix(b'm'), Account, Plain, Plain;
-    /// What remains of a purged realm. Prefix, name, `/`, realm.
+    /// What remains of a purged realm. Key: prefix, name, `/`, realm.
     PurgedRealm: Audit, Prefix(b'p'), Cluster, Plain, Plain;
-    /// What remains of an account of a purged realm. Prefix, realm, account id.
+    /// What remains of an account of a purged realm. Key: prefix, realm, account id.
     FormerAccount: Audit, Prefix(b'o'), Cluster, Plain, Plain;
 
-    /// The rules and keys of a realm. Prefix, realm.
+    /// The rules and keys of a realm. Key: prefix, realm.
     Realm: Meta, Prefix(b'r'), Realm, Plain, Secret;
-    /// Marks a realm that has ever had an account. Prefix, realm.
+    /// Marks a realm that has ever had an account. Key: prefix, realm.
     Inhabited: Meta, Prefix(b'a'), Realm, Plain, Plain;
-    /// The progress of an import. Prefix, realm, import id, the caller's hash.
+    /// The progress of an import. Key: prefix, realm, import id, the caller's hash.
     Import: Meta, Prefix(b'i'), Realm, Plain, Plain;
-    /// How far the search indexes have been built. Prefix, realm.
+    /// How far the search indexes have been built. Key: prefix, realm.
     Sweep: Meta, Prefix(b'x'), Realm, Plain, Plain;
-    /// A storage usage counter of a realm or a caller. Prefix, realm, part.
+    /// A storage usage counter of a realm or a caller. Key: prefix, realm, part.
     Usage: Meta, Prefix(b'u'), Realm, Plain, Plain;
-    /// A registered consumer of changes, which outlasts its realm. Prefix, realm, name.
+    /// A registered consumer of changes, which outlasts its realm. Key: prefix, realm, name.
     Consumer: Meta, Prefix(b'c'), Cluster, Plain, Plain;
-    /// The progress of applying the retention rules. Prefix, realm.
+    /// The progress of applying the retention rules. Key: prefix, realm.
     Retaining: Meta, Prefix(b't'), Realm, Plain, Plain;
-    /// The number of the newest erasure. Prefix.
+    /// The number of the newest erasure. Key: only the prefix.
     LastErasure: Meta, Single(b'e'), Cluster, Plain, Plain;
-    /// The progress of erasures through their stages. Prefix.
+    /// The progress of erasures through their stages. Key: only the prefix.
     Stages: Meta, Single(b'g'), Cluster, Plain, Plain;
-    /// The data keys and the receipt key, wrapped by the root key. Prefix.
+    /// The data keys and the receipt key, wrapped by the root key. Key: only the prefix.
     Keys: Meta, Single(b'k'), Cluster, Plain, Plain;
-    /// The progress of the periodic scan of all rows. Prefix.
+    /// The progress of the periodic scan of all rows. Key: only the prefix.
     Visit: Meta, Single(b'v'), Cluster, Plain, Plain;
-    /// The highest number that a realm has had. Prefix.
+    /// The highest number that a realm has had. Key: only the prefix.
     LastRealm: Meta, Single(b'l'), Cluster, Plain, Plain;
-    /// The progress of adding claims for older passkeys. Prefix.
+    /// The progress of adding claims for older passkeys. Key: only the prefix.
     PasskeySweep: Meta, Single(b'p'), Cluster, Plain, Plain;
-    /// A node id that was used. Prefix, node id.
+    /// A node id that was used. Key: prefix, node id.
     Member: Meta, Prefix(b'n'), Cluster, Plain, Plain;
-    /// The newest backup. Prefix.
+    /// The newest backup. Key: only the prefix.
     Backup: Meta, Single(b'b'), Cluster, Plain, Plain;
-    /// The feature level that the cluster was bootstrapped with. Prefix.
+    /// The feature level that the cluster was bootstrapped with. Key: only the prefix.
     Founding: Meta, Single(b'f'), Cluster, Plain, Plain;
-    /// The unconfirmed part of the log clock, and its corrections. Prefix.
+    /// The unconfirmed part of the log clock, and its corrections. Key: only the prefix.
     Clock: Meta, Single(b'z'), Cluster, Plain, Plain;
-    /// The roles of callers, and revoked certificates. Prefix.
+    /// The roles of callers, and revoked certificates. Key: only the prefix.
     Access: Meta, Single(b'w'), Cluster, Plain, Plain;
-    /// The state machine's clock, epoch, floors and feature level. Prefix.
+    /// The state machine's clock, epoch, floors and feature level. Key: only the prefix.
     State: Meta, Single(b's'), Cluster, Plain, Plain;
-    /// The id of the last applied log entry. Prefix.
+    /// The id of the last applied log entry. Key: only the prefix.
     Applied: Meta, Single(b'a'), Cluster, Plain, Plain;
-    /// The membership as of the last applied entry. Prefix.
+    /// The membership as of the last applied entry. Key: only the prefix.
     Membership: Meta, Single(b'm'), Cluster, Plain, Plain;
 
-    /// An entry of Raft's log, which may contain any row. Shard, log index.
+    /// An entry of Raft's log, which may contain any row. Key: shard, log index.
     LogEntry: RaftLog, Any, Node, Plain, Secret;
-    /// Raft's vote. Prefix.
+    /// Raft's vote. Key: only the prefix.
     Vote: RaftMeta, Single(b'v'), Node, Plain, Plain;
-    /// The id of the last purged log entry. Prefix.
+    /// The id of the last purged log entry. Key: only the prefix.
     Purged: RaftMeta, Single(b'p'), Node, Plain, Plain;
-    /// The snapshot that is being installed. Prefix.
+    /// The snapshot that is being installed. Key: only the prefix.
     Installing: RaftMeta, Single(b'i'), Node, Plain, Plain;
-    /// A snapshot's row that a release up to 0.2.0 has staged. Prefix, the row's family and key.
+    /// A snapshot's row that a release up to 0.2.0 has staged. Key: prefix, the row's family and
+    /// key.
     Staged: RaftMeta, Prefix(b's'), Node, Personal, Secret;
-    /// The last committed index that a member certainly has. Prefix, node id.
+    /// The last committed index that a member certainly has. Key: prefix, node id.
     HeldLog: RaftMeta, Prefix(b'k'), Node, Plain, Plain;
-    /// A log index after which a voter's state diverged. Prefix, node id.
+    /// A log index after which a voter's state diverged. Key: prefix, node id.
     Dispute: RaftMeta, Prefix(b'x'), Node, Plain, Plain;
-    /// The progress of a restore. It contains parts of the last rows that were checked. Prefix.
+    /// The progress of a restore. It contains parts of the last rows that were checked. Key: only
+    /// the prefix.
     Restoring: RaftMeta, Single(b'r'), Node, Plain, Secret;
-    /// The last erasure for which this node has run an erasure compaction. Prefix.
+    /// The last erasure for which this node has run an erasure compaction. Key: only the prefix.
     Cleaned: RaftMeta, Single(b'c'), Node, Plain, Plain;
-    /// The identity of the data directory. Prefix.
+    /// The identity of the data directory. Key: only the prefix.
     Identity: RaftMeta, Single(b'n'), Node, Plain, Plain;
-    /// The identity of the data directory with which a peer first connected. Prefix, node id.
+    /// The identity of the data directory with which a peer first connected. Key: prefix, node id.
     PeerDirectory: RaftMeta, Prefix(b'd'), Node, Plain, Plain;
-    /// The data directory of a node that bootstrapped the cluster. Prefix, node id.
+    /// The data directory of a node that bootstrapped the cluster. Key: prefix, node id.
     Founder: RaftMeta, Prefix(b'f'), Node, Plain, Plain;
 }
 

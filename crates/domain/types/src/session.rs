@@ -60,7 +60,8 @@ impl Session {
         let Some(idle_ms) = self.idle_ms(rules) else {
             return written.plus(RENEWAL_INTERVAL_MS_MAX);
         };
-        // A write of only the value does not restart the idle timeout.
+        // Estimate when the idle timeout last restarted from the expiry, not only from `written`: a
+        // write that changes only the value does not restart it.
         let can_last_longer = self.end(rules, end.plus(1)) > end;
         let used = if can_last_longer {
             written.min(end.minus(idle_ms))
@@ -134,8 +135,9 @@ pub struct Raise {
 }
 
 impl SessionRules {
-    /// The largest `items_max` with which an inventory lists the sessions of logins. Each check
-    /// that misses the cache decodes that list.
+    /// The largest `items_max` of a collection for which the inventory lists the keys of login
+    /// sessions, for eviction. It is small, because each session check that misses the cache
+    /// decodes that list.
     pub const LISTED_MAX: u64 = 32;
 
     /// Records a raise of the absolute timeout, if these rules replace `old` at this stamp.
@@ -144,7 +146,8 @@ impl SessionRules {
         let is_raised = |old_ms: &u64| self.lifetime_max_ms.is_none_or(|ms| ms > *old_ms);
         self.raise = match old.lifetime_max_ms.filter(is_raised) {
             Some(old_ms) => {
-                // After a correction of the clock, the earlier time may lie in the future.
+                // Ignore the previous raise's cutoff if it lies in the future, which happens after
+                // the log clock was set back.
                 let earlier = old.raise.map(|raise| raise.ended_through);
                 let earlier = earlier.filter(|time| *time <= sure_time).unwrap_or_default();
                 let ended_through = sure_time.minus(old_ms).max(earlier);

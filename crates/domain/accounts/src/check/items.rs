@@ -128,7 +128,7 @@ impl<'a> Check<'a> {
                 let ttl_max_ms = collection
                     .ttl_max_ms()
                     .filter(|_| restored.is_none() || !matches!(expiry, Expiry::At(_)));
-                self.check_expiry(step.path, expiry.of_put(*restored), ttl_max_ms);
+                self.check_expiry(step.path, expiry.effective_for_put(*restored), ttl_max_ms);
                 let is_past = restored.is_none_or(|time| time <= self.ctx.now.plus(CLOCK_SKEW_MS_MAX));
                 self.require(is_past, "restored_update_time", "is in the future");
             }

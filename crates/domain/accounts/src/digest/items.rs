@@ -90,14 +90,16 @@ impl DigestInput {
                 self.put_expiry(*expiry);
             }
             ItemAction::Clear => self.put_tag(6),
-            // A slide has no request record, so its digest is never stored.
+            // Extending a session (a slide) writes no request record, so this digest is never
+            // stored.
             ItemAction::Session(SessionAction::Slide(_)) => self.put_tag(11),
             ItemAction::Session(SessionAction::Rotate { key, value }) => {
                 self.put_tag(12);
                 self.put_text(key);
                 self.put_option(value.as_ref(), Self::put_item_value);
             }
-            // The scan's result is left out, because it may differ in a retry.
+            // Hash only the session's ID. The key and the revision come from the leader's scan for
+            // the session, and may differ in a retry.
             ItemAction::Session(SessionAction::End { id, .. }) => {
                 self.put_tag(13);
                 self.put_option(id.as_ref(), |hash, id| hash.put_bytes(&id.0));

@@ -99,7 +99,7 @@ impl DigestInput {
         });
     }
 
-    pub(super) fn put_lifecycle_past(&mut self, past: &Past) {
+    pub(super) fn put_restored_lifecycle_fields(&mut self, past: &Past) {
         let (actors, holds) = (&past.restriction_actors, &past.legal_holds);
         if !actors.is_empty() {
             self.put_tag(ACTORS_TAG);

@@ -10,7 +10,8 @@ use crate::{NewAccount, SourceRow};
 const SECRETS_TAG: u8 = 0xf0;
 
 impl DigestInput {
-    /// The mirror's generation is left out, so that an import can resume under a later generation.
+    /// Hashes a row from the source database of a live migration. The generation of the realm's
+    /// mirror setting is left out, so that an import can resume after that setting has changed.
     pub(super) fn put_source_row(&mut self, row: &SourceRow) {
         match row {
             SourceRow::Present(row) => {

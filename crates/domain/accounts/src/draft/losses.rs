@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier};
 
-use super::{Draft, OpResult, Stop};
+use super::{PlanDraft, OpResult, OperationError};
 use crate::check::IdentifierArg;
 use crate::identifiers::IdentifierList;
 use crate::lookup::stored_id;
@@ -38,10 +38,10 @@ pub(crate) struct OtherAccount {
     pub(crate) after: Account,
 }
 
-impl<V: View> Draft<'_, V> {
+impl<V: View> PlanDraft<'_, V> {
     /// The stored spelling of another account's id. The request may spell a UUID in another case.
     pub(crate) fn stored_id(&self, id: &AccountId) -> OpResult<AccountId, V> {
-        let stored = stored_id(self.view, id).map_err(Stop::View)?;
+        let stored = stored_id(self.view, id).map_err(OperationError::View)?;
         Ok(stored.unwrap_or_else(|| id.clone()))
     }
 
@@ -52,7 +52,7 @@ impl<V: View> Draft<'_, V> {
         owner: &AccountId,
         named: &IdentifierArg<'_>,
     ) -> OpResult<Option<Identifier>, V> {
-        let Some(loss) = self.loss_entry(owner)? else {
+        let Some(loss) = self.identifier_loss_entry(owner)? else {
             return Ok(None);
         };
         let taken = loss.kept.remove(named);
@@ -68,14 +68,14 @@ impl<V: View> Draft<'_, V> {
         identifier: &CanonicalIdentifier,
     ) -> OpResult<(), V> {
         let claim = identifier.claim_bytes();
-        if let Some(loss) = self.loss_entry(owner)?
+        if let Some(loss) = self.identifier_loss_entry(owner)?
             && loss.kept.remove_claimed(&claim)
         {
             loss.lost.push(claim);
             loss.kind = ChangeKind::IdentifierDisplaced;
             return Ok(());
         }
-        Err(Stop::Inconsistent(format!(
+        Err(OperationError::Inconsistent(format!(
             "account {owner} holds an identifier of kind {} that it does not list",
             identifier.kind.name()
         )))
@@ -99,7 +99,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     /// Whether this request takes the identifier from this account.
-    pub(crate) fn takes_from(&self, owner: &AccountId, identifier: &CanonicalIdentifier) -> bool {
+    pub(crate) fn takes_identifier_from(&self, owner: &AccountId, identifier: &CanonicalIdentifier) -> bool {
         let claim = identifier.claim_bytes();
         let mut losses = self.losses.iter();
         losses.any(|loss| loss.before.id == *owner && loss.lost.contains(&claim))
@@ -122,7 +122,7 @@ impl<V: View> Draft<'_, V> {
 
     /// The entry of an account in the list of losses. The first call for an account reads it and
     /// adds the entry. `None`: there is no such account.
-    fn loss_entry(&mut self, owner: &AccountId) -> OpResult<Option<&mut IdentifierLoss>, V> {
+    fn identifier_loss_entry(&mut self, owner: &AccountId) -> OpResult<Option<&mut IdentifierLoss>, V> {
         let known = self.losses.iter().position(|loss| loss.before.id == *owner);
         let at = match known {
             Some(at) => at,

@@ -8,10 +8,10 @@
 use holdfast_types::{Item, Millis};
 
 use super::earliest;
-use crate::draft::Draft;
+use crate::draft::PlanDraft;
 use crate::{ItemKey, SessionDueKey, View};
 
-impl<V: View> Draft<'_, V> {
+impl<V: View> PlanDraft<'_, V> {
     /// Updates the deadline index for an item that is about to change.
     pub(super) fn update_deadline(&mut self, key: &ItemKey, old: Option<&Item>, new: Option<&mut Item>) {
         let before = old.and_then(Item::due);
@@ -36,7 +36,8 @@ impl<V: View> Draft<'_, V> {
         let (session, expiry) = (item.session?, item.expire_time?);
         let rules = self.ctx.realm.config.collections.get(&key.place.collection)?;
         let end = session.end(rules, expiry);
-        // An expiry that was computed from a wrong clock may be years too late.
+        // If the expiry was computed while the log clock was unconfirmed, it may be years too late.
+        // So check such a session after one idle timeout at the latest.
         let doubted = item.counted_from.and(session.idle_ms(rules));
         earliest(Some(end), doubted.map(|ms| self.ctx.sure_time().plus(ms)))
     }

@@ -8,10 +8,10 @@
 use holdfast_types::{AccountId, Item, ItemPlace, Millis, Stamp};
 
 use super::earliest;
-use crate::draft::Draft;
+use crate::draft::PlanDraft;
 use crate::{ExpiryKey, View};
 
-impl<V: View> Draft<'_, V> {
+impl<V: View> PlanDraft<'_, V> {
     /// Updates the expiry index for a change of an item that the realm owns.
     pub(crate) fn index_expiry(&mut self, place: &ItemPlace, old: Option<&Item>, new: Option<&Item>) {
         let era = self.ctx.doubt.era;
@@ -49,7 +49,9 @@ impl<V: View> Draft<'_, V> {
         let due = |end: Stamp| -> Millis { if end.era() < era { now } else { end.millis() } };
         let inventory = self.inventory_mut(&AccountId::realm());
         let index = &mut inventory.expiries;
-        // Ignore an outdated scan: `first_new` does not cover all the entries that it has missed.
+        // Ignore a scan that is older than the last recorded one. `first_new` tracks only the
+        // entries written since that last scan, so it cannot make up for all that an older scan
+        // missed.
         if revision >= index.revision {
             index.first = earliest(first, index.first_new.take());
             (index.revision, index.due) = (inventory.revision, index.first.map(due));

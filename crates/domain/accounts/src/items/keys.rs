@@ -12,7 +12,7 @@ use holdfast_types::{
     AccountId, AccountState, CanonicalIdentifier, IdentifierKind, Item, ItemPlace, Millis, Realm,
 };
 
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::normalize::NORMALIZER_VERSION;
 use crate::{Claim, ClaimState, ItemKey, Row, RowKey, View, kind};
 
@@ -81,7 +81,7 @@ pub fn look_up_item<V: View>(
     })
 }
 
-impl<V: View> Draft<'_, V> {
+impl<V: View> PlanDraft<'_, V> {
     /// The account that owns a unique key, including the plan's pending writes. Its item may have
     /// been set aside by a merge.
     pub(crate) fn key_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
@@ -115,7 +115,8 @@ impl<V: View> Draft<'_, V> {
     ) -> OpResult<(), V> {
         let [had, has] = [old, new].map(|item| item.is_some_and(|item| item.is_claimed));
         let name = || RowKey::Claim(key_claim(&key.place));
-        // Once an item has expired or been deleted, another account may have taken its claim.
+        // Write the claim unless the old item is still live and has it. Once an item has expired or
+        // been deleted, another account may have taken its claim.
         if has && !(had && self.item(key)?.is_some()) {
             let (owner, state) = (key.account.clone(), ClaimState::Held { verified: false });
             self.put(name(), Row::Claim(Claim { owner, state }));

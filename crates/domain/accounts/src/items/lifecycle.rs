@@ -4,12 +4,12 @@ use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, Moving, OnMerge};
 
 use super::on_merge;
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::{Right, View, kind};
 
 /// Applies the effects of an account change to the account's items.
 pub(crate) fn update_items<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     before: &Account,
     after: &Account,
 ) -> OpResult<(), V> {
@@ -27,7 +27,7 @@ pub(crate) fn update_items<V: View>(
             .map(|remains| &remains.account.id)
             .chain([&after.id])
         {
-            open_unless_moving(draft, id)?;
+            open_items_unless_moving(draft, id)?;
             draft.clear_items(id, |_| true);
         }
         // Mark an existing inventory as changed, so that it is deleted with its account if it has
@@ -44,17 +44,18 @@ pub(crate) fn update_items<V: View>(
 
 /// Hides the items of a merged account, deletes some, and begins to move others.
 pub(crate) fn merge_items<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
 ) -> OpResult<(), V> {
-    if !has_had_items(draft, merged)? {
+    if !has_ever_had_items(draft, merged)? {
         return Ok(());
     }
     let config = &draft.ctx.realm.config;
     for (name, tally) in draft.inventory(merged).collections.clone() {
         let is_internal = ItemPlace::new(&name, "").is_internal();
-        // Like a restriction, a merge ends sessions without needing the right to write them.
+        // The caller needs a right for each collection that the merge moves or deletes. Sessions
+        // are exempt: a merge ends them, as a restriction does, without the right to write them.
         let is_data = !is_internal && tally.stamp.is_none();
         if tally.items > 0 && is_data && on_merge(config, &name) != OnMerge::SetAside {
             draft.need_right(Right::MergeItems(name));
@@ -67,35 +68,36 @@ pub(crate) fn merge_items<V: View>(
     inventory.is_set_aside = true;
     let mut collections = inventory.collections.iter();
     if collections.any(|(name, tally)| tally.items > 0 && on_merge(config, name) == OnMerge::Move) {
-        begin_move(draft, merged, survivor, Moving::ToSurvivor(survivor.clone()))?;
+        begin_item_move(draft, merged, survivor, Moving::ToSurvivor(survivor.clone()))?;
     }
     Ok(())
 }
 
 /// Unhides the items of a merged account, and starts moving back those that went to the survivor.
 pub(crate) fn unmerge_items<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
 ) -> OpResult<(), V> {
-    if !has_had_items(draft, merged)? {
+    if !has_ever_had_items(draft, merged)? {
         return Ok(());
     }
     draft.inventory_mut(merged).is_set_aside = false;
-    begin_move(draft, survivor, merged, Moving::BackTo(merged.clone()))
+    begin_item_move(draft, survivor, merged, Moving::BackTo(merged.clone()))
 }
 
-/// Deletes the tokens of a collection that merges into this account have set aside.
-/// Otherwise an undone merge would bring back a session after "log out everywhere".
-pub(crate) fn revoke_set_aside<V: View>(
-    draft: &mut Draft<'_, V>,
+/// If the collection `name` may hold tokens, deletes its items in the accounts that were merged
+/// into `survivor`, where they are hidden. Otherwise undoing the merge would bring back a session
+/// after "log out everywhere".
+pub(crate) fn delete_tokens_of_merged_accounts<V: View>(
+    draft: &mut PlanDraft<'_, V>,
     survivor: &AccountId,
     name: &str,
 ) -> OpResult<(), V> {
     let rules = draft.ctx.realm.config.collections.get(name);
     if rules.is_some_and(holdfast_types::Collection::may_have_tokens) {
         for remains in draft.read_or_default::<kind::Remains>(survivor)? {
-            open_unless_moving(draft, &remains.account.id)?;
+            open_items_unless_moving(draft, &remains.account.id)?;
             draft.clear_items(&remains.account.id, |collection| collection == name);
         }
     }
@@ -103,36 +105,36 @@ pub(crate) fn revoke_set_aside<V: View>(
 }
 
 /// Deletes the items that a merged account still has.
-pub(crate) fn end_merge<V: View>(draft: &mut Draft<'_, V>, merged: &AccountId) -> OpResult<(), V> {
-    if has_had_items(draft, merged)? {
+pub(crate) fn end_merge<V: View>(draft: &mut PlanDraft<'_, V>, merged: &AccountId) -> OpResult<(), V> {
+    if has_ever_had_items(draft, merged)? {
         draft.clear_items(merged, |_| true);
     }
     Ok(())
 }
 
-fn has_had_items<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult<bool, V> {
+fn has_ever_had_items<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<bool, V> {
     if !draft.has(Feature::Items) {
         return Ok(false);
     }
-    open_unless_moving(draft, id)?;
+    open_items_unless_moving(draft, id)?;
     Ok(draft.inventory(id).revision > 1)
 }
 
-fn open_unless_moving<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult<(), V> {
+fn open_items_unless_moving<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
     draft.open_items(id)?;
     Ok(draft.require_not_moving(id)?)
 }
 
 /// Starts moving items to another account, by scheduling an immediate cleanup of the items of
 /// `from`.
-fn begin_move<V: View>(
-    draft: &mut Draft<'_, V>,
+fn begin_item_move<V: View>(
+    draft: &mut PlanDraft<'_, V>,
     from: &AccountId,
     to: &AccountId,
     moving: Moving,
 ) -> OpResult<(), V> {
-    open_unless_moving(draft, from)?;
-    open_unless_moving(draft, to)?;
+    open_items_unless_moving(draft, from)?;
+    open_items_unless_moving(draft, to)?;
     draft.inventory_mut(to).moving = Some(Moving::ArrivingFrom(from.clone()));
     let now = draft.ctx.now;
     let inventory = draft.inventory_mut(from);

@@ -6,39 +6,40 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Collection, Item, ItemPlace, SessionRules, Tally};
 
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::{ItemKey, View};
 
-/// Maximum number of keys in [`Tally::logins`]. An account may have more sessions than this if the
-/// limit was lowered. Those are added when the list has room.
+/// Maximum number of session keys in the inventory's list of eviction candidates
+/// ([`Tally::logins`]). An account may have more sessions if the collection's item limit was
+/// lowered. They are added when the list has room.
 const LISTED_MAX: usize = 2 * SessionRules::LISTED_MAX as usize;
 
 /// Whether this login session is missing from [`Tally::logins`], and that list has room for it.
-pub(super) fn needs_listing(tally: &Tally, rules: &Collection, key: &String, item: &Item) -> bool {
+pub(super) fn is_untracked_login_session(tally: &Tally, rules: &Collection, key: &String, item: &Item) -> bool {
     is_login_session(rules, item) && tally.logins.len() < LISTED_MAX && !tally.logins.contains(key)
 }
 
 fn is_login_session(rules: &Collection, item: &Item) -> bool {
-    rules.lists_logins() && item.session.is_some_and(|session| session.is_login)
+    rules.tracks_login_sessions() && item.session.is_some_and(|session| session.is_login)
 }
 
 /// Updates the list of login sessions for an item that is written or removed.
-pub(super) fn update_logins(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
+pub(super) fn update_login_session_list(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
     match rules.zip(new).filter(|(rules, new)| is_login_session(rules, new)) {
-        Some((rules, new)) if needs_listing(tally, rules, key, new) => tally.logins.push(key.clone()),
+        Some((rules, new)) if is_untracked_login_session(tally, rules, key, new) => tally.logins.push(key.clone()),
         Some(_) => {}
         None => tally.logins.retain(|listed| listed != key),
     }
 }
 
-impl<V: View> Draft<'_, V> {
+impl<V: View> PlanDraft<'_, V> {
     /// If the new session at `key` exceeds the collection's limit, removes other sessions. Expired
     /// sessions go first, then the oldest if the collection evicts.
     pub(crate) fn evict_sessions_for(&mut self, key: &ItemKey) -> OpResult<(), V> {
         let ItemKey { account, place } = key;
         let rules = self.ctx.realm.config.collections.get(&place.collection);
         let tally = self.inventory(account).collections.get(&place.collection);
-        let Some((rules, tally)) = rules.filter(|rules| rules.lists_logins()).zip(tally) else {
+        let Some((rules, tally)) = rules.filter(|rules| rules.tracks_login_sessions()).zip(tally) else {
             return Ok(());
         };
         let evicts = rules.session_rules.evicts;
@@ -71,7 +72,8 @@ impl<V: View> Draft<'_, V> {
                 self.set_item(other, None)?;
             }
         }
-        // The list may have had no room when the session was written.
+        // Write the new session again, which adds it to the list of eviction candidates. That list
+        // may have been full before the evictions.
         let session = self.item_row(key)?;
         self.replace_item(key, session).map(drop)
     }

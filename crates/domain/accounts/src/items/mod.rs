@@ -32,7 +32,7 @@ use holdfast_types::{
 };
 
 pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
-pub(crate) use self::lifecycle::{end_merge, merge_items, revoke_set_aside, unmerge_items, update_items};
+pub(crate) use self::lifecycle::{end_merge, merge_items, delete_tokens_of_merged_accounts, unmerge_items, update_items};
 pub use self::sessions::end_stale_sessions;
 pub(crate) use self::sessions::{keep_session, require_session};
 pub use self::taken::taken_by;

@@ -9,7 +9,7 @@ use holdfast_types::{
     Account, AccountId, Inventory, ItemObstacle, KeptSession, Realm, Refusal, SessionStamp,
 };
 
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::{ItemKey, View};
 
 /// Returns the inventory with ended sessions marked as deleted. Reads the account only if there are
@@ -31,7 +31,7 @@ pub fn end_stale_sessions<V: View>(
 }
 
 /// Refuses the request if the session that it requires is no longer valid.
-pub(crate) fn require_session<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult<(), V> {
+pub(crate) fn require_session<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
     let Some(place) = draft.request.operation.required_session() else {
         return Ok(());
     };
@@ -45,7 +45,7 @@ pub(crate) fn require_session<V: View>(draft: &mut Draft<'_, V>, id: &AccountId)
 }
 
 /// Keeps the request's `kept_session` valid across the account change that produced `after`.
-pub(crate) fn keep_session<V: View>(draft: &mut Draft<'_, V>, after: &Account) -> OpResult<(), V> {
+pub(crate) fn keep_session<V: View>(draft: &mut PlanDraft<'_, V>, after: &Account) -> OpResult<(), V> {
     let Some(KeptSession { place, .. }) = draft.request.operation.kept_session() else {
         return Ok(());
     };

@@ -31,7 +31,7 @@ pub fn taken_by<V: View>(
     for (owner, part, revision) in parts.chain([(account, transaction, done.revision)]) {
         for step in part.steps.iter().filter(|step| step.action == ItemAction::Take) {
             let owner = stored_id(view, owner)?.unwrap_or_else(|| owner.clone());
-            let key = ItemKey::new(&owner, &ItemPlace::of_taken(revision, step.path.write()));
+            let key = ItemKey::new(&owner, &ItemPlace::for_taken_copy(revision, step.path.write()));
             let inventory = view
                 .get::<kind::Inventory>(&owner)?
                 .map(|row| row.value)

@@ -10,7 +10,7 @@ use holdfast_types::{
 };
 
 use super::{held_copy, item_bytes, logins};
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::{
     ChangeEvent, ChangeKind, DueAction, DueKey, ExpiryKey, ItemChange, ItemKey, Row, RowKey, SessionDueKey,
     View, kind,
@@ -47,7 +47,7 @@ struct OpenInventory {
     changes: Vec<ItemChange>,
 }
 
-impl<V: View> Draft<'_, V> {
+impl<V: View> PlanDraft<'_, V> {
     /// Reads an account's inventory, and returns the stored account. Must be called before the
     /// other methods.
     pub(crate) fn open_items(&mut self, id: &AccountId) -> OpResult<Option<&Account>, V> {
@@ -176,8 +176,9 @@ impl<V: View> Draft<'_, V> {
             account, inventory, ..
         } = &*self.working_set.accounts[&key.account];
         let merge = account.as_ref().and_then(|account| account.merge.as_ref());
-        // Only set-aside tokens can be deleted through the survivor. Other items are deleted only
-        // by the merge itself.
+        // The survivor's legal holds cover a deleted item only if it is a token that the merge has
+        // hidden, because only such items can be deleted through the survivor. Any other deleted
+        // item was deleted by the merge itself.
         let rules = self.ctx.realm.config.collections.get(&key.place.collection);
         let is_token = rules.is_some_and(|rules| {
             rules.may_have_tokens() && rules.on_merge == holdfast_types::OnMerge::SetAside
@@ -233,7 +234,7 @@ impl<V: View> Draft<'_, V> {
         let inventory = self.inventory_mut(account);
         let tally = inventory.collections.entry(place.collection.clone()).or_default();
         let rules = realm.config.collections.get(&place.collection);
-        logins::update_logins(tally, rules, &place.key, new.as_ref());
+        logins::update_login_session_list(tally, rules, &place.key, new.as_ref());
         match old {
             Some(old) if old.revision <= tally.floor => tally.deleted = tally.deleted.saturating_sub(1),
             Some(old) => {
@@ -251,12 +252,12 @@ impl<V: View> Draft<'_, V> {
         if account.is_realm() {
             self.index_expiry(place, old, new.as_ref());
         } else if let Some(new) = &new
-            // In a full collection, sessions get a cleanup too, because their own deadlines may
-            // come from a wrong clock.
+            // A session normally expires by its own deadline. In a full collection, schedule a
+            // cleanup as well, because that deadline may have been computed from a wrong clock.
             && let Some(time) = new.expire_time.filter(|_| new.due().is_none() || self.is_at_item_limit(account))
         {
-            // The cleanup for the earliest item may have been delayed, or scheduled by a wrong
-            // clock.
+            // In a full collection, also reschedule the cleanup of the item that expires first. Its
+            // cleanup may have been delayed, or scheduled by a wrong clock.
             let soonest = self
                 .inventory(account)
                 .soonest
@@ -291,10 +292,10 @@ impl<V: View> Draft<'_, V> {
         let is_unused = last_use.plus(ACCOUNT_USE_RESOLUTION_MS) <= new.update_time
             && !planted!("slide-hides-from-retention");
         let tally = inventory.collections.get(&place.collection);
-        if is_unused || tally.is_some_and(|tally| logins::needs_listing(tally, rules, &place.key, &new)) {
+        if is_unused || tally.is_some_and(|tally| logins::is_untracked_login_session(tally, rules, &place.key, &new)) {
             let tallies = &mut self.inventory_mut(account).collections;
             let tally = tallies.entry(place.collection.clone()).or_default();
-            logins::update_logins(tally, Some(rules), &place.key, Some(&new));
+            logins::update_login_session_list(tally, Some(rules), &place.key, Some(&new));
         }
         if planted!("slide-outlives-a-ban") {
             new.revision = u64::MAX;
@@ -356,7 +357,9 @@ impl<V: View> Draft<'_, V> {
         let needs_room = self.is_at_item_limit(id);
         let inventory = self.inventory_mut(id);
         let items: u64 = inventory.collections.values().map(|tally| tally.items).sum();
-        // The realm's cleanup reads only deleted collections.
+        // A cleanup scans all of an account's items, so delay it in proportion to their number,
+        // unless a collection is full. The cleanup of the realm's own items needs no delay, because
+        // it reads only deleted collections.
         let rest_ms = if needs_room || id.is_realm() {
             0
         } else {

@@ -27,7 +27,7 @@ use crate::{IdentifierRef, NewIdentifier};
 
 pub(crate) use email::is_same_mailbox;
 pub use phone::is_region;
-pub(crate) use searched::{is_unspaced, national_digits, phone_digits, searchable, words};
+pub(crate) use searched::{is_in_script_without_spaces, national_digits, phone_digits, searchable, words};
 pub(crate) use version1::{form_as_typed, other_forms};
 
 /// The version of these rules. Increase it when any accepted input gets another canonical form,

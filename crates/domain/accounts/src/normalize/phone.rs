@@ -71,12 +71,12 @@ pub(super) fn matches_in_any_region(value: &str, number: &str, default_region: &
     prefix.is_some_and(|prefix| !prefix.is_empty())
         || FALLBACK_REGIONS
             .into_iter()
-            .chain(home_regions(number))
+            .chain(regions_of_country_code(number))
             .any(|region| is_it(Some(region)))
 }
 
 /// The regions that share the number's country code.
-fn home_regions(number: &str) -> Vec<Region> {
+fn regions_of_country_code(number: &str) -> Vec<Region> {
     let Ok(parsed) = PHONE_NUMBER_UTIL.parse(number, None) else {
         return Vec::new();
     };

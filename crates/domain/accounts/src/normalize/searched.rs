@@ -34,7 +34,7 @@ pub(crate) fn words(searchable: &str) -> String {
     let mut joined = String::with_capacity(searchable.len());
     for word in searchable.split(is_separator).filter(|word| !word.is_empty()) {
         let last = joined.chars().rfind(|c| !is_combining_mark(*c));
-        if last.is_some_and(|last| !is_unspaced(last) || !word.starts_with(is_unspaced)) {
+        if last.is_some_and(|last| !is_in_script_without_spaces(last) || !word.starts_with(is_in_script_without_spaces)) {
             joined.push(' ');
         }
         joined.push_str(word);
@@ -43,7 +43,7 @@ pub(crate) fn words(searchable: &str) -> String {
 }
 
 /// Whether the character is of a script in which names are written without spaces.
-pub(crate) fn is_unspaced(c: char) -> bool {
+pub(crate) fn is_in_script_without_spaces(c: char) -> bool {
     const SCRIPTS: [Script; 8] = [
         Script::Han,
         Script::Hiragana,

@@ -8,25 +8,25 @@
 use holdfast_types::{Account, AccountId, FieldViolation, Identifier, IdentifierKind, Refusal, Rejection};
 
 use crate::check::{CheckedChange, IdentifierArg};
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeIdentifiers, ChangeKind, Operation, View};
 
 pub(crate) fn change_identifiers<'a, V: View>(
-    draft: &mut Draft<'a, V>,
+    draft: &mut PlanDraft<'a, V>,
     change: &'a ChangeIdentifiers,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let changes = draft.check.validate_changes(change);
     draft.check.finish()?;
     let before = super::read_changeable(draft, change.etag.as_deref())?;
     let mut after = before.clone();
     after.identifiers = apply_changes(draft, changes, &before)?;
-    Ok(Effect::new(ChangeKind::IdentifiersChanged, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::IdentifiersChanged, Some(before), after))
 }
 
 /// Applies validated changes, and returns the account's new identifiers.
 pub(super) fn apply_changes<'a, V: View>(
-    draft: &mut Draft<'a, V>,
+    draft: &mut PlanDraft<'a, V>,
     changes: Vec<CheckedChange<'a>>,
     before: &Account,
 ) -> OpResult<Vec<Identifier>, V> {
@@ -37,7 +37,7 @@ pub(super) fn apply_changes<'a, V: View>(
         match change {
             CheckedChange::Add(new) => {
                 if list.contains(&new.named) {
-                    return Err(Stop::Refused(unavailable(new.new.kind, new.index)));
+                    return Err(OperationError::Refused(unavailable(new.new.kind, new.index)));
                 }
                 list.push(new, None, now);
             }
@@ -49,7 +49,7 @@ pub(super) fn apply_changes<'a, V: View>(
                     .remove(&old)
                     .ok_or(Refusal::IdentifierNotFound { index: new.index })?;
                 if list.contains(&new.named) {
-                    return Err(Stop::Refused(unavailable(new.new.kind, new.index)));
+                    return Err(OperationError::Refused(unavailable(new.new.kind, new.index)));
                 }
                 list.push(*new, Some(old), now);
             }
@@ -64,7 +64,7 @@ pub(super) fn apply_changes<'a, V: View>(
 
 /// Takes an identifier from another account.
 fn take_identifier<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     from: &AccountId,
     named: &IdentifierArg<'_>,
     index: u32,
@@ -79,8 +79,8 @@ fn take_identifier<V: View>(
         };
         let field = format!("{list}[{index}].move.from_account");
         let violation = FieldViolation::new(field, "must be another account than the one that changes");
-        return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
+        return Err(OperationError::Rejected(Rejection::Invalid(vec![violation])));
     }
     let taken = draft.take_identifier_from(&from, named)?;
-    taken.ok_or(Stop::Refused(Refusal::IdentifierNotFound { index }))
+    taken.ok_or(OperationError::Refused(Refusal::IdentifierNotFound { index }))
 }

@@ -7,7 +7,7 @@
 use holdfast_markers::reached;
 use holdfast_types::{AccountId, Item, Moving, Refusal};
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::items::{earliest, needs_cleanup};
 use crate::{ItemKey, Tidy, View};
 
@@ -15,7 +15,7 @@ use crate::{ItemKey, Tidy, View};
 /// clock is confirmed.
 const CLEANUP_RETRY_MS: u64 = 10_000;
 
-pub(crate) fn clean_up_items<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> OpResult<Effect, V> {
+pub(crate) fn clean_up_items<V: View>(draft: &mut PlanDraft<'_, V>, step: &Tidy) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let id = &draft.request.account;
     let keys: Vec<ItemKey> = step.places.iter().map(|place| ItemKey::new(id, place)).collect();
@@ -27,11 +27,12 @@ pub(crate) fn clean_up_items<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> 
     let inventory = draft.inventory(id).clone();
     let is_unchanged = inventory.revision == step.revision + 1;
     let destination = inventory.moving.as_ref().and_then(Moving::destination);
-    // A scan that started before a move did not look for the items to move.
+    // Skip an outdated cleanup step. For example, a scan that started before a merge began to move
+    // items did not look for the items to move.
     if inventory.due.is_none() || inventory.visited != step.after || (destination.is_some() && !is_unchanged)
     {
         reached!("items.step-outdated");
-        return Ok(Effect::none(account));
+        return Ok(AccountEffect::none(account));
     }
     if step.after.is_none() && is_unchanged {
         draft.inventory_mut(id).soonest = None;
@@ -63,19 +64,19 @@ pub(crate) fn clean_up_items<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> 
         next = earliest(next, expire_time.filter(|_| !is_gone));
     }
     let changed = draft.inventory_mut(id);
-    // The realm's items expire through its index, and `finish_cleanup` checks for other deleted
-    // items.
+    // Record the next expiry, but only for an account. The realm's own items expire through the
+    // expiry index, and `finish_cleanup` checks for other deleted items.
     changed.soonest = earliest(changed.soonest, next).filter(|_| !id.is_realm());
     changed.visited.clone_from(&step.through);
     if step.through.is_none() {
         finish_cleanup(draft, id, destination);
     }
-    Ok(Effect::none(account))
+    Ok(AccountEffect::none(account))
 }
 
 /// Moves an item, unless the other account has one with its key. Returns whether it has moved.
 fn move_item<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     key: &ItemKey,
     item: Item,
     to: &AccountId,
@@ -90,7 +91,7 @@ fn move_item<V: View>(
     Ok(true)
 }
 
-fn finish_cleanup<V: View>(draft: &mut Draft<'_, V>, id: &AccountId, destination: Option<&AccountId>) {
+fn finish_cleanup<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId, destination: Option<&AccountId>) {
     if let Some(destination) = destination {
         draft.inventory_mut(destination).moving = None;
         draft.inventory_mut(id).moving = None;

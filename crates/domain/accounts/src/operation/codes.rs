@@ -9,7 +9,7 @@ use holdfast_types::{
 
 use super::credentials::set_password;
 use super::undelete::require_undeletable;
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::identifiers::IdentifierList;
 use crate::limits::VERIFICATION_CODES_MAX;
 use crate::side_effects::{invalidate_codes, store_codes};
@@ -19,9 +19,9 @@ use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Red
 const IDENTIFIER_NOT_FOUND: Refusal = Refusal::IdentifierNotFound { index: 0 };
 
 pub(super) fn create_code<'a, V: View>(
-    draft: &mut Draft<'a, V>,
+    draft: &mut PlanDraft<'a, V>,
     new: &'a NewVerificationCode,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let (named, replaced) = draft.check.validate_new_code(new)?;
     let account = account_for_code(draft, new.purpose)?;
     let realm = draft.ctx.realm;
@@ -48,7 +48,7 @@ pub(super) fn create_code<'a, V: View>(
                 Some(pending),
             )
         }
-        None => return Err(Stop::Refused(IDENTIFIER_NOT_FOUND)),
+        None => return Err(OperationError::Refused(IDENTIFIER_NOT_FOUND)),
     };
     let mut codes = draft.read_planned::<kind::VerificationCodes>(&account.id)?;
     evict_if_full(&mut codes, realm, new.purpose, draft.ctx.sure_time());
@@ -67,7 +67,7 @@ pub(super) fn create_code<'a, V: View>(
     if new.purpose.lets_in() {
         draft.need_right(Right::LetIn);
     }
-    Ok(Effect::about(
+    Ok(AccountEffect::about(
         ChangeKind::VerificationRequested,
         account,
         identifier.kind,
@@ -75,7 +75,7 @@ pub(super) fn create_code<'a, V: View>(
 }
 
 /// The account, if its state allows a code with this purpose.
-fn account_for_code<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
+fn account_for_code<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
     let account = super::read_existing(draft)?;
     match account.deletion {
         Some(_) if purpose == CodePurpose::Return => require_undeletable(&account, draft.ctx.sure_time())?,
@@ -86,7 +86,7 @@ fn account_for_code<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> 
 
 /// Whether a code with this purpose may target an identifier that the account lacks. That is
 /// forbidden if the code also grants access and the account already has an owner.
-fn may_add_identifier<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> OpResult<bool, V> {
+fn may_add_identifier<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<bool, V> {
     Ok(purpose.adds_identifier() && (!purpose.lets_in() || draft.credentials()?.is_empty()))
 }
 
@@ -116,7 +116,7 @@ fn evict_if_full(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: Code
     }
 }
 
-pub(super) fn redeem<V: View>(draft: &mut Draft<'_, V>, redemption: &Redemption) -> OpResult<Effect, V> {
+pub(super) fn redeem<V: View>(draft: &mut PlanDraft<'_, V>, redemption: &Redemption) -> OpResult<AccountEffect, V> {
     draft.check.validate_redemption(redemption);
     draft.check.finish()?;
     let before = account_for_code(draft, redemption.purpose)?;
@@ -141,12 +141,12 @@ pub(super) fn redeem<V: View>(draft: &mut Draft<'_, V>, redemption: &Redemption)
         (None, CodePurpose::SetPassword) => ChangeKind::CredentialsChanged,
         (None, _) => ChangeKind::IdentifiersChanged,
     };
-    Ok(Effect::new(kind, Some(before), after))
+    Ok(AccountEffect::new(kind, Some(before), after))
 }
 
 /// Marks a valid code as used, and returns it.
 fn consume_code<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     account: &Account,
     redemption: &Redemption,
 ) -> OpResult<VerificationCode, V> {
@@ -159,13 +159,13 @@ fn consume_code<V: View>(
         .find(is_it)
         .ok_or(Refusal::VerificationCodeNotFound)?;
     if code.use_time.is_some() {
-        return Err(Stop::Refused(Refusal::VerificationCodeUsed));
+        return Err(OperationError::Refused(Refusal::VerificationCodeUsed));
     }
     if !code.purpose.adds_identifier() && find_by_hash(draft.ctx.realm, account, code.identifier).is_none() {
-        return Err(Stop::Refused(IDENTIFIER_NOT_FOUND));
+        return Err(OperationError::Refused(IDENTIFIER_NOT_FOUND));
     }
     if !code.is_valid(draft.ctx.realm, draft.ctx.log_clock) {
-        return Err(Stop::Refused(Refusal::VerificationCodeExpired));
+        return Err(OperationError::Refused(Refusal::VerificationCodeExpired));
     }
     let taken = code.clone();
     code.use_time = Some(draft.ctx.now);
@@ -175,7 +175,7 @@ fn consume_code<V: View>(
 
 /// The account's identifiers after the code's identifier is verified, and added if necessary.
 fn verified_identifiers<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     account: &Account,
     code: &VerificationCode,
 ) -> OpResult<Vec<Identifier>, V> {
@@ -203,11 +203,11 @@ fn verified_identifiers<V: View>(
             // The realm's rules may have changed, so that the spelling now means a different phone
             // number than the one that received the code.
             if !has_hash(realm, &wanted.named.canonical, code.identifier) {
-                return Err(Stop::Refused(Refusal::VerificationCodeExpired));
+                return Err(OperationError::Refused(Refusal::VerificationCodeExpired));
             }
             list.push(wanted, replaced.cloned(), now);
         }
-        (None, _) => return Err(Stop::Refused(IDENTIFIER_NOT_FOUND)),
+        (None, _) => return Err(OperationError::Refused(IDENTIFIER_NOT_FOUND)),
     }
     list.finish(draft, &account.identifiers)
 }

@@ -12,11 +12,11 @@ use holdfast_types::{
     Secret, every_key_of,
 };
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::limits::{CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT, DECISIONS_MAX};
 use crate::{ChangeKind, NewConsent, NewSecrets, Row, RowKey, View, kind};
 
-pub(super) fn record_decision<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> OpResult<Effect, V> {
+pub(super) fn record_decision<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewConsent) -> OpResult<AccountEffect, V> {
     let id = &draft.request.account;
     let mut consents = draft.read_or_default::<kind::Consents>(id)?;
     let is_known = consents.decisions.iter().any(|one| one.purpose == new.purpose);
@@ -76,20 +76,20 @@ pub(super) fn record_decision<V: View>(draft: &mut Draft<'_, V>, new: &NewConsen
         super::check_count_limit(DECISIONS_MAX, "consents", consents.decisions.len())?;
     }
     store_consents(draft, id, consents);
-    Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before.clone()), before))
 }
 
 pub(super) fn reapply_withdrawal<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     key: PurposeKeyId,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let mut consents = draft.read_or_default::<kind::Consents>(&before.id)?;
     let realm = draft.ctx.realm;
     let is_named = |one: &PurposeKey| one.id == key || every_key_of(realm, &one.purpose) == key;
     let gone = destroy_keys(draft, &before.id, &mut consents, is_named).pop();
     let Some(gone) = gone.filter(|_| before.state() != AccountState::Deleted) else {
-        return Ok(Effect::none(before));
+        return Ok(AccountEffect::none(before));
     };
     let decision = Decision {
         purpose: gone.purpose,
@@ -101,13 +101,13 @@ pub(super) fn reapply_withdrawal<V: View>(
     };
     add_decision(&mut consents, decision);
     store_consents(draft, &before.id, consents);
-    Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before.clone()), before))
 }
 
 /// Replaces the decisions of the request's account by imported ones. A key is kept as long as its
 /// consent was never withdrawn. `before` is `None` for a new account.
 pub(super) fn replace_consents<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     before: Option<Consents>,
     new: &NewSecrets,
 ) -> Result<(), Refusal> {
@@ -183,7 +183,7 @@ fn granted_purposes(consents: &Consents) -> BTreeSet<String> {
 }
 
 /// Destroys the keys of all purposes without consent.
-fn destroy_withdrawn_keys<V: View>(draft: &mut Draft<'_, V>, holder: &AccountId, consents: &mut Consents) {
+fn destroy_withdrawn_keys<V: View>(draft: &mut PlanDraft<'_, V>, holder: &AccountId, consents: &mut Consents) {
     let granted = granted_purposes(consents);
     destroy_keys(draft, holder, consents, |key| !granted.contains(&key.purpose));
 }
@@ -206,7 +206,7 @@ fn derived_key(seed: &Secret<[u8; 32]>, purpose: String) -> PurposeKey {
 
 /// Removes keys, and records each in the erasure ledger.
 fn destroy_keys<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     holder: &AccountId,
     consents: &mut Consents,
     is_chosen: impl Fn(&PurposeKey) -> bool,
@@ -241,7 +241,7 @@ fn add_decision(consents: &mut Consents, mut new: Decision) {
 /// Gives the survivor the decisions and keys of the merged account. The latest decision about each
 /// purpose then takes effect as if the survivor had made it.
 pub(super) fn merge_consents<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
     key_seed: Option<&Secret<[u8; 32]>>,
@@ -270,7 +270,7 @@ pub(super) fn merge_consents<V: View>(
 
 /// Moves decisions and keys back to the merged account, except keys that were destroyed since.
 pub(super) fn unmerge_consents<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     merged: &AccountId,
     survivor: &AccountId,
 ) -> OpResult<(), V> {
@@ -288,9 +288,9 @@ pub(super) fn unmerge_consents<V: View>(
         return Ok(());
     }
     origins(&mut back).for_each(|origin| drop(origin.pop()));
-    // If only the merged account consents, the survivor's key was created for that consent, and
-    // services have since encrypted that account's data with it. So the key goes to the merged
-    // account, with an origin that no later undo moves.
+    // If only the merged account consents to a purpose, the survivor's key was created for that
+    // consent, and services have since encrypted the merged account's data with it. So give the key
+    // to the merged account. Its `origin` is set so that undoing a later merge does not move it.
     let only_merged = &granted_purposes(&back) - &granted_purposes(&rest);
     for key in rest.keys.extract_if(.., |key| {
         key.origin.is_empty() && only_merged.contains(&key.purpose)
@@ -323,7 +323,7 @@ fn origins(consents: &mut Consents) -> impl Iterator<Item = &mut Origin> {
     of_keys.chain(consents.decisions.iter_mut().map(|one| &mut one.origin))
 }
 
-fn store_consents<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, consents: Consents) {
+fn store_consents<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId, consents: Consents) {
     let key = RowKey::Consents(account.clone());
     if consents == Consents::default() {
         draft.delete(key);

@@ -4,28 +4,28 @@ use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Identifier, Refusal};
 
 use crate::check::IdentifierToAdd;
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeKind, NewAccount, View};
 
-pub(crate) fn create<'a, V: View>(draft: &mut Draft<'a, V>, new: &'a NewAccount) -> OpResult<Effect, V> {
+pub(crate) fn create<'a, V: View>(draft: &mut PlanDraft<'a, V>, new: &'a NewAccount) -> OpResult<AccountEffect, V> {
     let identifiers = draft.check.validate_account(new);
     draft.check.finish()?;
     if let Some(found) = draft.account()? {
         if found.state() == AccountState::Deleted {
             reached!("account.id-of-tombstone-refused");
         }
-        return Err(Stop::Refused(Refusal::AccountExists));
+        return Err(OperationError::Refused(Refusal::AccountExists));
     }
     refuse_other_spellings(draft)?;
     create_account(draft, new, identifiers)
 }
 
 /// Refuses a new account if its id is in use in another spelling.
-pub(super) fn refuse_other_spellings<V: View>(draft: &mut Draft<'_, V>) -> OpResult<(), V> {
+pub(super) fn refuse_other_spellings<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
     for spelling in draft.request.account.other_spellings() {
         if draft.account_by_id(&spelling)?.is_some() {
-            return Err(Stop::Refused(Refusal::AccountExists));
+            return Err(OperationError::Refused(Refusal::AccountExists));
         }
     }
     Ok(())
@@ -33,10 +33,10 @@ pub(super) fn refuse_other_spellings<V: View>(draft: &mut Draft<'_, V>) -> OpRes
 
 /// Creates an account whose id is free.
 pub(super) fn create_account<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     new: &NewAccount,
     identifiers: Vec<IdentifierToAdd<'_>>,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let now = draft.ctx.now;
     let mut list = IdentifierList::default();
     for wanted in identifiers {
@@ -47,7 +47,7 @@ pub(super) fn create_account<V: View>(
         Some(_) => super::imported_secrets::store(draft, new, true)?,
         None => super::imported_credentials::add_imported(draft, &new.credentials),
     }
-    Ok(Effect::new(
+    Ok(AccountEffect::new(
         ChangeKind::Created,
         None,
         build_account(draft, new, identifiers),
@@ -56,7 +56,7 @@ pub(super) fn create_account<V: View>(
 
 /// The record of an account that is created now.
 pub(super) fn build_account<V: View>(
-    draft: &Draft<'_, V>,
+    draft: &PlanDraft<'_, V>,
     new: &NewAccount,
     identifiers: Vec<Identifier>,
 ) -> Account {

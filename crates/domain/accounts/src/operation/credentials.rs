@@ -6,17 +6,17 @@ use holdfast_types::{
     Rejection, Secret,
 };
 
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::has_same_secrets;
 use crate::{ChangeKind, NewCredential, ReplaceCredential, Row, RowKey, View};
 
 pub(crate) fn add_credential<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     id: CredentialId,
     new: &NewCredential,
     etag: Option<&str>,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     draft
         .check
         .validate_credential(&new.display_name, Some(&new.value));
@@ -25,7 +25,7 @@ pub(crate) fn add_credential<V: View>(
     let mut credentials = draft.credentials()?;
     let exists = |other: &Credential| other.id == id || other.value.excludes(&new.value);
     if credentials.iter().any(exists) {
-        return Err(Stop::Refused(Refusal::CredentialExists));
+        return Err(OperationError::Refused(Refusal::CredentialExists));
     }
     super::check_count_limit(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
     credentials.push(to_credential(id, new, draft.ctx.now, false));
@@ -53,9 +53,9 @@ pub(super) fn to_credential(
 }
 
 pub(crate) fn replace_credential<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     replacement: &ReplaceCredential,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let ReplaceCredential {
         id,
         etag,
@@ -78,7 +78,7 @@ pub(crate) fn replace_credential<V: View>(
         check_replacement::<V>(&old.value, value)?;
         let mut others = credentials.iter().filter(|other| other.id != *id);
         if others.any(|other| other.value.excludes(value)) {
-            return Err(Stop::Refused(Refusal::CredentialExists));
+            return Err(OperationError::Refused(Refusal::CredentialExists));
         }
     }
     let value = value.as_ref().unwrap_or(&old.value).clone();
@@ -111,13 +111,13 @@ pub(super) fn replace_value(
 
 /// Increments a password's revision for a rehash or a rename. The password itself is the same.
 fn rehash_password(credential: &mut Credential, value: CredentialValue, now: Millis) {
-    credential.password_set = Some(credential.last_real_change());
+    credential.password_set = Some(credential.last_password_change());
     (credential.revision, credential.update_time, credential.value) = (credential.revision + 1, now, value);
 }
 
 /// Sets the password of the request's account. `id` is used if the account has no password yet.
 pub(super) fn set_password<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     id: CredentialId,
     hash: &Secret<String>,
 ) -> OpResult<(), V> {
@@ -143,17 +143,17 @@ pub(super) fn set_password<V: View>(
 }
 
 pub(crate) fn revoke_credential<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     id: CredentialId,
     etag: Option<&str>,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let account = super::read_changeable(draft, etag)?;
     let mut credentials = draft.credentials()?;
     let before = credentials.len();
     credentials.retain(|credential| credential.id != id);
     if credentials.len() == before {
-        return Err(Stop::Refused(Refusal::CredentialNotFound));
+        return Err(OperationError::Refused(Refusal::CredentialNotFound));
     }
     Ok(write_changes(draft, account, credentials))
 }
@@ -167,29 +167,29 @@ fn check_replacement<V: View>(old: &CredentialValue, new: &CredentialValue) -> O
             "credential",
             "must have the kind of the credential that it replaces",
         );
-        return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
+        return Err(OperationError::Rejected(Rejection::Invalid(vec![violation])));
     }
     match (old, new) {
         (CredentialValue::Passkey(old), CredentialValue::Passkey(new))
             if old.raw_id == new.raw_id && new.sign_count < old.sign_count =>
         {
-            Err(Stop::Refused(Refusal::CredentialUsed))
+            Err(OperationError::Refused(Refusal::CredentialUsed))
         }
         _ => Ok(()),
     }
 }
 
 fn write_changes<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     account: Account,
     credentials: Vec<Credential>,
-) -> Effect {
+) -> AccountEffect {
     store(draft, &account.id, credentials);
-    Effect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
+    AccountEffect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
 }
 
 /// Replaces the stored credentials of an account.
-pub(crate) fn store<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, credentials: Vec<Credential>) {
+pub(crate) fn store<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId, credentials: Vec<Credential>) {
     let key = RowKey::Credentials(account.clone());
     if credentials.is_empty() {
         draft.delete(key);

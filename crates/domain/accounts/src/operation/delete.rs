@@ -3,10 +3,10 @@
 
 use holdfast_types::Deletion;
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::{ChangeKind, View};
 
-pub(crate) fn delete<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Effect, V> {
+pub(crate) fn delete<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let before = super::read_changeable(draft, etag)?;
     let now = draft.ctx.now;
@@ -17,5 +17,5 @@ pub(crate) fn delete<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> O
         purge_time,
         purged: false,
     });
-    Ok(Effect::new(ChangeKind::DeletionRequested, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::DeletionRequested, Some(before), after))
 }

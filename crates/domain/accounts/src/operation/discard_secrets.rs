@@ -6,16 +6,16 @@
 
 use holdfast_types::{Account, AccountState, ExpiryIndex, ItemPlace, Refusal, Restriction};
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::{ChangeKind, ItemKey, Lost, RowKey, View};
 
 /// The code of the restriction.
 pub(super) const SECRETS_LOST: &str = "secrets_lost";
 
-pub(super) fn discard<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> OpResult<Effect, V> {
+pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: Lost) -> OpResult<AccountEffect, V> {
     if draft.request.account.is_realm() {
         empty_inventory(draft)?;
-        return Ok(Effect::none(Account::of_realm()));
+        return Ok(AccountEffect::none(Account::of_realm()));
     }
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let (kind, may_be_a_factor) = match lost {
@@ -30,7 +30,7 @@ pub(super) fn discard<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> OpResult
         Lost::Items => (None, empty_inventory(draft)?),
     };
     if matches!(before.state(), AccountState::Deleted | AccountState::Merged) {
-        return Ok(Effect::none(before));
+        return Ok(AccountEffect::none(before));
     }
     let restriction = Restriction {
         code: SECRETS_LOST.into(),
@@ -40,13 +40,13 @@ pub(super) fn discard<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> OpResult
     let mut after = before.clone();
     let is_restricted = may_be_a_factor && super::restriction::add_or_extend(&mut after, restriction);
     Ok(match is_restricted.then_some(ChangeKind::Updated).or(kind) {
-        Some(kind) => Effect::new(kind, Some(before), after).with_reason("the root key was lost"),
-        None => Effect::none(before),
+        Some(kind) => AccountEffect::new(kind, Some(before), after).with_reason("the root key was lost"),
+        None => AccountEffect::none(before),
     })
 }
 
 /// Returns whether the account had items, or was about to get some from a merge.
-fn empty_inventory<V: View>(draft: &mut Draft<'_, V>) -> OpResult<bool, V> {
+fn empty_inventory<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<bool, V> {
     let id = &draft.request.account;
     draft.open_items(id)?;
     let inventory = draft.inventory_mut(id);

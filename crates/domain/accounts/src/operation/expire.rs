@@ -4,10 +4,10 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId};
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::{Expire, ItemKey, View};
 
-pub(crate) fn expire<V: View>(draft: &mut Draft<'_, V>, step: &Expire) -> OpResult<Effect, V> {
+pub(crate) fn expire<V: View>(draft: &mut PlanDraft<'_, V>, step: &Expire) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let (realm, sure_time) = (AccountId::realm(), draft.ctx.sure_time());
     draft.open_items(&realm)?;
@@ -27,5 +27,5 @@ pub(crate) fn expire<V: View>(draft: &mut Draft<'_, V>, step: &Expire) -> OpResu
             item => draft.index_expiry(&key.place, None, item.as_ref()),
         }
     }
-    Ok(Effect::none(Account::of_realm()))
+    Ok(AccountEffect::none(Account::of_realm()))
 }

@@ -6,14 +6,14 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, ItemPlace, Millis};
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::{ItemKey, View};
 
 pub(crate) fn expire_session<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     place: &ItemPlace,
     deadline: Millis,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let key = ItemKey::new(&draft.request.account, place);
     let row = draft.item_row(&key)?;
@@ -35,5 +35,5 @@ pub(crate) fn expire_session<V: View>(
             }
         }
     }
-    Ok(Effect::none(account.unwrap_or_else(Account::of_realm)))
+    Ok(AccountEffect::none(account.unwrap_or_else(Account::of_realm)))
 }

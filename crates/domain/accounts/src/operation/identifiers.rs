@@ -4,13 +4,13 @@ use holdfast_types::Refusal;
 
 use super::codes;
 use crate::availability::quarantine_forms;
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::{ChangeKind, Claim, ClaimState, IdentifierOperation, IdentifierRef, RowKey, View};
 
 pub(crate) fn run_identifier_operation<'a, V: View>(
-    draft: &mut Draft<'a, V>,
+    draft: &mut PlanDraft<'a, V>,
     operation: &'a IdentifierOperation,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     match operation {
         IdentifierOperation::Release(identifier) => release(draft, identifier),
         IdentifierOperation::CreateCode(new) => codes::create_code(draft, new),
@@ -20,7 +20,7 @@ pub(crate) fn run_identifier_operation<'a, V: View>(
 
 /// Deletes the quarantined claim. The account to which the identifier belonged gets an entry in the
 /// change log, even if only its tombstone is left.
-fn release<'a, V: View>(draft: &mut Draft<'a, V>, identifier: &'a IdentifierRef) -> OpResult<Effect, V> {
+fn release<'a, V: View>(draft: &mut PlanDraft<'a, V>, identifier: &'a IdentifierRef) -> OpResult<AccountEffect, V> {
     let request = draft.request;
     let named = draft.check.validate_release(identifier, &request.actor.reason)?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
@@ -31,8 +31,9 @@ fn release<'a, V: View>(draft: &mut Draft<'a, V>, identifier: &'a IdentifierRef)
     };
     let mut is_released = false;
     for form in quarantine_forms(identifier, &named.canonical, draft.ctx.realm) {
-        // Only the claims that are released need a guard. No other claim can enter this account's
-        // quarantine unless the account changes, and the account has a guard.
+        // Read each claim without a guard first, and guard only those that are released. Another
+        // claim can become quarantined for this account only if the account changes, and the plan
+        // has a guard on the account.
         if draft.peek_claim(&form)?.as_ref().is_some_and(rests) {
             draft.claim(&form)?;
             draft.delete(RowKey::Claim(form));
@@ -40,11 +41,11 @@ fn release<'a, V: View>(draft: &mut Draft<'a, V>, identifier: &'a IdentifierRef)
         }
     }
     match is_released {
-        true => Ok(Effect::about(
+        true => Ok(AccountEffect::about(
             ChangeKind::IdentifierReleased,
             account,
             identifier.kind,
         )),
-        false => Err(Stop::Refused(Refusal::IdentifierNotFound { index: 0 })),
+        false => Err(OperationError::Refused(Refusal::IdentifierNotFound { index: 0 })),
     }
 }

@@ -3,31 +3,31 @@
 
 use holdfast_types::{Account, AccountState, Refusal};
 
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::identifiers::IdentifierList;
 use crate::operation::create::{create_account, refuse_other_spellings};
 use crate::operation::patch::patch;
 use crate::{ChangeKind, ImportEdit, ImportMode, NewAccount, View};
 
 pub(crate) fn import<'a, V: View>(
-    draft: &mut Draft<'a, V>,
+    draft: &mut PlanDraft<'a, V>,
     mode: ImportMode,
     new: &'a NewAccount,
     edit: &ImportEdit,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let identifiers = draft.check.validate_account(new);
     draft.check.finish()?;
     let Some(found) = draft.account()? else {
         if mode == ImportMode::Patch || edit.etag.is_some() {
-            return Err(Stop::Refused(Refusal::AccountNotFound));
+            return Err(OperationError::Refused(Refusal::AccountNotFound));
         }
         refuse_other_spellings(draft)?;
         return create_account(draft, new, identifiers);
     };
     match mode {
-        ImportMode::Create => return Err(Stop::Refused(Refusal::AccountExists)),
-        _ if found.state() == AccountState::Deleted => return Err(Stop::Refused(Refusal::AccountPurged)),
-        ImportMode::Skip => return Ok(Effect::none(found)),
+        ImportMode::Create => return Err(OperationError::Refused(Refusal::AccountExists)),
+        _ if found.state() == AccountState::Deleted => return Err(OperationError::Refused(Refusal::AccountPurged)),
+        ImportMode::Skip => return Ok(AccountEffect::none(found)),
         ImportMode::Mirror | ImportMode::Compare => {
             unreachable!("these modes have an operation of their own")
         }
@@ -60,5 +60,5 @@ pub(crate) fn import<'a, V: View>(
         ),
         ..found.clone()
     };
-    Ok(Effect::new(ChangeKind::Updated, Some(found), after))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(found), after))
 }

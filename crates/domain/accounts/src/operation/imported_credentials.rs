@@ -8,13 +8,13 @@ use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
 use super::check_count_limit;
 use super::credentials::{replace_value, store, to_credential};
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::{has_same_secrets, is_retired};
 use crate::{ImportedCredential, View, kind};
 
 /// Stores the credentials of a new account.
-pub(super) fn add_imported<V: View>(draft: &mut Draft<'_, V>, imported: &[ImportedCredential]) {
+pub(super) fn add_imported<V: View>(draft: &mut PlanDraft<'_, V>, imported: &[ImportedCredential]) {
     if !imported.is_empty() {
         let credentials = merge_imported(&[], imported, |_| false, draft.ctx.now);
         let account = &draft.request.account;
@@ -24,7 +24,7 @@ pub(super) fn add_imported<V: View>(draft: &mut Draft<'_, V>, imported: &[Import
 
 /// Stores the credentials of an account that exists. Returns whether they changed anything.
 pub(super) fn update_imported<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     imported: &[ImportedCredential],
 ) -> OpResult<bool, V> {
     if imported.is_empty() {

@@ -4,11 +4,11 @@
 
 use holdfast_types::{LegalHold, Refusal};
 
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::limits::LEGAL_HOLDS_MAX;
 use crate::{ChangeKind, View};
 
-pub(super) fn place_hold<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> OpResult<Effect, V> {
+pub(super) fn place_hold<V: View>(draft: &mut PlanDraft<'_, V>, case_reference: &str) -> OpResult<AccountEffect, V> {
     draft.check.validate_new_case("case_reference", case_reference);
     draft.check.finish()?;
     // A legal hold can also be placed on an account that is pending deletion.
@@ -24,10 +24,10 @@ pub(super) fn place_hold<V: View>(draft: &mut Draft<'_, V>, case_reference: &str
     });
     holds.sort_by(|one, other| one.case_reference.cmp(&other.case_reference));
     super::check_count_limit(LEGAL_HOLDS_MAX, "legal_holds", holds.len())?;
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
-pub(super) fn lift_hold<V: View>(draft: &mut Draft<'_, V>, case_reference: &str) -> OpResult<Effect, V> {
+pub(super) fn lift_hold<V: View>(draft: &mut PlanDraft<'_, V>, case_reference: &str) -> OpResult<AccountEffect, V> {
     draft.check.validate_case("case_reference", case_reference);
     draft.check.finish()?;
     let before = super::read_existing(draft)?;
@@ -36,7 +36,7 @@ pub(super) fn lift_hold<V: View>(draft: &mut Draft<'_, V>, case_reference: &str)
         .legal_holds
         .retain(|hold| !hold.is_for(draft.ctx.realm, case_reference));
     if after.legal_holds.len() == before.legal_holds.len() {
-        return Err(Stop::Refused(Refusal::LegalHoldNotFound));
+        return Err(OperationError::Refused(Refusal::LegalHoldNotFound));
     }
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }

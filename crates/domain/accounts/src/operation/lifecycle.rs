@@ -1,10 +1,10 @@
 //! Dispatches the operations of [`Lifecycle`] to their modules.
 
 use super::{legal_hold, merge, purge, restriction};
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::{ChangeKind, Lifecycle, View};
 
-pub(crate) fn run_lifecycle<V: View>(draft: &mut Draft<'_, V>, change: &Lifecycle) -> OpResult<Effect, V> {
+pub(crate) fn run_lifecycle<V: View>(draft: &mut PlanDraft<'_, V>, change: &Lifecycle) -> OpResult<AccountEffect, V> {
     match change {
         Lifecycle::AddRestriction(new) => restriction::add(draft, new),
         Lifecycle::RemoveRestriction { code, etag } => restriction::remove(draft, code, etag.as_deref()),
@@ -19,9 +19,9 @@ pub(crate) fn run_lifecycle<V: View>(draft: &mut Draft<'_, V>, change: &Lifecycl
     }
 }
 
-fn end_sessions<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
+fn end_sessions<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let account = super::read_existing(draft)?;
     draft.end_sessions(&account.id);
-    Ok(Effect::new(ChangeKind::Updated, Some(account.clone()), account))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(account.clone()), account))
 }

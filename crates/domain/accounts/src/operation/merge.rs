@@ -17,7 +17,7 @@ use holdfast_types::{
 };
 
 use super::{check_count_limit, consent, credentials, restriction};
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::identifiers::IdentifierList;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
 use crate::secrets::is_retired;
@@ -28,16 +28,16 @@ use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, it
 const HOLD_RECHECK_MS: u64 = 86_400_000;
 
 pub(super) fn merge<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     merged: &AccountId,
     key_seed: Option<&Secret<[u8; 32]>>,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let merged = draft.stored_id(merged)?;
     if merged == draft.request.account {
         let otherwise = "is the account itself; name the account that it takes over";
         let violation = FieldViolation::new("merged_account", otherwise);
-        return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
+        return Err(OperationError::Rejected(Rejection::Invalid(vec![violation])));
     }
     let survivor = super::read_changeable(draft, None)?;
     let other = read_mergeable(draft, &merged)?;
@@ -79,12 +79,12 @@ pub(super) fn merge<V: View>(
     all_remains.push(remains);
     draft.put(RowKey::Remains(survivor.id.clone()), Row::Remains(all_remains));
     reached!("account.merged");
-    Ok(Effect::new(ChangeKind::Merged, Some(survivor), after))
+    Ok(AccountEffect::new(ChangeKind::Merged, Some(survivor), after))
 }
 
 /// Reads the account to merge into the survivor, and refuses if it cannot be merged.
-fn read_mergeable<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult<Account, V> {
-    let forbidden = |obstacle| Err(Stop::Refused(Refusal::MergeForbidden(obstacle)));
+fn read_mergeable<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<Account, V> {
+    let forbidden = |obstacle| Err(OperationError::Refused(Refusal::MergeForbidden(obstacle)));
     let Some(account) = draft.account_by_id(id)? else {
         return forbidden(MergeObstacle::NotFound);
     };
@@ -105,7 +105,7 @@ fn read_mergeable<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> OpResult
 
 /// Moves the credentials that the survivor can have besides its own.
 fn move_credentials<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     survivor: &AccountId,
     remains: &mut Remains,
 ) -> OpResult<(), V> {
@@ -126,7 +126,7 @@ fn move_credentials<V: View>(
         remains.moved.credentials = moved.iter().map(|credential| credential.id).collect();
         credentials.extend(moved);
         check_count_limit(CREDENTIALS_MAX, "credentials", credentials.len())?;
-        store_sorted(draft, survivor, credentials);
+        store_sorted_credentials(draft, survivor, credentials);
     }
     remains.credentials = kept;
     Ok(())
@@ -157,9 +157,9 @@ fn move_fields(survivor: &mut Account, remains: &mut Remains) {
         .clone_from(&survivor.restrictions);
 }
 
-/// Adds the restrictions that a later merge has moved to the survivor to `noted`, the list of an
-/// earlier merge. No caller set them on the survivor, so undoing the earlier merge must not copy
-/// them.
+/// Updates `noted`, an earlier merge's record of the survivor's restrictions, with those that a
+/// later merge has moved to the survivor. Undoing the earlier merge copies restrictions that
+/// callers have set since then. Without this update, it would mistake the moved ones for those.
 fn record_moved_restrictions(noted: &mut Vec<Restriction>, before: &[Restriction], after: &[Restriction]) {
     for new in after.iter().filter(|new| !before.contains(new)) {
         let old = before.iter().find(|old| old.code == new.code);
@@ -183,9 +183,9 @@ fn join_identifiers(survivor: &[Identifier], other: &[Identifier]) -> Vec<Identi
     survivor.iter().cloned().chain(moved).collect()
 }
 
-pub(super) fn undo_merge<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
+pub(super) fn undo_merge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let forbidden = |obstacle| Err(Stop::Refused(Refusal::MergeForbidden(obstacle)));
+    let forbidden = |obstacle| Err(OperationError::Refused(Refusal::MergeForbidden(obstacle)));
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let Some(merge) = &before.merge else {
         return forbidden(MergeObstacle::NotMerged);
@@ -210,19 +210,19 @@ pub(super) fn undo_merge<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, 
     }
     return_credentials(draft, &survivor.id, &remains)?;
     let mut rest = survivor.clone();
-    let mut after = split_account(&mut rest, remains, &mut all_remains, before.update_time);
+    let mut after = split_merged_account(&mut rest, remains, &mut all_remains, before.update_time);
     store_undo_data(draft, &survivor.id, all_remains);
     // The survivor's holds also covered the data that goes back. Without them, the data could now
     // be purged.
     after.legal_holds.clone_from(&rest.legal_holds);
     draft.change_other_account(ChangeKind::MergeUndone, survivor, rest);
     after.identifiers = IdentifierList::of(&after.identifiers).finish(draft, &[])?;
-    Ok(Effect::new(ChangeKind::MergeUndone, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::MergeUndone, Some(before), after))
 }
 
 /// Returns the moved credentials to the account, if the survivor still has them.
 fn return_credentials<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     survivor: &AccountId,
     remains: &Remains,
 ) -> OpResult<(), V> {
@@ -234,21 +234,21 @@ fn return_credentials<V: View>(
     let all = draft.credentials_of(survivor)?.into_iter();
     let (back, kept): (Vec<_>, Vec<_>) = all.partition(is_moved);
     if !back.is_empty() {
-        store_sorted(draft, survivor, kept);
+        store_sorted_credentials(draft, survivor, kept);
     }
     credentials.extend(back);
     // The account has no credentials, but reading them makes it inherit the survivor's retired
     // secrets.
     draft.credentials()?;
     if !credentials.is_empty() {
-        store_sorted(draft, &remains.account.id, credentials);
+        store_sorted_credentials(draft, &remains.account.id, credentials);
     }
     Ok(())
 }
 
 /// Returns the account as it is after the undo, and removes its data from the survivor. `others`
 /// are the accounts that stay merged into the survivor.
-fn split_account(
+fn split_merged_account(
     survivor: &mut Account,
     remains: Remains,
     others: &mut [Remains],
@@ -286,7 +286,9 @@ fn split_account(
         if !goes_back || is_set_anew {
             survivor.restrictions.push(one.clone());
         } else if let Some(other) = others.iter_mut().find(has_code) {
-            // The restriction now belongs to that other merge, and moves back if that is undone.
+            // Another merged account has a restriction with the same code. Keep the restriction on
+            // the survivor, and record it as moved by that account's merge, so that undoing that
+            // merge moves it back.
             other.moved.restrictions.insert(one.code.clone());
             survivor.restrictions.push(one.clone());
         }
@@ -300,7 +302,7 @@ fn split_account(
 
 /// Deletes the undo data of a merge once its deadline has passed. The account itself does not
 /// change.
-pub(super) fn finalize_merge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpResult<Effect, V> {
+pub(super) fn finalize_merge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let due = |deadline| DueKey {
@@ -310,7 +312,7 @@ pub(super) fn finalize_merge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis
     };
     let is_due = draft.find::<kind::Due>(&due(deadline))?.is_some() && draft.ctx.sure_time() >= deadline;
     let (true, Some(merge)) = (is_due, &account.merge) else {
-        return Err(Stop::Refused(Refusal::StateForbids {
+        return Err(OperationError::Refused(Refusal::StateForbids {
             state: account.state(),
         }));
     };
@@ -325,19 +327,19 @@ pub(super) fn finalize_merge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis
         store_undo_data(draft, &merge.survivor, all_remains);
         items::end_merge(draft, &account.id)?;
     }
-    Ok(Effect::none(account))
+    Ok(AccountEffect::none(account))
 }
 
 fn restriction_codes(restrictions: &[Restriction]) -> BTreeSet<String> {
     restrictions.iter().map(|one| one.code.clone()).collect()
 }
 
-fn store_sorted<V: View>(draft: &mut Draft<'_, V>, account: &AccountId, mut credentials: Vec<Credential>) {
+fn store_sorted_credentials<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId, mut credentials: Vec<Credential>) {
     credentials.sort_by_key(|credential| credential.create_time);
     credentials::store(draft, account, credentials);
 }
 
-fn store_undo_data<V: View>(draft: &mut Draft<'_, V>, survivor: &AccountId, remains: Vec<Remains>) {
+fn store_undo_data<V: View>(draft: &mut PlanDraft<'_, V>, survivor: &AccountId, remains: Vec<Remains>) {
     let key = RowKey::Remains(survivor.clone());
     if remains.is_empty() {
         draft.delete(key);

@@ -14,7 +14,7 @@ use holdfast_types::{
 use super::create::{build_account, refuse_other_spellings};
 use super::restore::{check_times, restore_times};
 use crate::check::IdentifierToAdd;
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::identifiers::IdentifierList;
 use crate::{
     ChangeKind, Mirroring, NewAccount, NewVerification, Past, Row, RowKey, SourceRow, View, event, kind,
@@ -25,7 +25,7 @@ const SOURCE_UNREADABLE: &str = "source_unreadable";
 /// The restriction code for an account that was deleted in the source.
 const SOURCE_DELETED: &str = "source_deleted";
 
-pub(crate) fn mirror<'a, V: View>(draft: &mut Draft<'a, V>, mirroring: &'a Mirroring) -> OpResult<Effect, V> {
+pub(crate) fn mirror<'a, V: View>(draft: &mut PlanDraft<'a, V>, mirroring: &'a Mirroring) -> OpResult<AccountEffect, V> {
     let found = draft.account()?;
     let compares = mirroring.generation.is_none();
     let (after, refusal) = match (&mirroring.row, &found) {
@@ -42,7 +42,7 @@ pub(crate) fn mirror<'a, V: View>(draft: &mut Draft<'a, V>, mirroring: &'a Mirro
     let beside = draft.auxiliary_writes(&after.id);
     if compares {
         let lacks_a_use = match &mirroring.row {
-            SourceRow::Present(row) => source_lacks_code_use(&draft.credentials()?, &row.0),
+            SourceRow::Present(row) => source_accepts_used_recovery_code(&draft.credentials()?, &row.0),
             _ => false,
         };
         // Either database may keep an expired restriction for a while.
@@ -52,18 +52,18 @@ pub(crate) fn mirror<'a, V: View>(draft: &mut Draft<'a, V>, mirroring: &'a Mirro
             account
         };
         let (own, of_source) = (found.as_ref().map(in_force), in_force(&after));
-        reject_differences(draft, own.as_ref(), &of_source, lacks_a_use)?;
-        return Ok(Effect {
+        reject_if_source_differs(draft, own.as_ref(), &of_source, lacks_a_use)?;
+        return Ok(AccountEffect {
             refusal,
-            ..Effect::none(found.unwrap_or(after))
+            ..AccountEffect::none(found.unwrap_or(after))
         });
     }
     let kind = match &found {
         None => ChangeKind::Created,
         Some(found) if *found == after && beside.is_empty() => {
-            return Ok(Effect {
+            return Ok(AccountEffect {
                 refusal,
-                ..Effect::none(after)
+                ..AccountEffect::none(after)
             });
         }
         Some(found) if found.deletion != after.deletion => after
@@ -73,15 +73,15 @@ pub(crate) fn mirror<'a, V: View>(draft: &mut Draft<'a, V>, mirroring: &'a Mirro
         Some(_) => ChangeKind::Updated,
     };
     reached!("mirror.changed");
-    Ok(Effect {
+    Ok(AccountEffect {
         refusal,
-        ..Effect::new(kind, found, after)
+        ..AccountEffect::new(kind, found, after)
     })
 }
 
 /// Whether the source would accept a recovery code that was used in Holdfast. Mirroring cannot fix
 /// that.
-fn source_lacks_code_use(stored: &[Credential], new: &NewAccount) -> bool {
+fn source_accepts_used_recovery_code(stored: &[Credential], new: &NewAccount) -> bool {
     let used = |value: &CredentialValue| match value {
         CredentialValue::RecoveryCodes(codes) => codes.iter().filter_map(|code| code.use_time).count(),
         _ => 0,
@@ -92,8 +92,8 @@ fn source_lacks_code_use(stored: &[Credential], new: &NewAccount) -> bool {
 }
 
 /// Finishes a comparison: rejects the request with the differing fields, if there are any.
-fn reject_differences<V: View>(
-    draft: &mut Draft<'_, V>,
+fn reject_if_source_differs<V: View>(
+    draft: &mut PlanDraft<'_, V>,
     found: Option<&Account>,
     after: &Account,
     lacks_a_use: bool,
@@ -121,7 +121,7 @@ fn reject_differences<V: View>(
 
 /// The parts of a field that the plan would change. Empty if only the whole field can be named.
 fn differing_parts<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     field: &str,
     found: &Account,
     after: &Account,
@@ -152,7 +152,7 @@ fn differing_parts<V: View>(
 type WithRefusal<T> = (T, Option<Refusal>);
 
 fn copy_source_row<'a, V: View>(
-    draft: &mut Draft<'a, V>,
+    draft: &mut PlanDraft<'a, V>,
     found: Option<&Account>,
     new: &'a NewAccount,
     past: &Past,
@@ -177,7 +177,7 @@ fn copy_source_row<'a, V: View>(
         Some(_) => {}
     }
     let had = found.map_or(&[][..], |found| &found.identifiers);
-    let (identifiers, refusal) = claim_available(draft, had, &wanted)?;
+    let (identifiers, refusal) = claim_available_identifiers(draft, had, &wanted)?;
     let mut after = build_account(draft, new, identifiers);
     // The source may keep an expired restriction. Drop it, or each copy would add it again.
     after
@@ -194,8 +194,8 @@ fn copy_source_row<'a, V: View>(
 
 /// Claims the wanted identifiers that no other account has. The plan must have no other writes yet,
 /// because a retry discards them.
-fn claim_available<V: View>(
-    draft: &mut Draft<'_, V>,
+fn claim_available_identifiers<V: View>(
+    draft: &mut PlanDraft<'_, V>,
     had: &[Identifier],
     wanted: &[IdentifierToAdd<'_>],
 ) -> OpResult<WithRefusal<Vec<Identifier>>, V> {
@@ -206,7 +206,7 @@ fn claim_available<V: View>(
             list.push(one.clone(), None, draft.ctx.now);
         }
         match list.finish(draft, had) {
-            Err(Stop::Refused(refusal @ Refusal::IdentifierUnavailable { index, .. })) => {
+            Err(OperationError::Refused(refusal @ Refusal::IdentifierUnavailable { index, .. })) => {
                 draft.discard_writes();
                 taken.push(index);
                 first.get_or_insert(refusal);
@@ -263,7 +263,7 @@ fn keep_field_metadata(found: &Account, after: &mut Account, wanted: &[Identifie
 /// Handles a user that the source has deleted. The source may reassign identifiers and passkeys at
 /// once, so the account keeps none. It may also have banned the user before the deletion, so
 /// undeleting the account must not make it active.
-fn mirror_deletion<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> OpResult<Account, V> {
+fn mirror_deletion<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> OpResult<Account, V> {
     revoke_credentials(draft, found)?;
     let deletion = Deletion {
         request_time: draft.ctx.now,
@@ -280,7 +280,7 @@ fn mirror_deletion<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> OpResu
 
 /// Handles a source row that cannot be imported. The user still exists there, so a pending deletion
 /// must not lead to a purge.
-fn mirror_unreadable<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> OpResult<Account, V> {
+fn mirror_unreadable<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> OpResult<Account, V> {
     revoke_credentials(draft, found)?;
     let after = Account {
         deletion: None,
@@ -299,7 +299,7 @@ fn add_restriction(mut account: Account, code: &str, now: Millis) -> Account {
     account
 }
 
-fn revoke_credentials<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> OpResult<(), V> {
+fn revoke_credentials<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> OpResult<(), V> {
     if !draft.credentials()?.is_empty() {
         super::store_credentials(draft, &found.id, Vec::new());
     }

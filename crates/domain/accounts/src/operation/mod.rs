@@ -35,7 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Attribute, Feature, Millis, Refusal, Rejection, Restriction};
 
-use crate::draft::{Draft, OpResult, Stop};
+use crate::draft::{PlanDraft, OpResult, OperationError};
 use crate::{NewAttribute, RestrictionTerms, View};
 
 pub(crate) use change_identifiers::change_identifiers;
@@ -61,7 +61,7 @@ pub(crate) use undelete::undelete;
 pub(crate) use update::update;
 
 /// The account to change. It must exist, allow changes, and match the caller's etag.
-fn read_changeable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
+fn read_changeable<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
     let account = read_existing(draft)?;
     require_changeable(&account)?;
     check_etag(draft, account.revision, etag)?;
@@ -69,19 +69,19 @@ fn read_changeable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpR
 }
 
 /// The account, if it exists and is neither purged nor merged.
-fn read_existing<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Account, V> {
+fn read_existing<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Account, V> {
     require_existing(draft.account()?)
 }
 
-fn require_existing<E>(found: Option<Account>) -> Result<Account, Stop<E>> {
+fn require_existing<E>(found: Option<Account>) -> Result<Account, OperationError<E>> {
     match found {
-        None => Err(Stop::Refused(Refusal::AccountNotFound)),
+        None => Err(OperationError::Refused(Refusal::AccountNotFound)),
         Some(account) if account.state() == AccountState::Deleted => {
             reached!("account.tombstone-refused");
-            Err(Stop::Refused(Refusal::AccountPurged))
+            Err(OperationError::Refused(Refusal::AccountPurged))
         }
         Some(account) if account.state() == AccountState::Merged => {
-            Err(Stop::Refused(Refusal::StateForbids {
+            Err(OperationError::Refused(Refusal::StateForbids {
                 state: AccountState::Merged,
             }))
         }
@@ -101,17 +101,17 @@ fn require_changeable(account: &Account) -> Result<(), Refusal> {
 }
 
 /// Checks the etag of an account or a credential that has this revision.
-fn check_etag<V: View>(draft: &Draft<'_, V>, revision: u64, etag: Option<&str>) -> OpResult<(), V> {
+fn check_etag<V: View>(draft: &PlanDraft<'_, V>, revision: u64, etag: Option<&str>) -> OpResult<(), V> {
     let Some(etag) = etag.filter(|etag| *etag != revision.to_string()) else {
         return Ok(());
     };
     // A stale etag never matches again, so its rejection needs no record. An etag that is ahead may
     // match later, so its refusal is recorded.
     if etag.parse().is_ok_and(|expected: u64| expected > revision) && draft.has(Feature::EtagsAhead) {
-        return Err(Stop::Refused(Refusal::EtagAhead { current: revision }));
+        return Err(OperationError::Refused(Refusal::EtagAhead { current: revision }));
     }
     reached!("account.etag-stale");
-    Err(Stop::Rejected(Rejection::EtagMismatch {
+    Err(OperationError::Rejected(Rejection::EtagMismatch {
         current: revision.to_string(),
     }))
 }
@@ -134,7 +134,7 @@ fn build_attributes(new: &BTreeMap<String, NewAttribute>, now: Millis) -> BTreeM
 /// Restrictions with these codes and terms. Those that already existed keep their creation time,
 /// and also their terms unless the request has new ones.
 fn build_restrictions<V: View>(
-    draft: &Draft<'_, V>,
+    draft: &PlanDraft<'_, V>,
     codes: &BTreeSet<String>,
     terms: &BTreeMap<String, RestrictionTerms>,
     before: &[Restriction],

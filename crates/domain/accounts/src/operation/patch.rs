@@ -14,19 +14,19 @@ use holdfast_types::{Account, AttributeValue, Identifier, Millis, Refusal};
 
 use super::check_count_limit;
 use crate::check::IdentifierToAdd;
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::identifiers::IdentifierList;
 use crate::limits::{LABELS_MAX, RESTRICTIONS_MAX};
 use crate::{ChangeKind, NewAccount, View};
 
 /// Patches the existing account `found`. `identifiers` are the import item's identifiers.
 pub(super) fn patch<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     item: &NewAccount,
     remove_attributes: &BTreeSet<String>,
     identifiers: Vec<IdentifierToAdd<'_>>,
     found: Account,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let now = draft.ctx.now;
     let mut after = found.clone();
     for (text, new) in [
@@ -68,7 +68,7 @@ pub(super) fn patch<V: View>(
         let before = list.remove(&wanted.named);
         // Older rules may have let the account have the same identifier twice.
         if list.contains(&wanted.named) {
-            return Err(Stop::Refused(Refusal::IdentifierUnavailable {
+            return Err(OperationError::Refused(Refusal::IdentifierUnavailable {
                 kind: wanted.new.kind,
                 index: wanted.index,
             }));
@@ -79,11 +79,11 @@ pub(super) fn patch<V: View>(
     keep_verify_times(&mut after.identifiers, &found.identifiers, now);
     let has_new_credentials = super::imported_credentials::update_imported(draft, &item.credentials)?;
     if after != found {
-        return Ok(Effect::new(ChangeKind::Updated, Some(found), after));
+        return Ok(AccountEffect::new(ChangeKind::Updated, Some(found), after));
     }
     Ok(match has_new_credentials {
-        true => Effect::new(ChangeKind::CredentialsChanged, Some(found), after),
-        false => Effect::none(found),
+        true => AccountEffect::new(ChangeKind::CredentialsChanged, Some(found), after),
+        false => AccountEffect::none(found),
     })
 }
 

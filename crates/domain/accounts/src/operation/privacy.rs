@@ -1,10 +1,10 @@
 //! The operations of [`Privacy`].
 
 use super::{consent, delete, purge, reinstate};
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::{ChangeKind, Privacy, View, retention};
 
-pub(crate) fn run_privacy_change<V: View>(draft: &mut Draft<'_, V>, change: &Privacy) -> OpResult<Effect, V> {
+pub(crate) fn run_privacy_change<V: View>(draft: &mut PlanDraft<'_, V>, change: &Privacy) -> OpResult<AccountEffect, V> {
     match change {
         Privacy::Consent(new) => consent::record_decision(draft, new),
         Privacy::GiveUp(lost) => super::discard_secrets::discard(draft, *lost),
@@ -18,7 +18,7 @@ pub(crate) fn run_privacy_change<V: View>(draft: &mut Draft<'_, V>, change: &Pri
 
 /// Applies the retention rules. A scan of an earlier state selected the account, so it is checked
 /// again here.
-fn apply_retention<V: View>(draft: &mut Draft<'_, V>, may_delete: bool) -> OpResult<Effect, V> {
+fn apply_retention<V: View>(draft: &mut PlanDraft<'_, V>, may_delete: bool) -> OpResult<AccountEffect, V> {
     let (before, ctx) = (super::read_existing(draft)?, draft.ctx);
     let rules = &ctx.realm.config.retention;
     if may_delete && retention::is_inactive(draft, &before)? {
@@ -26,9 +26,9 @@ fn apply_retention<V: View>(draft: &mut Draft<'_, V>, may_delete: bool) -> OpRes
     }
     let names = retention::expired_attributes(rules, &before, ctx.sure_time());
     if names.is_empty() {
-        return Ok(Effect::none(before));
+        return Ok(AccountEffect::none(before));
     }
     let mut after = before.clone();
     after.attributes.retain(|name, _| !names.contains(name));
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after).with_reason("the attributes have expired"))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after).with_reason("the attributes have expired"))
 }

@@ -8,13 +8,13 @@
 use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Deletion, Millis, Refusal};
 
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::identifiers::IdentifierList;
 use crate::operation::create::create_account;
 use crate::{ChangeKind, DueAction, DueKey, NewAccount, RowKey, View, kind};
 
 /// Purges an account whose grace period is over.
-pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpResult<Effect, V> {
+pub(crate) fn purge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let before = super::read_existing(draft)?;
     let due = DueKey {
@@ -25,12 +25,12 @@ pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpRe
     let planned = draft.find::<kind::Due>(&due)?.is_some();
     if !planned || draft.ctx.sure_time() < deadline {
         reached!("account.purge-not-due-any-more");
-        return Err(Stop::Refused(Refusal::StateForbids {
+        return Err(OperationError::Refused(Refusal::StateForbids {
             state: before.state(),
         }));
     }
     if before.state() != AccountState::PendingDeletion {
-        return Err(Stop::Inconsistent(format!(
+        return Err(OperationError::Inconsistent(format!(
             "account {} is due for its purge, but its deletion is not pending",
             before.id
         )));
@@ -43,14 +43,14 @@ pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpRe
 }
 
 /// Purges an account without a grace period.
-pub(super) fn purge_now<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Effect, V> {
+pub(super) fn purge_now<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<AccountEffect, V> {
     draft.check.require_reason(&draft.request.actor.reason);
     draft.check.finish()?;
     let before = super::read_existing(draft)?;
     super::check_etag(draft, before.revision, etag)?;
     if !before.legal_holds.is_empty() {
         reached!("account.purge-blocked-by-a-hold");
-        return Err(Stop::Refused(Refusal::LegalHold));
+        return Err(OperationError::Refused(Refusal::LegalHold));
     }
     let now = draft.ctx.now;
     let requested = before.deletion.map(|deletion| deletion.request_time);
@@ -64,7 +64,7 @@ pub(super) fn purge_now<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -
 }
 
 /// Re-applies a purge after a restore. A merged account is purged with its survivor.
-pub(super) fn reapply_purge<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effect, V> {
+pub(super) fn reapply_purge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffect, V> {
     let now = draft.ctx.now;
     let deletion = Some(Deletion {
         request_time: now,
@@ -73,12 +73,12 @@ pub(super) fn reapply_purge<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effec
     });
     match draft.account()? {
         Some(gone) if matches!(gone.state(), AccountState::Deleted | AccountState::Merged) => {
-            Ok(Effect::none(gone))
+            Ok(AccountEffect::none(gone))
         }
         Some(before) => erase_data(draft, before, deletion),
         None => {
             let after = create_account(draft, &NewAccount::default(), Vec::new())?.after;
-            Ok(Effect::new(
+            Ok(AccountEffect::new(
                 ChangeKind::Purged,
                 None,
                 Account { deletion, ..after },
@@ -89,10 +89,10 @@ pub(super) fn reapply_purge<V: View>(draft: &mut Draft<'_, V>) -> OpResult<Effec
 
 /// Deletes everything but the id, the times and the deletion.
 fn erase_data<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     before: Account,
     deletion: Option<Deletion>,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let after = Account {
         identifiers: IdentifierList::default().finish(draft, &before.identifiers)?,
         deletion,
@@ -103,5 +103,5 @@ fn erase_data<V: View>(
     // These rows are deleted even if they do not exist now: a login could be recorded before this
     // plan is applied, and must not outlive the account.
     RowKey::beside(&before.id).for_each(|row| draft.delete(row));
-    Ok(Effect::new(ChangeKind::Purged, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::Purged, Some(before), after))
 }

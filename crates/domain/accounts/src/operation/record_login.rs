@@ -11,7 +11,7 @@ use holdfast_types::{
     Millis, Passkey, PasswordUse, Refusal, Rejection, Restriction, Totp,
 };
 
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
 use crate::{ChangeKind, Context, Login, Row, RowKey, Use, View, kind};
 
@@ -22,7 +22,7 @@ pub const LOCKOUT_REASON: &str = "too many failed logins";
 /// The actor that is recorded with a lockout.
 const LOCKOUT_ACTOR: &str = "holdfast";
 
-pub(crate) fn record_login<'a, V: View>(draft: &mut Draft<'a, V>, login: &'a Login) -> OpResult<Effect, V> {
+pub(crate) fn record_login<'a, V: View>(draft: &mut PlanDraft<'a, V>, login: &'a Login) -> OpResult<AccountEffect, V> {
     // A failed login stores no session, so a session error cannot keep it from being counted.
     let stores = login.succeeded || planted!("failed-login-stores-its-session");
     let session = login.session.as_deref().filter(|_| stores);
@@ -65,18 +65,18 @@ pub(crate) fn record_login<'a, V: View>(draft: &mut Draft<'a, V>, login: &'a Log
         let account = super::read_existing(draft)?;
         match with_lockout(draft.ctx, &account) {
             Some(restricted) => {
-                Effect::new(ChangeKind::Updated, Some(account), restricted).with_reason(LOCKOUT_REASON)
+                AccountEffect::new(ChangeKind::Updated, Some(account), restricted).with_reason(LOCKOUT_REASON)
             }
-            None => Effect::none(account),
+            None => AccountEffect::none(account),
         }
     } else if is_followed {
         let account = super::read_existing(draft)?;
-        Effect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
+        AccountEffect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
     } else {
-        Effect::none(standing)
+        AccountEffect::none(standing)
     };
     let stored = session.map(|session| super::transact(draft, session));
-    Ok(Effect {
+    Ok(AccountEffect {
         items: stored.transpose()?.and_then(|stored| stored.items),
         ..effect
     })
@@ -112,7 +112,7 @@ fn with_lockout(ctx: &Context<'_>, account: &Account) -> Option<Account> {
 
 /// Marks the credentials that a login has used. Refuses the login if one was used up before.
 fn use_credentials<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     login: &Login,
     time: Millis,
     activity: &mut LoginActivity,
@@ -150,7 +150,7 @@ fn use_credentials<V: View>(
 }
 
 fn consume_credential<V: View>(
-    draft: &Draft<'_, V>,
+    draft: &PlanDraft<'_, V>,
     credential: &mut Credential,
     what: Use,
     time: Millis,
@@ -177,13 +177,13 @@ fn consume_credential<V: View>(
         (CredentialValue::RecoveryCodes(codes), Use::RecoveryCode { index }) => {
             let code = codes.get_mut(index as usize).ok_or(Refusal::CredentialNotFound)?;
             if code.use_time.replace(time).is_some() {
-                return Err(Stop::Refused(Refusal::CredentialUsed));
+                return Err(OperationError::Refused(Refusal::CredentialUsed));
             }
         }
         (CredentialValue::Totp(totp), Use::Totp { time_step }) => {
             consume_totp_step(totp, time_step, draft.ctx.now)?
         }
-        _ => return Err(Stop::Refused(Refusal::CredentialNotFound)),
+        _ => return Err(OperationError::Refused(Refusal::CredentialNotFound)),
     }
     Ok(())
 }
@@ -200,7 +200,7 @@ fn advance_sign_count(passkey: &mut Passkey, sign_count: u32, may_reset: bool) -
     Ok(())
 }
 
-fn consume_totp_step<E>(totp: &mut Totp, step: u64, now: Millis) -> Result<(), Stop<E>> {
+fn consume_totp_step<E>(totp: &mut Totp, step: u64, now: Millis) -> Result<(), OperationError<E>> {
     let period = u64::from(totp.period_seconds);
     let begin_s = step.saturating_mul(period);
     // A time step in the future would mark all earlier steps as used, which would lock the owner
@@ -208,10 +208,10 @@ fn consume_totp_step<E>(totp: &mut Totp, step: u64, now: Millis) -> Result<(), S
     if step == 0 || begin_s > now.plus(CLOCK_SKEW_MS_MAX).0 / 1_000 + period {
         let otherwise = "is missing or in the future; send the seconds since 1970 divided by the period";
         let violation = FieldViolation::new("totp.time_step", otherwise);
-        return Err(Stop::Rejected(Rejection::Invalid(vec![violation])));
+        return Err(OperationError::Rejected(Rejection::Invalid(vec![violation])));
     }
     if begin_s < totp.used_until_s && !planted!("totp-step-reused") {
-        return Err(Stop::Refused(Refusal::CredentialUsed));
+        return Err(OperationError::Refused(Refusal::CredentialUsed));
     }
     totp.used_until_s = begin_s + period;
     Ok(())

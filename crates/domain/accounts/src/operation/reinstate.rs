@@ -5,11 +5,11 @@
 use holdfast_types::{CaseId, LegalHold};
 
 use super::{credentials, restriction};
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeKind, Reinstatement, View};
 
-pub(super) fn reinstate<V: View>(draft: &mut Draft<'_, V>, later: &Reinstatement) -> OpResult<Effect, V> {
+pub(super) fn reinstate<V: View>(draft: &mut PlanDraft<'_, V>, later: &Reinstatement) -> OpResult<AccountEffect, V> {
     let before = super::read_existing(draft)?;
     let mut after = before.clone();
     after.deletion = later.deletion.unwrap_or(before.deletion);
@@ -51,8 +51,8 @@ pub(super) fn reinstate<V: View>(draft: &mut Draft<'_, V>, later: &Reinstatement
         _ if after.identifiers != before.identifiers => ChangeKind::IdentifiersChanged,
         // An undeletion counts as a change even if the deletion came after the restored point in
         // time. Otherwise a retention rule would find the account inactive, and delete it again.
-        _ if after == before && later.deletion != Some(None) => return Ok(Effect::none(before)),
+        _ if after == before && later.deletion != Some(None) => return Ok(AccountEffect::none(before)),
         _ => ChangeKind::Updated,
     };
-    Ok(Effect::new(kind, Some(before), after))
+    Ok(AccountEffect::new(kind, Some(before), after))
 }

@@ -12,17 +12,17 @@ use holdfast_markers::reached;
 use holdfast_types::{Account, AccountId, AccountState, Deletion, Merge, Millis, Refusal};
 
 use crate::check::{Check, IdentifierToAdd};
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::limits::{CLOCK_SKEW_MS_MAX, DELETION_GRACE_MS_MAX};
 use crate::operation::create::create_account;
 use crate::{ChangeKind, NewAccount, NewSecrets, Past, View};
 
 pub(crate) fn restore<'a, V: View>(
-    draft: &mut Draft<'a, V>,
+    draft: &mut PlanDraft<'a, V>,
     skip_existing: bool,
     new: &'a NewAccount,
     past: &Past,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let now = draft.ctx.now;
     let identifiers = draft.check.validate_restored(new);
     // Attribute names are valid from here on, so they can be part of a violation's path.
@@ -38,9 +38,9 @@ pub(crate) fn restore<'a, V: View>(
     let purged = past.deletion.is_some_and(|deletion| deletion.purged);
     if let Some(found) = draft.account()? {
         return match found.state() {
-            _ if !skip_existing => Err(Stop::Refused(Refusal::AccountExists)),
-            AccountState::Deleted if !purged => Err(Stop::Refused(Refusal::AccountPurged)),
-            _ => Ok(Effect::none(found)),
+            _ if !skip_existing => Err(OperationError::Refused(Refusal::AccountExists)),
+            AccountState::Deleted if !purged => Err(OperationError::Refused(Refusal::AccountPurged)),
+            _ => Ok(AccountEffect::none(found)),
         };
     }
     let mut effect = create_account(draft, new, identifiers.clone())?;

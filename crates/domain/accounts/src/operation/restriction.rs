@@ -6,11 +6,11 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Millis, Refusal, Restriction};
 
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::limits::RESTRICTIONS_MAX;
 use crate::{ChangeKind, DueAction, DueKey, NewRestriction, RestrictionEnd, View, kind};
 
-pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> OpResult<Effect, V> {
+pub(super) fn add<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewRestriction) -> OpResult<AccountEffect, V> {
     draft.check.validate_restriction(new);
     draft.check.finish()?;
     let etag = new
@@ -34,29 +34,29 @@ pub(super) fn add<V: View>(draft: &mut Draft<'_, V>, new: &NewRestriction) -> Op
         },
     );
     super::check_count_limit(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
 pub(super) fn remove<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     code: &str,
     etag: Option<&str>,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     draft.check.validate_restriction_code(code);
     draft.check.finish()?;
     let before = read_restrictable(draft, etag)?;
     let mut after = before.clone();
     after.restrictions.retain(|restriction| restriction.code != code);
     if after.restrictions.len() == before.restrictions.len() {
-        return Err(Stop::Refused(Refusal::RestrictionNotFound));
+        return Err(OperationError::Refused(Refusal::RestrictionNotFound));
     }
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
 /// The account to restrict. A pending deletion is no obstacle if the caller sends the etag, and so
 /// knows of it. The caller can then restrict the account before undeleting it, so that it is never
 /// active in between.
-fn read_restrictable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
+fn read_restrictable<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
     if etag.is_none() {
         return super::read_changeable(draft, None);
     }
@@ -65,7 +65,7 @@ fn read_restrictable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> O
     Ok(account)
 }
 
-pub(super) fn remove_expired<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> OpResult<Effect, V> {
+pub(super) fn remove_expired<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let before = super::read_existing(draft)?;
     let due = DueKey {
@@ -75,7 +75,7 @@ pub(super) fn remove_expired<V: View>(draft: &mut Draft<'_, V>, deadline: Millis
     };
     let sure_time = draft.ctx.sure_time();
     if draft.find::<kind::Due>(&due)?.is_none() || sure_time < deadline {
-        return Err(Stop::Refused(Refusal::StateForbids {
+        return Err(OperationError::Refused(Refusal::StateForbids {
             state: before.state(),
         }));
     }
@@ -83,7 +83,7 @@ pub(super) fn remove_expired<V: View>(draft: &mut Draft<'_, V>, deadline: Millis
     let stands = |restriction: &Restriction| restriction.is_in_force(sure_time);
     after.restrictions.retain(stands);
     reached!("account.restriction-ended");
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
 /// Adds a restriction. If the account already has a restriction with this code, replaces its terms

@@ -13,7 +13,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId, AccountState, FieldViolation, ItemObstacle, Refusal, Rejection};
 
 use self::steps::StepResults;
-use crate::draft::{Draft, Effect, OpResult, Stop};
+use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::evaluate::check_limits;
 use crate::items::require_usable;
 use crate::{
@@ -29,9 +29,9 @@ const HELD_BYTES_MAX: usize = 2 * 1024 * 1024;
 const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 pub(crate) fn transact<'a, V: View>(
-    draft: &mut Draft<'a, V>,
+    draft: &mut PlanDraft<'a, V>,
     transaction: &'a Transaction,
-) -> OpResult<Effect, V> {
+) -> OpResult<AccountEffect, V> {
     let identifiers = draft
         .check
         .validate_transaction(transaction, draft.request.account.is_realm());
@@ -88,11 +88,11 @@ pub(crate) fn transact<'a, V: View>(
             after.identifiers = super::change_identifiers::apply_changes(draft, changes, &before)?;
             kind = ChangeKind::IdentifiersChanged;
         }
-        Effect::new(kind, Some(before), after)
+        AccountEffect::new(kind, Some(before), after)
     } else {
-        Effect::none(parties[0].account_header(draft)?.clone())
+        AccountEffect::none(parties[0].account_header(draft)?.clone())
     };
-    Ok(Effect {
+    Ok(AccountEffect {
         items: Some(progress.done),
         ..effect
     })
@@ -100,7 +100,7 @@ pub(crate) fn transact<'a, V: View>(
 
 /// The accounts of a transaction, at least one.
 fn participants<'t, V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     transaction: &'t Transaction,
 ) -> OpResult<Vec<AccountPart<'t>>, V> {
     if transaction.parts.is_empty() {
@@ -125,7 +125,7 @@ fn participants<'t, V: View>(
 }
 
 /// The owner of an item whose name has no account: the realm, or the account with its unique key.
-fn find_owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> OpResult<AccountId, V> {
+fn find_owner<V: View>(draft: &mut PlanDraft<'_, V>, step: &ItemStep) -> OpResult<AccountId, V> {
     let rules = draft.ctx.realm.config.collections.get(&step.place.collection);
     if rules.is_some_and(|rules| rules.of_realm.is_some()) {
         return Ok(AccountId::realm());
@@ -147,8 +147,8 @@ fn find_owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> OpResult<Ac
 /// Runs one stage for all parts of the transaction. A refusal names the part that caused it.
 fn for_each_part<E>(
     parties: &[AccountPart<'_>],
-    mut stage: impl FnMut(&AccountPart<'_>) -> Result<(), Stop<E>>,
-) -> Result<(), Stop<E>> {
+    mut stage: impl FnMut(&AccountPart<'_>) -> Result<(), OperationError<E>>,
+) -> Result<(), OperationError<E>> {
     parties
         .iter()
         .try_for_each(|party| stage(party).map_err(|stop| party.tag_refusal(stop)))
@@ -181,9 +181,9 @@ impl<'t> AccountPart<'t> {
     }
 
     /// Adds this part's position to a refusal.
-    fn tag_refusal<E>(&self, stop: Stop<E>) -> Stop<E> {
+    fn tag_refusal<E>(&self, stop: OperationError<E>) -> OperationError<E> {
         match (stop, self.part) {
-            (Stop::Refused(refusal), Some(part)) => {
+            (OperationError::Refused(refusal), Some(part)) => {
                 let refusal = Box::new(refusal);
                 Refusal::InPart { part, refusal }.into()
             }
@@ -196,7 +196,7 @@ impl<'t> AccountPart<'t> {
         steps.map(|((index, step), key)| (index, step, key))
     }
 
-    fn read_rows<V: View>(&self, draft: &mut Draft<'_, V>) -> OpResult<(), V> {
+    fn read_rows<V: View>(&self, draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
         for key in self.keys.iter().filter(|key| !key.place.key.is_empty()) {
             draft.item_row(key)?;
         }
@@ -204,12 +204,12 @@ impl<'t> AccountPart<'t> {
     }
 
     /// The account before the transaction, perhaps without its personal data.
-    fn account_header<'d, V: View>(&self, draft: &'d mut Draft<'_, V>) -> OpResult<&'d Account, V> {
+    fn account_header<'d, V: View>(&self, draft: &'d mut PlanDraft<'_, V>) -> OpResult<&'d Account, V> {
         Ok(draft.open_items(&self.id)?.ok_or(Refusal::AccountNotFound)?)
     }
 
     /// Checks the account's state, its etag and the conditions.
-    fn check_preconditions<V: View>(&self, draft: &mut Draft<'_, V>) -> OpResult<(), V> {
+    fn check_preconditions<V: View>(&self, draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
         if self.transaction.create.is_some() {
             return draft
                 .open_items(&self.id)?
@@ -267,7 +267,7 @@ impl<'t> AccountPart<'t> {
     /// Runs the deletes and takes if `deletes` is set, otherwise all other steps.
     fn run_steps<V: View>(
         &self,
-        draft: &mut Draft<'_, V>,
+        draft: &mut PlanDraft<'_, V>,
         deletes: bool,
         progress: &mut StepResults,
     ) -> OpResult<(), V> {
@@ -289,7 +289,7 @@ impl<'t> AccountPart<'t> {
     }
 
     /// Changes the fields of a part's account, and records the part's result.
-    fn update<V: View>(&self, draft: &mut Draft<'_, V>, progress: &mut StepResults) -> OpResult<(), V> {
+    fn update<V: View>(&self, draft: &mut PlanDraft<'_, V>, progress: &mut StepResults) -> OpResult<(), V> {
         // At this point, an account is absent only if the transaction creates it.
         let mut revision = draft.open_items(&self.id)?.map_or(1, |account| account.revision);
         if let Some(update) = &self.transaction.update {
@@ -297,7 +297,8 @@ impl<'t> AccountPart<'t> {
             let mut after = before.clone();
             super::update::apply_field_updates(draft, update, &mut after);
             check_limits(Some(&before), &after, draft.record_bytes_max())?;
-            // A legal hold may keep the record as it was.
+            // Count the account's record as rewritten bytes. Use the larger of the old and new
+            // sizes, because a legal hold may store a copy of the old record.
             progress.rewritten_bytes += record_bytes(&before).max(record_bytes(&after));
             draft.change_other_account(ChangeKind::Updated, before, after);
             revision += 1;

@@ -3,17 +3,17 @@
 use holdfast_markers::reached;
 use holdfast_types::{Account, Millis, Refusal};
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::{ChangeKind, View};
 
-pub(crate) fn undelete<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> OpResult<Effect, V> {
+pub(crate) fn undelete<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let before = super::read_existing(draft)?;
     require_undeletable(&before, draft.ctx.sure_time())?;
     super::check_etag(draft, before.revision, etag)?;
     let mut after = before.clone();
     after.deletion = None;
-    Ok(Effect::new(ChangeKind::Undeleted, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::Undeleted, Some(before), after))
 }
 
 /// Once the purge is due, it may happen at any time. So a deletion can be undone only before then.

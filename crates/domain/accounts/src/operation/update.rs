@@ -2,20 +2,20 @@
 
 use holdfast_types::Account;
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::{ChangeKind, Update, View};
 
-pub(crate) fn update<V: View>(draft: &mut Draft<'_, V>, update: &Update) -> OpResult<Effect, V> {
+pub(crate) fn update<V: View>(draft: &mut PlanDraft<'_, V>, update: &Update) -> OpResult<AccountEffect, V> {
     draft.check.validate_update(update);
     draft.check.finish()?;
     let before = super::read_changeable(draft, update.etag.as_deref())?;
     let mut after = before.clone();
     apply_field_updates(draft, update, &mut after);
-    Ok(Effect::new(ChangeKind::Updated, Some(before), after))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
 /// Gives the account the fields of a checked update.
-pub(super) fn apply_field_updates<V: View>(draft: &Draft<'_, V>, update: &Update, after: &mut Account) {
+pub(super) fn apply_field_updates<V: View>(draft: &PlanDraft<'_, V>, update: &Update, after: &mut Account) {
     let now = draft.ctx.now;
     if let Some(name) = &update.display_name {
         after.display_name.clone_from(name);

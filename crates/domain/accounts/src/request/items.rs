@@ -300,7 +300,7 @@ pub enum Expiry {
 impl Expiry {
     /// The effective expiry of a put. An item that is restored from an export gets no default
     /// expiry.
-    pub(crate) fn of_put(self, restored: Option<Millis>) -> Self {
+    pub(crate) fn effective_for_put(self, restored: Option<Millis>) -> Self {
         if self == Expiry::Default && restored.is_some() {
             Expiry::Never
         } else {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, CodePurpose, Identifier, VerificationCode};
 
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::normalize::is_same_mailbox;
 use crate::verification::hash_of_identifier;
 use crate::{Row, RowKey, View, kind};
@@ -15,7 +15,7 @@ use crate::{Row, RowKey, View, kind};
 /// undeletion invalidates all. Adding or removing an identifier invalidates its codes, so a code
 /// does not work again when its address is added back.
 pub(super) fn invalidate_after_change<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     before: &Account,
     after: &Account,
 ) -> OpResult<(), V> {
@@ -50,7 +50,7 @@ pub(super) fn invalidate_after_change<V: View>(
 /// wants to lock out may have any of them. `first` is set if the account had no password. It is
 /// then signing up, and its addresses still have to be verified.
 pub(super) fn invalidate_after_password<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     account: &AccountId,
     first: Option<&Account>,
 ) -> OpResult<(), V> {
@@ -65,7 +65,7 @@ pub(super) fn invalidate_after_password<V: View>(
 }
 
 fn identifier_hashes<'i, V: View>(
-    draft: &Draft<'_, V>,
+    draft: &PlanDraft<'_, V>,
     identifiers: impl IntoIterator<Item = &'i Identifier>,
 ) -> BTreeSet<[u8; 32]> {
     let hash = |one: &Identifier| hash_of_identifier(draft.ctx.realm, &one.canonical);
@@ -74,7 +74,7 @@ fn identifier_hashes<'i, V: View>(
 
 /// Invalidates the account's valid codes for which `is_obsolete` is true.
 pub(crate) fn invalidate_codes<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     account: &AccountId,
     is_obsolete: impl Fn(&VerificationCode) -> bool,
 ) -> OpResult<(), V> {
@@ -98,7 +98,7 @@ pub(crate) fn invalidate_codes<V: View>(
 
 /// Writes the codes of an account. Codes that are no longer valid lose their personal data.
 pub(crate) fn store_codes<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     account: &AccountId,
     mut codes: Vec<VerificationCode>,
 ) {

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use holdfast_types::Account;
 
-use crate::draft::Draft;
+use crate::draft::PlanDraft;
 use crate::{DueAction, DueKey, Row, RowKey, View};
 
 /// Writes and deletes the rows of deadlines for a change of an account's record.
-pub(super) fn update_rows<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
+pub(super) fn update_rows<V: View>(draft: &mut PlanDraft<'_, V>, before: Option<&Account>, after: &Account) {
     let had = before.map(deadlines_of).unwrap_or_default();
     let has = deadlines_of(after);
     for gone in had.difference(&has) {

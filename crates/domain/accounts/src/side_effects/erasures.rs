@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{Account, AccountState, CaseId, Erasure, Feature, Millis};
 
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::{Operation, Privacy, View, kind};
 
 pub(super) fn add_entries<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     before: Option<&Account>,
     after: &Account,
 ) -> OpResult<(), V> {
@@ -37,7 +37,7 @@ pub(super) fn add_entries<V: View>(
 }
 
 /// Records the changes that decide whether the account will be purged: deletions and legal holds.
-fn log_deletions_and_holds<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
+fn log_deletions_and_holds<V: View>(draft: &mut PlanDraft<'_, V>, before: Option<&Account>, after: &Account) {
     let (realm, account) = (draft.ctx.realm, || after.id.clone());
     if before.and_then(|before| before.deletion) != after.deletion {
         let is_by_rule = matches!(draft.request.operation, Operation::Privacy(Privacy::Retain));

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{Account, Feature, LegalHold};
 
-use crate::draft::Draft;
+use crate::draft::PlanDraft;
 use crate::{HeldKey, Right, Row, RowKey, View};
 
 pub(super) fn keep_revisions<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     before: Option<&Account>,
     after: &mut Account,
 ) {

@@ -18,7 +18,7 @@ use holdfast_types::{
     Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Payer, Secret,
 };
 
-use crate::draft::{Draft, Effect, OpResult};
+use crate::draft::{PlanDraft, AccountEffect, OpResult};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
 use crate::size::protective_bytes;
@@ -27,7 +27,7 @@ use crate::{ChangeKind, Right, Row, RowKey, View, items, kind, usage_of};
 pub(crate) use codes::{invalidate_codes, store_codes};
 
 /// Adds the side effects of the credentials that an operation has written.
-pub(crate) fn add_credential_effects<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) -> OpResult<(), V> {
+pub(crate) fn add_credential_effects<V: View>(draft: &mut PlanDraft<'_, V>, effect: &AccountEffect) -> OpResult<(), V> {
     let changes = draft.credential_changes();
     if changes.iter().all(|change| change.before == change.after)
         && !effect.kind.is_some_and(ChangeKind::has_two_accounts)
@@ -59,7 +59,7 @@ pub(crate) fn add_credential_effects<V: View>(draft: &mut Draft<'_, V>, effect: 
 
 /// Adds the side effects of a change of an account's record.
 pub(crate) fn add_account_effects<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,
     after: &mut Account,
@@ -93,7 +93,7 @@ fn find_password(credentials: &[Credential]) -> Option<&Secret<String>> {
 }
 
 /// Resets the count of failed logins. Otherwise one typing error could lock the account again.
-fn reset_failures<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) -> OpResult<(), V> {
+fn reset_failures<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId) -> OpResult<(), V> {
     let activity = draft.read_planned::<kind::Activity>(account)?;
     if activity.failures > 0 {
         let activity = LoginActivity {

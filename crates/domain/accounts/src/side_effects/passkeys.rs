@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{AccountId, CanonicalIdentifier, Feature, Refusal};
 
-use crate::draft::{CredentialChange, Draft, Effect, OpResult, Stop};
+use crate::draft::{CredentialChange, PlanDraft, AccountEffect, OpResult, OperationError};
 use crate::secrets::passkey_claims;
 use crate::{ChangeKind, Claim, ClaimState, Row, RowKey, View};
 
 pub(super) fn update_claims<V: View>(
-    draft: &mut Draft<'_, V>,
-    effect: &Effect,
+    draft: &mut PlanDraft<'_, V>,
+    effect: &AccountEffect,
     changes: &[CredentialChange],
 ) -> OpResult<(), V> {
     if !draft.has(Feature::WholePasskeys) {
@@ -37,7 +37,7 @@ pub(super) fn update_claims<V: View>(
             Some(owner) if have.contains(&&owner) => {}
             Some(owner) if !had.contains(&&owner) => {
                 if had.is_empty() && effect.kind != Some(ChangeKind::MergeUndone) {
-                    return Err(Stop::Refused(Refusal::CredentialExists));
+                    return Err(OperationError::Refused(Refusal::CredentialExists));
                 }
             }
             _ => match have.first() {

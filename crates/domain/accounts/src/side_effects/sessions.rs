@@ -5,14 +5,14 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
 
-use crate::draft::{CredentialChange, Draft};
+use crate::draft::{CredentialChange, PlanDraft};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
 use crate::{ChangeKind, Operation, View};
 
 /// Ends the account's sessions if a secret that may have started one was removed, or if the request
 /// asks for it.
-pub(super) fn end_on_credential_change<V: View>(draft: &mut Draft<'_, V>, change: &CredentialChange) {
+pub(super) fn end_on_credential_change<V: View>(draft: &mut PlanDraft<'_, V>, change: &CredentialChange) {
     let stays = |old: &Credential| match &old.value {
         CredentialValue::PasswordHash(_) if planted!("new-password-keeps-sessions") => true,
         CredentialValue::Passkey(old) => change.after.iter().any(|new| {
@@ -42,7 +42,7 @@ pub(super) fn end_on_credential_change<V: View>(draft: &mut Draft<'_, V>, change
 /// Sets [`Account::sessions_ended_ms`]. Nothing else does, so no operation that rebuilds an
 /// account can bring back an earlier value.
 pub(super) fn update_end_time<V: View>(
-    draft: &Draft<'_, V>,
+    draft: &PlanDraft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,
     after: &mut Account,
@@ -59,7 +59,7 @@ pub(super) fn update_end_time<V: View>(
     };
 }
 
-fn ends_sessions<V: View>(draft: &Draft<'_, V>, kind: ChangeKind, before: &Account, after: &Account) -> bool {
+fn ends_sessions<V: View>(draft: &PlanDraft<'_, V>, kind: ChangeKind, before: &Account, after: &Account) -> bool {
     if kind == ChangeKind::MergeUndone {
         return !planted!("undone-merge-keeps-sessions");
     }

@@ -9,20 +9,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::planted;
 use holdfast_types::{Credential, Feature, RetiredSecret};
 
-use crate::draft::{CredentialChange, Draft, Effect, OpResult};
+use crate::draft::{CredentialChange, PlanDraft, AccountEffect, OpResult};
 use crate::limits::RETIRED_SECRETS_MAX;
 use crate::operation::store_credentials;
-use crate::secrets::{max_counters, raise_usage, secret_usages};
+use crate::secrets::{max_counters, raise_replay_counters, secret_replay_counters};
 use crate::{ChangeKind, Row, RowKey, View, kind};
 
 pub(super) fn carry_replay_counters<V: View>(
-    draft: &mut Draft<'_, V>,
-    effect: &Effect,
+    draft: &mut PlanDraft<'_, V>,
+    effect: &AccountEffect,
     changes: Vec<CredentialChange>,
 ) -> OpResult<(), V> {
     let realm = draft.ctx.realm;
     let fingerprints = |credentials: &[Credential]| -> BTreeSet<[u8; 16]> {
-        secret_usages(realm, credentials)
+        secret_replay_counters(realm, credentials)
             .map(|secret| secret.fingerprint)
             .collect()
     };
@@ -44,7 +44,7 @@ pub(super) fn carry_replay_counters<V: View>(
     // The accounts of a merge belong to one person, so they share their retired secrets.
     let mut retired: Vec<RetiredSecret> = stored.values().flatten().copied().collect();
     let credentials = changes.iter().flat_map(|change| [&change.before, &change.after]);
-    let known = credentials.flat_map(|credentials| secret_usages(realm, credentials));
+    let known = credentials.flat_map(|credentials| secret_replay_counters(realm, credentials));
     let highest = max_counters(known.chain(retired.iter().copied()));
     let live: BTreeSet<_> = changes
         .iter()
@@ -52,9 +52,10 @@ pub(super) fn carry_replay_counters<V: View>(
         .collect();
     let is_merge = effect.kind == Some(ChangeKind::Merged);
     for change in &changes {
-        // Credentials that a merge leaves behind return if it is undone, so only their usage is
-        // remembered.
-        retired.extend(secret_usages(realm, &change.before).filter(|secret| !is_merge || secret.used > 0));
+        // Remember the old secrets as retired. In a merge, remember only those that were used, for
+        // replay protection: credentials that do not move to the survivor come back if the merge is
+        // undone.
+        retired.extend(secret_replay_counters(realm, &change.before).filter(|secret| !is_merge || secret.used > 0));
     }
     let mut seen = live;
     retired.retain(|secret| seen.insert(secret.fingerprint));
@@ -64,7 +65,7 @@ pub(super) fn carry_replay_counters<V: View>(
     retired.drain(..retired.len().saturating_sub(RETIRED_SECRETS_MAX));
     for change in changes {
         let mut after = change.after.clone();
-        raise_usage(realm, &mut after, &highest);
+        raise_replay_counters(realm, &mut after, &highest);
         if after != change.after && !planted!("use-forgotten") {
             store_credentials(draft, &change.account, after);
         }

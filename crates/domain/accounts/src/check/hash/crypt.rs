@@ -50,10 +50,11 @@ pub(super) fn violation(text: &str) -> Option<&'static str> {
             let has_settings = ["argon2", "scrypt", "pbkdf2"]
                 .iter()
                 .any(|name| scheme.starts_with(name));
-            // Some libraries write the settings without their names.
+            // Some libraries write parameters without names (`8` instead of `r=8`), so such a hash
+            // needs more unnamed fields.
             let others_min = if has_settings && named == 0 { 3 } else { 2 };
             let otherwise = if has_settings { TRUNCATED_PHC } else { NOT_A_HASH };
-            let is_whole = ends_with(crypt_characters(scheme).unwrap_or(HASH_CHARACTERS_MIN))
+            let is_whole = ends_with(crypt_hash_length(scheme).unwrap_or(HASH_CHARACTERS_MIN))
                 && (!has_settings || has_complete_digest(&fields, named));
             (others >= others_min && is_whole, otherwise)
         }
@@ -62,7 +63,7 @@ pub(super) fn violation(text: &str) -> Option<&'static str> {
 }
 
 /// Length of the hash of a scheme of crypt(3).
-fn crypt_characters(scheme: &str) -> Option<usize> {
+fn crypt_hash_length(scheme: &str) -> Option<usize> {
     match scheme {
         "1" => Some(22),
         "5" => Some(43),

@@ -106,7 +106,7 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
                 final_yeh,
                 persian_spelling,
                 urdu_spelling,
-                two_eyed_heh,
+                with_alternate_urdu_heh,
                 arabic_spelling,
                 with_comma_below,
                 text::to_rare_encoding,
@@ -123,7 +123,7 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
                 final_yeh,
                 persian_spelling,
                 urdu_spelling,
-                two_eyed_heh,
+                with_alternate_urdu_heh,
                 arabic_spelling,
                 with_comma_below,
                 text::to_rare_encoding,
@@ -209,7 +209,7 @@ fn urdu_spelling(text: &str) -> String {
 }
 
 /// Keyboards in Pakistan also have a second heh (`ھ`), which some people type for the first.
-fn two_eyed_heh(text: &str) -> String {
+fn with_alternate_urdu_heh(text: &str) -> String {
     persian_spelling(text).replace('ه', "ھ")
 }
 

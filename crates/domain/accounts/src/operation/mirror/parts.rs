@@ -11,9 +11,10 @@ use crate::secrets::has_same_secrets;
 /// A subfield's name, and a predicate for whether two entries differ in it.
 type Subfield<T> = (&'static str, fn(&T, &T) -> bool);
 
-/// The `parts` that differ between entries that `is_same` pairs. Unpaired entries are reported as
-/// `lost` if the source lacks them, and as `kept` if only the source has them (they may have been
-/// revoked).
+/// The names of the subfields (`parts`) that differ between stored entries and the source
+/// database's. `is_same` matches a stored entry to a source entry. Unmatched entries are reported
+/// as `lost` if the source lacks them, and as `kept` if only the source has them (they may have
+/// been revoked).
 fn diff_lists<T>(
     [stored, source]: [&[T]; 2],
     is_same: fn(&T, &T) -> bool,

@@ -7,18 +7,19 @@ use holdfast_types::{
 };
 
 use super::steps::{self, StepResults};
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, SessionAction, StepPath, View};
 
-/// The live sessions that a transaction has removed so far, by account and collection. For each,
-/// the transaction may write one successor without a session stamp.
+/// The live sessions that a transaction has deleted so far, by account and collection. For each of
+/// them, the transaction may create one replacement session without presenting the account's
+/// session stamp.
 #[derive(Default)]
 pub(super) struct RemovedSessions(Vec<((AccountId, String), Option<Session>)>);
 
 /// Refuses a step that would create a session without authorisation or without an expiry. Returns
 /// the session that the step writes.
 pub(super) fn authorize_write<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
     progress: &mut StepResults,
 ) -> OpResult<Option<Session>, V> {
@@ -46,15 +47,16 @@ pub(super) fn authorize_write<V: View>(
             restored,
             stamp,
             ..
-        } => (*stamp, expiry.of_put(*restored)),
+        } => (*stamp, expiry.effective_for_put(*restored)),
     };
     if expiry == Expiry::Never {
         return refuse(ItemObstacle::LifetimeMissing);
     }
     let old = draft.item(key)?;
-    // The caller chooses the new session's key and so knows its token, which needs the right
-    // `LetIn`. A put with a session stamp also restarts a session, which bypasses the absolute
-    // timeout and the eviction order.
+    // Creating a session needs the right `LetIn`, because the caller chooses the key and so knows
+    // the token. So does overwriting a session with a session stamp if the collection has session
+    // rules: that resets the session's start time, which bypasses the absolute timeout and the
+    // eviction order.
     let has_limits = || collection_rules(draft, &key.place).session_rules != SessionRules::default();
     if old.is_none() || (stamp.is_some() && has_limits()) {
         draft.need_right(Right::LetIn);
@@ -92,7 +94,7 @@ pub(super) fn authorize_write<V: View>(
 }
 
 /// A session that begins now.
-fn new_session<V: View>(draft: &Draft<'_, V>, key: &ItemKey, is_login: bool) -> Session {
+fn new_session<V: View>(draft: &PlanDraft<'_, V>, key: &ItemKey, is_login: bool) -> Session {
     let revision = draft.inventory(&key.account).revision;
     Session {
         id: SessionId::derive(draft.ctx.realm, &key.account, &key.place, revision),
@@ -115,7 +117,7 @@ fn with_expiry(session: Session, expiry: Expiry) -> Session {
 
 /// The expiry that reads show for an item with this session and this stored expiry.
 pub(super) fn effective_expiry<V: View>(
-    draft: &Draft<'_, V>,
+    draft: &PlanDraft<'_, V>,
     place: &ItemPlace,
     session: Option<Session>,
     expiry: Option<Millis>,
@@ -125,13 +127,13 @@ pub(super) fn effective_expiry<V: View>(
 
 /// The rules of a step's collection. The step must have been validated, so that the collection is
 /// declared.
-fn collection_rules<'a, V: View>(draft: &Draft<'a, V>, place: &ItemPlace) -> &'a Collection {
+fn collection_rules<'a, V: View>(draft: &PlanDraft<'a, V>, place: &ItemPlace) -> &'a Collection {
     &draft.ctx.realm.config.collections[&place.collection]
 }
 
 /// Runs a step that applies only to sessions.
 pub(super) fn run_action<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     (index, key): (u32, &ItemKey),
     action: &SessionAction,
     progress: &mut StepResults,
@@ -178,7 +180,7 @@ pub(super) fn run_action<V: View>(
 
 /// Extends a session that was used at this time. Times never move backwards, so slides are
 /// idempotent and may be reordered.
-fn extend_session<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
+fn extend_session<V: View>(draft: &PlanDraft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
     item.update_time = item.update_time.max(time);
     let idle_ms = item
         .session
@@ -187,20 +189,21 @@ fn extend_session<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: It
     // A session that is already capped by its absolute timeout cannot be extended.
     if effective_expiry(draft, place, item.session, expiry) > item.expire_time {
         item.expire_time = expiry;
-        item.counted_from = draft.ctx.doubted_stamp().map(|now| now.era().at(time));
+        item.counted_from = draft.ctx.unconfirmed_clock_stamp().map(|now| now.era().at(time));
     }
     item
 }
 
 /// Moves a session from the first key to the second, and returns it.
 fn rotate_session_key<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     [from, to]: [&ItemKey; 2],
     old: Item,
     value: Option<&ItemValue>,
 ) -> OpResult<Item, V> {
     reached!("sessions.rotated-by-one-call");
-    // The caller chooses the key, so it knows the token.
+    // Rotation needs the right to grant access, because the caller chooses the new key and so knows
+    // the session's token.
     draft.need_right(Right::LetIn);
     let mut new = extend_session(draft, &to.place, old, draft.ctx.now);
     if let Some(value) = value {
@@ -218,7 +221,7 @@ fn rotate_session_key<V: View>(
 /// Ends the session with this ID. A scan has found it at `place`, when the inventory had this
 /// revision. Returns whether it was live.
 fn end_session<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     account: &AccountId,
     id: Option<SessionId>,
     place: Option<ItemPlace>,

@@ -7,7 +7,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Session, Stamp};
 
 use super::sessions;
-use crate::draft::{Draft, OpResult};
+use crate::draft::{PlanDraft, OpResult};
 use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, StepPath, View};
 
 /// What a transaction's steps have done so far.
@@ -45,7 +45,7 @@ fn is_same_value(one: &ItemValue, other: &ItemValue) -> bool {
 /// Runs the step at this position. `session` is the session data to write, if the item is a
 /// session.
 pub(super) fn run_step<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
     session: Option<Session>,
     progress: &mut StepResults,
@@ -66,7 +66,7 @@ pub(super) fn run_step<V: View>(
             restored,
             ..
         } => {
-            let end = ItemExpiry::of(draft, &key.place, expiry.of_put(*restored));
+            let end = ItemExpiry::of(draft, &key.place, expiry.effective_for_put(*restored));
             done.expire_time = end.time;
             put_item(draft, key, value.clone(), (end, session), *restored)?;
         }
@@ -120,7 +120,7 @@ pub(super) fn run_step<V: View>(
     Ok(())
 }
 
-fn delete_item<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
+fn delete_item<V: View>(draft: &mut PlanDraft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
     if draft.item_or_hidden(key)?.is_some() {
         draft.set_item(key, None)?;
         draft.add_item_event(key, true);
@@ -128,8 +128,8 @@ fn delete_item<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> OpResult<(),
     Ok(())
 }
 
-fn clear_collection<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
-    crate::items::revoke_set_aside(draft, &key.account, &key.place.collection)?;
+fn clear_collection<V: View>(draft: &mut PlanDraft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
+    crate::items::delete_tokens_of_merged_accounts(draft, &key.account, &key.place.collection)?;
     if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
         reached!("items.collection-deleted");
         draft.add_item_event(key, true);
@@ -138,12 +138,12 @@ fn clear_collection<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> OpResul
 }
 
 /// Whether a step may create an item with a unique key.
-fn needs_claim<V: View>(draft: &Draft<'_, V>, step: &ItemStep) -> bool {
+fn needs_claim<V: View>(draft: &PlanDraft<'_, V>, step: &ItemStep) -> bool {
     matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
         && has_unique_keys(draft, &step.place)
 }
 
-fn has_unique_keys<V: View>(draft: &Draft<'_, V>, place: &ItemPlace) -> bool {
+fn has_unique_keys<V: View>(draft: &PlanDraft<'_, V>, place: &ItemPlace) -> bool {
     let rules = draft.ctx.realm.config.collections.get(&place.collection);
     rules.is_some_and(|rules| rules.unique_keys)
 }
@@ -168,7 +168,7 @@ fn add_to_counter(
 
 /// Gives an item another expiry. No value is lost, so a legal hold needs no copy.
 fn set_expiry<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     key: &ItemKey,
     mut item: Item,
     end: ItemExpiry,
@@ -187,7 +187,7 @@ struct ItemExpiry {
 }
 
 impl ItemExpiry {
-    fn of<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, expiry: Expiry) -> Self {
+    fn of<V: View>(draft: &PlanDraft<'_, V>, place: &ItemPlace, expiry: Expiry) -> Self {
         let rules = draft.ctx.realm.config.collections.get(&place.collection);
         let ttl_ms = match expiry {
             Expiry::At(time) => {
@@ -202,13 +202,13 @@ impl ItemExpiry {
         };
         ItemExpiry {
             time: ttl_ms.map(|ms| draft.ctx.now.plus(ms)),
-            counted_from: ttl_ms.and(draft.ctx.doubted_stamp()),
+            counted_from: ttl_ms.and(draft.ctx.unconfirmed_clock_stamp()),
         }
     }
 
-    /// The expiry that an item keeps when its value changes. The old expiry may exceed the
-    /// collection's maximum lifetime, but that of the new value must not.
-    fn kept_on_update<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, item: &Item) -> Self {
+    /// The expiry of an item after an update of its value: the old expiry, capped at the
+    /// collection's maximum lifetime from now.
+    fn kept_on_update<V: View>(draft: &PlanDraft<'_, V>, place: &ItemPlace, item: &Item) -> Self {
         let rules = draft.ctx.realm.config.collections.get(&place.collection);
         if let Some(ms) = rules.and_then(Collection::ttl_max_ms)
             && item.expire_time.is_none_or(|time| time > draft.ctx.now.plus(ms))
@@ -223,7 +223,7 @@ impl ItemExpiry {
 }
 
 fn put_item<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     key: &ItemKey,
     value: ItemValue,
     (end, session): (ItemExpiry, Option<Session>),
@@ -246,7 +246,7 @@ fn put_item<V: View>(
 }
 
 /// The request's caller, if its values count against a quota.
-pub(super) fn quota_caller<V: View>(draft: &Draft<'_, V>) -> Option<String> {
+pub(super) fn quota_caller<V: View>(draft: &PlanDraft<'_, V>) -> Option<String> {
     let caller = draft.request.caller.as_str();
     let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
     has_limit.then(|| caller.to_owned())
@@ -255,7 +255,7 @@ pub(super) fn quota_caller<V: View>(draft: &Draft<'_, V>) -> Option<String> {
 /// Deletes an item, and keeps a copy for as long as the request may be retried. The copy cannot go
 /// in the request record, because a purge would not find it there.
 fn take_item<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     key: &ItemKey,
     item: Item,
     path: StepPath,
@@ -273,7 +273,7 @@ fn take_item<V: View>(
         origin: None,
         ..item.clone()
     };
-    let place = ItemPlace::of_taken(draft.inventory(&key.account).revision, path.write());
+    let place = ItemPlace::for_taken_copy(draft.inventory(&key.account).revision, path.write());
     draft.add_internal_item(&key.account, &place, copy);
     draft.taken.push((key.clone(), item));
     Ok(())
@@ -282,7 +282,7 @@ fn take_item<V: View>(
 /// Refuses a new item in a full collection. A collection that is over its limit, after a merge or
 /// because the limit was lowered, may still change and shrink. Its exported items can be restored.
 pub(super) fn check_limits<V: View>(
-    draft: &mut Draft<'_, V>,
+    draft: &mut PlanDraft<'_, V>,
     step: &ItemStep,
     key: &ItemKey,
 ) -> Result<(), Refusal> {
