@@ -53,15 +53,15 @@ impl Client {
     }
 }
 
-/// How a call is sent if no other call of its lane is in progress.
+/// How a call is sent (batched or alone) if it is the only read, or the only change, in progress.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LoneCallMode {
     Alone,
     Batched,
 }
 
-/// The lanes of a client. Reads have their own, because they may go to other nodes than changes,
-/// and must not wait behind disk syncs.
+/// A client's two batch queues (lanes), one for reads and one for changes. Reads are separate
+/// because they may go to other nodes, and must not wait behind disk syncs.
 #[derive(Clone)]
 pub(crate) struct Batcher {
     lone: LoneCallMode,

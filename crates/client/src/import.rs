@@ -533,8 +533,8 @@ fn handle_open_failure(accounts: &Endpoints, status: &tonic::Status, address: &s
     error
 }
 
-/// Whether another stream would end with the same error. The outcome of such a stream is unknown if
-/// it had begun, but that is no reason to open another one.
+/// Whether a new import stream would fail with the same error. The import is then not retried, even
+/// if the outcome of the failed stream is unknown.
 fn is_permanent(error: &ClientError) -> bool {
     let refuses = matches!(
         error.code,

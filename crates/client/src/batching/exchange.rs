@@ -54,8 +54,8 @@ impl BatchRouter {
         }
     }
 
-    /// Sends the calls to one node, and stores its address in `node`. Drops `unanswered` at the
-    /// first answer or error.
+    /// Sends the calls to one node as a batch, and stores that node's address in `node`. Drops
+    /// `unanswered` at the first answer or error, which lets the next batch be sent.
     pub(super) async fn send(
         &self,
         mut batch: Vec<QueuedCall>,

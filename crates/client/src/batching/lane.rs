@@ -17,8 +17,8 @@ use super::exchange::{BatchRouter, QueuedCall};
 /// How many batches may be waiting for their first answer. With two, the node works on one while
 /// the client reads the answers of the other.
 const BATCHES_IN_FLIGHT_MAX: usize = 2;
-/// The maximum time that a batch holds its slot, because its node may be frozen. This also bounds
-/// how long a call waits in the queue.
+/// The maximum time that an unanswered batch counts against the limit of batches in flight, because
+/// its node may be frozen. This also bounds how long a call waits in the queue.
 pub(super) const SLOT_HOLD_MAX: Duration = Duration::from_millis(10);
 
 pub(super) struct Lane {
@@ -80,7 +80,8 @@ impl Lane {
         let node = queue.next.node.clone();
         queue.next.calls.push(call);
         if queue.next.calls.len() == BATCH_ITEMS_MAX {
-            // A full batch needs no slot, because waiting cannot make it larger.
+            // Send a full batch at once, ignoring the limit of batches in flight, because waiting
+            // cannot make it larger.
             let (lane, full) = (self.clone(), std::mem::take(&mut queue.next));
             drop(queue);
             tokio::spawn(async move { lane.route.send(full.calls, &full.node, None).await });

@@ -143,7 +143,7 @@ fn count_item(counted: &mut usize, max: usize, what: &str) -> Result<(), DecodeF
 /// `Problem::from_transport` in the crate `wire` takes the field.
 #[derive(Debug)]
 struct DecodeFailure {
-    /// `Message.field: ` for each step, from the inside out.
+    /// The path to the invalid field: `Message.field: ` for each level of nesting, innermost first.
     path: String,
     why: String,
 }

@@ -15,8 +15,9 @@ pub(crate) const OUTPUT_ONLY: i32 = 3;
 
 /// Collects the schemas of all messages and enums that the document refers to.
 pub(crate) struct Schemas {
-    /// The messages that responses contain. They may lack a field that a request needs, such as a
-    /// secret, and `required` holds wherever a schema is used.
+    /// The names of the messages that occur in responses. Their schemas mark no field as
+    /// `required`: that would apply to responses too, which may omit a field that a request needs,
+    /// such as a secret.
     in_responses: BTreeSet<String>,
     made: Map<String, Value>,
 }

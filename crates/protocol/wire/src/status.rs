@@ -249,9 +249,9 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
         Problem::new(Reason::DeadlineExceeded, message).outcome(outcome)
     }
 
-    /// The same problem, as the response to all requests sent with this request id. Unless the
-    /// reason [`settles`] the outcome of the id, "no effect" applies only to this call, and an
-    /// earlier call may have had an effect.
+    /// Adjusts the outcome so that it covers all calls with this request id, not only this call.
+    /// Unless the reason [`settles`] the outcome of the id, "no effect" applies only to this call,
+    /// and an earlier call may have had an effect.
     #[must_use]
     pub fn of_request_id(self) -> Self {
         if self.outcome == OutcomeView::Unknown || settles(self.reason) {
@@ -349,9 +349,10 @@ pub fn code_name(code: Code) -> &'static str {
     }
 }
 
-/// Whether the client has to wait because other nodes would respond in the same way. Libraries that
-/// retry by themselves wait for the pushback time *instead of* their own backoff. So the response
-/// gives no such time if another node can help, or if an election is in progress.
+/// Whether the response tells the client how long to wait (gRPC retry pushback), because other
+/// nodes would respond in the same way. Libraries that retry by themselves wait for the pushback
+/// time *instead of* their own backoff. So the response gives no such time if another node can
+/// help, or if an election is in progress.
 fn needs_pushback(reason: Reason) -> bool {
     matches!(
         reason,
@@ -520,7 +521,7 @@ fn missing_identifier(operation: &Operation, index: u32) -> Problem {
             None,
             "the account does not have the identifier any more for which this code was created, or has verified only others".to_owned(),
         ),
-        _ => missing_in_changes(operation, index),
+        _ => missing_identifier_in_changes(operation, index),
     };
     let problem = Problem::new(Reason::IdentifierNotFound, message);
     let problem = match operation {
@@ -534,7 +535,7 @@ fn missing_identifier(operation: &Operation, index: u32) -> Problem {
 }
 
 /// The kind of the identifier that the change at `index` needs, and a message that names both.
-fn missing_in_changes(operation: &Operation, index: u32) -> (Option<IdentifierKind>, String) {
+fn missing_identifier_in_changes(operation: &Operation, index: u32) -> (Option<IdentifierKind>, String) {
     let change = match operation {
         Operation::ChangeIdentifiers(change)
         | Operation::Transact(Transaction {

@@ -128,7 +128,7 @@ pub fn require_unchanged_restore(begun: Option<bool>, now: Option<bool>) -> Resu
     check.finish(Some(()))
 }
 
-/// Reads an item. `birth` is the creation time for its request id.
+/// Parses one item of an import. `birth` is the creation time to put into the item's request id.
 pub fn item(
     options: &ImportOptions,
     birth: Millis,

@@ -209,7 +209,7 @@ fn lifecycle_write(
 }
 
 fn read_whole_ms(check: &mut Check, field: &str, duration: prost_types::Duration) -> Option<u64> {
-    let duration = time::not_negative(check, field, duration)?;
+    let duration = time::read_non_negative_duration(check, field, duration)?;
     let ms = u64::try_from(duration.as_millis()).ok();
     if ms.is_none() || !duration.subsec_nanos().is_multiple_of(1_000_000) {
         check.wrong(field, "must be in whole milliseconds");

@@ -167,7 +167,7 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
     check.finish(time.map(|time| (time, actor)))
 }
 
-/// Which checks a bootstrap may skip if their targets are unreachable.
+/// Which of the checks before a cluster bootstrap may be skipped if their target is unreachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Excused {
     /// The backup location may be unreachable.

@@ -34,8 +34,8 @@ pub(super) fn encode(digest: [u8; 8], position: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Decodes a position. The error is `damaged`, or `foreign` if the position belongs to other
-/// parameters.
+/// Decodes the position in a cursor or page token. Returns the error text `damaged` if the bytes
+/// are invalid, or `foreign` if the position was issued for other request parameters.
 pub(super) fn decode<'a>(
     digest: [u8; 8],
     bytes: &'a [u8],

@@ -55,7 +55,7 @@ pub(super) fn read_freshness(check: &mut Check, message: Option<v1::Consistency>
         Some(Mode::Stale(stale)) => ReadMode::Stale(
             stale
                 .max_staleness
-                .and_then(|bound| time::not_negative(check, "consistency.stale.max_staleness", bound)),
+                .and_then(|bound| time::read_non_negative_duration(check, "consistency.stale.max_staleness", bound)),
         ),
     };
     let mut at_least = None;

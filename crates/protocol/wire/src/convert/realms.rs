@@ -30,8 +30,9 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
 const COLLECTIONS_PATH: &str = "config.collections";
 /// A predicate for whether a collection sets a rule.
 type RulePredicate = fn(&v1::Collection) -> bool;
-/// Mask paths that are redundant with [`COLLECTIONS_PATH`]. They exist so that releases without
-/// these rules reject the request.
+/// Update mask paths for collection rules that earlier releases lack, each with a test for whether
+/// a collection uses the rule. [`COLLECTIONS_PATH`] already covers them. They are added only so
+/// that an earlier release rejects the request instead of ignoring the rule.
 const NEWER_RULE_PATHS: [(&str, RulePredicate); 4] = [
     ("config.collections.evict_oldest", v1::Collection::evict_oldest),
     ("config.collections.sessions", v1::Collection::sessions),
@@ -416,7 +417,7 @@ pub(super) fn read_bounded_ms(
     max_ms: u64,
 ) -> Option<u64> {
     let duration = check.required(field, duration)?;
-    let duration = time::not_negative(check, field, duration)?;
+    let duration = time::read_non_negative_duration(check, field, duration)?;
     let ms = u64::try_from(duration.as_millis())
         .ok()
         .filter(|ms| (min_ms..=max_ms).contains(ms) && Duration::from_millis(*ms) == duration);

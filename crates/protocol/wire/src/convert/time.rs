@@ -53,7 +53,7 @@ pub fn millis(check: &mut Check, field: &str, timestamp: prost_types::Timestamp)
 }
 
 /// Reads a duration, which must not be negative.
-pub fn not_negative(check: &mut Check, field: &str, duration: prost_types::Duration) -> Option<Duration> {
+pub fn read_non_negative_duration(check: &mut Check, field: &str, duration: prost_types::Duration) -> Option<Duration> {
     let seconds = u64::try_from(duration.seconds).ok();
     let nanos = u32::try_from(duration.nanos)
         .ok()
@@ -92,7 +92,7 @@ mod tests {
         for (seconds, nanos) in [(-1, 0), (0, -1), (0, 1_000_000_000)] {
             let mut check = Check::new();
             assert_eq!(
-                not_negative(&mut check, "d", prost_types::Duration { seconds, nanos }),
+                read_non_negative_duration(&mut check, "d", prost_types::Duration { seconds, nanos }),
                 None
             );
         }

@@ -290,7 +290,7 @@ fn read_expiry(check: &mut Check, path: StepPath, ttl: Option<Duration>, time: O
 
 /// Reads the lifetime of an item, truncated to milliseconds.
 pub(super) fn ttl_ms(check: &mut Check, field: &str, ttl: Duration) -> Option<u64> {
-    let ms = u64::try_from(time::not_negative(check, field, ttl)?.as_millis()).ok();
+    let ms = u64::try_from(time::read_non_negative_duration(check, field, ttl)?.as_millis()).ok();
     let ms = ms.filter(|ms| (1..=ITEM_TTL_MS_MAX).contains(ms));
     if ms.is_none() {
         check.wrong(field, "must be 1 millisecond to 3,650 days");

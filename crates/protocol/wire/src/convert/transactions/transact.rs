@@ -149,7 +149,7 @@ fn read_parts(
     check_max_count(check, "parts", writes, TRANSACTION_STEPS_MAX, "writes together")?;
     let read = |check: &mut Check, mut message: v1::TransactionPart| {
         if let Some(new) = message.new_account.take() {
-            return Some(read_creating_part(check, new, message));
+            return Some(read_account_creation_part(check, new, message));
         }
         let (its_realm, account) = check.owner_name("name", &message.name)?;
         if realm.is_some_and(|realm| *realm != its_realm) {
@@ -191,7 +191,7 @@ fn id_of_new_account(check: &mut Check, parts: &[v1::TransactionPart]) -> Option
 }
 
 /// Reads a part that creates its account. It has no `name`, so earlier releases refuse it.
-fn read_creating_part(check: &mut Check, new: v1::NewAccount, mut rest: v1::TransactionPart) -> Part {
+fn read_account_creation_part(check: &mut Check, new: v1::NewAccount, mut rest: v1::TransactionPart) -> Part {
     let writes = take(&mut rest.writes);
     if rest != v1::TransactionPart::default() {
         check.wrong("new_account", "can be set together only with `writes`");
@@ -260,7 +260,7 @@ fn read_part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
     );
     Transaction {
         etag: etag(message.account_etag),
-        needs_active: message.conditions.iter().any(is_about_account),
+        needs_active: message.conditions.iter().any(is_account_condition),
         update: (update != Update::default()).then(|| Box::new(update)),
         steps: read_steps(check, message.conditions, message.writes),
         ..Transaction::default()
@@ -276,7 +276,7 @@ fn read_steps(
 ) -> Vec<ItemStep> {
     let mut steps: Vec<ItemStep> = (0..)
         .zip(conditions)
-        .filter(|(_, one)| !is_about_account(one))
+        .filter(|(_, one)| !is_account_condition(one))
         .map(|(at, one)| read_condition(check, at, one))
         .collect();
     let first_write = steps.len();
@@ -291,7 +291,7 @@ fn read_steps(
     steps
 }
 
-fn is_about_account(condition: &v1::ItemCondition) -> bool {
+fn is_account_condition(condition: &v1::ItemCondition) -> bool {
     condition.expected == Some(v1::item_condition::Expected::AccountActive(true))
         && condition.collection.is_empty()
         && condition.key.is_empty()
