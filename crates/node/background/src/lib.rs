@@ -85,7 +85,7 @@ const TASKS: &[TaskSpec] = &[
     ("log_redaction", Leader, TICK, Lane::with_deadline,
         |parts, task| privacy::rounds::order_compaction(&parts.privacy, task).boxed()),
     ("pass_confirmation", Leader, TICK, Lane::deferrable,
-        |parts, _| privacy::rounds::confirm_clean(&parts.privacy).boxed()),
+        |parts, _| privacy::rounds::mark_compacted_erasures(&parts.privacy).boxed()),
     ("pass", EveryNode, TICK, Lane::with_long_steps,
         |parts, task| privacy::compaction::run(&parts.privacy, task).boxed()),
     ("log_reach", EveryNode, DUE_INTERVAL, Lane::deferrable,
@@ -138,7 +138,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         spawn("the fence", fence::watch(writer.clone()).boxed());
         spawn(
             "the note of the last stop",
-            stopping::keep_withdrawn(shard.clone()).boxed(),
+            stopping::keep_stop_record_withdrawn(shard.clone()).boxed(),
         );
     }
     if node.tls.is_some() {

@@ -28,9 +28,9 @@ use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 /// Imports may use the memory budget divided by this.
 const IMPORT_DIVISOR: u32 = 4;
 /// Partial responses may use the memory budget divided by this, because encoding copies them.
-const DRAFT_DIVISOR: u32 = 2;
+const PARTIAL_RESPONSE_DIVISOR: u32 = 2;
 /// A partial response up to this size needs no reservation, so large ones cannot block small reads.
-pub const SMALL_DRAFT_BYTES: usize = 16 << 10;
+pub const SMALL_PARTIAL_RESPONSE_BYTES: usize = 16 << 10;
 /// The minimum limit of concurrent row fetches. It keeps a disk busy even with a small budget.
 const FETCHED_ROWS_MIN: usize = 256;
 
@@ -123,7 +123,7 @@ impl Admission {
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
             imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_DIVISOR) as usize)),
-            drafts: Arc::new(Semaphore::new((kibibytes_max / DRAFT_DIVISOR) as usize)),
+            drafts: Arc::new(Semaphore::new((kibibytes_max / PARTIAL_RESPONSE_DIVISOR) as usize)),
             fetched_rows: Semaphore::new((kibibytes_max as usize / 256).max(FETCHED_ROWS_MIN)),
         }
     }
@@ -203,8 +203,8 @@ impl Admission {
         let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let wanted = bytes
             .div_ceil(1024)
-            .min((self.kibibytes_max / DRAFT_DIVISOR) as usize);
-        if bytes <= SMALL_DRAFT_BYTES || wanted <= held {
+            .min((self.kibibytes_max / PARTIAL_RESPONSE_DIVISOR) as usize);
+        if bytes <= SMALL_PARTIAL_RESPONSE_BYTES || wanted <= held {
             return Ok(());
         }
         let more = u32::try_from(wanted - held).unwrap_or(u32::MAX);
@@ -333,8 +333,8 @@ mod tests {
             }
         }
         let mut next = Draft::default();
-        admission.grow(&mut next, SMALL_DRAFT_BYTES).unwrap();
-        let refusal = admission.grow(&mut next, SMALL_DRAFT_BYTES + 1).unwrap_err();
+        admission.grow(&mut next, SMALL_PARTIAL_RESPONSE_BYTES).unwrap();
+        let refusal = admission.grow(&mut next, SMALL_PARTIAL_RESPONSE_BYTES + 1).unwrap_err();
         assert_eq!(refusal.reason(), Reason::Overloaded);
         assert!(admission.admit(Work::Write, 4 << 20).is_ok());
         drop(drafts);

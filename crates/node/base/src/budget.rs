@@ -138,8 +138,9 @@ impl Budget {
         if matches!(priority, Priority::Low | Priority::Normal) {
             return self.threads.run(priority, state, compute).await;
         }
-        // A spawned task takes the turn, because a caller that is not polled would block its whole
-        // lane. Dropping the handle cancels the task.
+        // A spawned task waits for the throttle. If the caller waited itself and was no longer
+        // polled, it would block all steps that are queued behind it. Dropping the handle cancels
+        // the task.
         let budget = self.clone();
         let step = async move {
             let lane = if priority == Priority::Scheduled {

@@ -35,13 +35,13 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// How far the wall clocks are ahead of the steady time.
+    /// The size of an ignored forward jump: how far the wall clocks are ahead of `time`.
     pub fn leap_ms(self) -> u64 {
         self.apart_ms.max(0).unsigned_abs()
     }
 
-    /// How far the wall clocks are behind the steady time.
-    pub fn lead_ms(self) -> u64 {
+    /// The size of an ignored backward jump: how far the wall clocks are behind `time`.
+    pub fn backward_jump_ms(self) -> u64 {
         self.apart_ms.min(0).unsigned_abs()
     }
 
@@ -69,8 +69,8 @@ struct TimeAnchor {
 }
 
 impl TimeAnchor {
-    /// Returns `known` if it is from the current era of the log clock, or else a new anchor at the
-    /// log clock.
+    /// Returns `known` if it is from the log clock's current era (the period since the clock was
+    /// last set back), or else a new anchor at the log clock.
     fn reuse_or_new(known: Option<TimeAnchor>, log: Stamp) -> Self {
         let is_current = |anchor: &TimeAnchor| anchor.stamp.era() == log.era();
         known.filter(is_current).unwrap_or_else(|| TimeAnchor {

@@ -56,7 +56,7 @@ pub(crate) fn authorize_locally(shard: &Shard, callers: Callers, call: &Call) ->
         Callers::All => Ok(()),
         Callers::With(roles) => {
             require(shard, &call.caller, call.realm.as_ref(), roles).or_else(|refusal| match &call.realm {
-                Some(realm) if purged::admits_pipeline(shard, realm, &call.caller, roles) => Ok(()),
+                Some(realm) if purged::allows_former_pipeline(shard, realm, &call.caller, roles) => Ok(()),
                 _ => Err(refusal),
             })
         }
@@ -65,7 +65,7 @@ pub(crate) fn authorize_locally(shard: &Shard, callers: Callers, call: &Call) ->
 
 /// Authorizes a request for the console or the metrics, if their port uses mTLS. They show the same
 /// data as GetOverview, so they need the same role.
-pub fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Status> {
+pub fn authorize_monitoring_request(calls: &Calls, extensions: &Extensions) -> Result<(), Status> {
     let is_guarded = calls.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
     let tls = calls.node.tls.as_ref().filter(|_| is_guarded);
     let caller = match tls.map_or(ClientIdentity::NotAsked, |tls| tls.identity(extensions)) {
@@ -167,7 +167,7 @@ pub async fn until_refused(
 
 /// The alarm of a node that has access rules but cannot enforce them.
 pub fn conditions(shard: &Shard) -> Option<Condition> {
-    if transport::knows_callers(shard.node.tls.as_ref()) {
+    if transport::authenticates_callers(shard.node.tls.as_ref()) {
         return None;
     }
     let rules = shard.access.read(&shard.group.view());

@@ -9,15 +9,15 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use uuid::Uuid;
 
 /// The ID of this node's cluster, also as a metadata value.
-pub struct OwnCluster {
+pub struct OwnClusterId {
     id: Uuid,
     value: MetadataValue<Ascii>,
 }
 
-impl OwnCluster {
+impl OwnClusterId {
     pub(super) fn new(id: Uuid) -> Self {
         let value = id.to_string().parse().expect("a UUID is ASCII");
-        OwnCluster { id, value }
+        OwnClusterId { id, value }
     }
 
     pub(super) fn add_to(&self, answer: &mut MetadataMap) {

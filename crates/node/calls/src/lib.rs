@@ -29,11 +29,11 @@ use holdfast_node_transport::SpanExporter;
 use holdfast_node_write::Writer;
 
 use self::audit::Audit;
-use self::cluster_id::OwnCluster;
+use self::cluster_id::OwnClusterId;
 use self::load::Load;
 use self::rate_limits::RateLimiter;
 use self::slow_requests::SlowRequests;
-use self::writers::Writers;
+use self::writers::WriteCountsByCaller;
 
 /// The state that a node needs to execute and record calls.
 pub struct Calls {
@@ -44,11 +44,11 @@ pub struct Calls {
     /// The write path, used while this node leads.
     pub writer: Arc<Writer>,
     /// Checks the cluster ID that a client expects.
-    pub cluster: OwnCluster,
+    pub cluster: OwnClusterId,
     /// The rates and latencies of recent calls.
     pub load: Load,
     /// The recent writes of each caller.
-    pub writers: Writers,
+    pub writers: WriteCountsByCaller,
     /// The rate limiters of realms and callers.
     pub rates: RateLimiter,
     /// The most recent slow requests.
@@ -65,9 +65,9 @@ impl Calls {
             node: writer.node.clone(),
             shard: writer.shard.clone(),
             writer: writer.clone(),
-            cluster: OwnCluster::new(writer.node.config.cluster.id),
+            cluster: OwnClusterId::new(writer.node.config.cluster.id),
             load: Load::new(),
-            writers: Writers::new(writer.node.started_wall),
+            writers: WriteCountsByCaller::new(writer.node.started_wall),
             rates: RateLimiter::default(),
             slow_requests: SlowRequests::new(writer.node.config.log.slow_request_ms),
             exporter,

@@ -134,8 +134,9 @@ async fn check_mutation(
     if let Some(transaction) = mutation.operation.transaction() {
         collections::require_for_steps(&writer.shard, &call.caller, &realm.value, transaction)?;
     }
-    // A comparison during a migration writes nothing, so its plan requires no rights. But its
-    // result reveals information about secrets.
+    // During a migration, a request may only compare an account with the source database. It writes
+    // nothing, so evaluation checks no role for it. But its result reveals information about
+    // secrets, so the role is checked here.
     if mutation.operation.moves() {
         for role in [Role::Mover, Role::Login] {
             rules::require(&writer.shard, &call.caller, Some(&realm.value.id), &[role])?;
@@ -164,7 +165,7 @@ async fn realm_of(
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let find = || match mutation.operation.erases() {
-        true => realms::even_if_deleted(shard, &shard.group.view(), &mutation.realm),
+        true => realms::by_name_even_if_deleted(shard, &shard.group.view(), &mutation.realm),
         false => realms::by_name(shard, &shard.group.view(), &mutation.realm),
     };
     match find() {

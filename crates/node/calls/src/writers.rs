@@ -21,7 +21,7 @@ const IDLE_TTL_MS: u64 = 3_600_000;
 const ACTORS_MAX: usize = 3;
 
 /// The callers that have written lately, and the time at which the current second began.
-pub struct Writers(Mutex<(BTreeMap<String, WriteCounts>, Millis)>);
+pub struct WriteCountsByCaller(Mutex<(BTreeMap<String, WriteCounts>, Millis)>);
 
 struct WriteCounts {
     /// The successful and the failed writes of each recent second, newest first.
@@ -34,9 +34,9 @@ struct WriteCounts {
     actors: VecDeque<String>,
 }
 
-impl Writers {
+impl WriteCountsByCaller {
     pub(crate) fn new(now: Millis) -> Self {
-        Writers(Mutex::new((BTreeMap::new(), now)))
+        WriteCountsByCaller(Mutex::new((BTreeMap::new(), now)))
     }
 
     /// Counts a caller's successful and failed writes from their `answers`. `actor` may be empty.
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn refused_writes_do_not_look_like_a_failed_stop() {
-        let writers = Writers::new(Millis(1_000));
+        let writers = WriteCountsByCaller::new(Millis(1_000));
         for actor in ["a", "b", "c", "b"] {
             writers.count_writes("job", actor, &[Ok::<(), ()>(())]);
         }
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn many_names_do_not_displace_a_busy_caller_and_all_are_forgotten() {
-        let writers = Writers::new(Millis(0));
+        let writers = WriteCountsByCaller::new(Millis(0));
         let recent = || writers.recent(Duration::from_secs(2));
         writers.count_writes("job", "", &[Ok(()), Ok(()), Err(())]);
         for name in 0..1_000 {

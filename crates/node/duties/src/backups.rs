@@ -91,9 +91,9 @@ impl Backups {
         (applied > last).then_some(age)
     }
 
-    /// The client for the location with this name, which the configuration has for the backups or
-    /// the ledger. A new client would have to fetch credentials and connect again. It would also
-    /// take an outage for a wrong address, and a lost mount for an empty folder.
+    /// The cached client for the backup location `name`, which is configured for the backups or the
+    /// erasure ledger. A new client would have to fetch credentials and connect again. It would
+    /// also mistake an outage for a wrong address, and a lost mount for an empty folder.
     pub(crate) fn location(&self, name: &str) -> Result<Place, BackupError> {
         if let Some(location) = self.location.get() {
             return Ok(location.clone());

@@ -6,7 +6,7 @@ use holdfast_markers::unlucky;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::realms;
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_node_write::{Writer, feature_level};
 use holdfast_storage::schema;
 use holdfast_wire::status::Reason;
@@ -53,7 +53,7 @@ pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
                 // retries.
                 mutation.extend(privacy::keys::initial_keys(&writer.shard).await?);
             }
-            let created = writer.change("the realm", Basis::Applied, |view| {
+            let created = writer.change("the realm", ReadFreshness::Applied, |view| {
                 Ok(match realms::is_bootstrapped(&writer.shard, &**view)? {
                     true => Decision::keep(()),
                     false => Decision::write(mutation.clone(), ()),

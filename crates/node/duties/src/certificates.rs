@@ -54,7 +54,7 @@ pub fn certificate_warnings(config: &Config) -> Result<Vec<String>, StartError> 
         return Ok(Vec::new());
     };
     let mut warnings = expiry_warnings(&tls, SystemClock.now());
-    warnings.extend(tls.unnamed_hosts());
+    warnings.extend(tls.missing_host_warnings());
     Ok(warnings)
 }
 
@@ -62,7 +62,7 @@ pub fn certificate_warnings(config: &Config) -> Result<Vec<String>, StartError> 
 fn expiry_warnings(tls: &Tls, now: Millis) -> Vec<String> {
     let expiries = tls.expiries();
     let warnings = expiries.iter().filter_map(|expiry| expiry.warning(now));
-    warnings.chain(tls.clients_locked_out()).collect()
+    warnings.chain(tls.no_valid_client_ca_warning()).collect()
 }
 
 /// Loads the configured certificates. A certificate that looks invalid is logged but does not stop

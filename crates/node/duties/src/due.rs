@@ -41,7 +41,7 @@ const READ_BATCH_ROWS: usize = 4;
 /// Roughly the most items that the cleanups in one log entry remove. Other writes wait behind it.
 const ENTRY_ITEMS_MAX: usize = 128;
 /// The most log entries that an urgent step has in flight.
-const ENTRIES_MAX: usize = 64;
+const URGENT_LOG_ENTRIES_MAX: usize = 64;
 /// How long unfinished cleanups continue before the deadlines are read again.
 const TIME_SLICE: Duration = Duration::from_secs(1);
 /// The pause before deferred changes are retried.
@@ -62,8 +62,8 @@ async fn run_due_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> R
     let (mut next, mut unfinished) = (Some(0), false);
     while let Some(first) = next {
         let due = task.read(move |input| {
-            // Cleanup also finishes purges and merges, so it does not wait for a clock jump to be
-            // confirmed.
+            // A change that is due only because of an unconfirmed clock jump is held back. Item
+            // cleanup is exempt, because it also finishes purges and merges.
             let is_held =
                 |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.sure_time;
             dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
@@ -150,7 +150,7 @@ async fn run_step(
     let entries = build_entries(calls, task, rows, steps).await?;
     let cleanups = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
     let items = entries.iter().map(|entry| entry.items).sum();
-    let at_once = if budget::is_urgent() { ENTRIES_MAX } else { 1 };
+    let at_once = if budget::is_urgent() { URGENT_LOG_ENTRIES_MAX } else { 1 };
     let executed = stream::iter(entries).map(|entry| execute_entry(calls, task, entry));
     let unfinished = executed.buffered(at_once).try_concat().await?;
     pace.end_step(cleanups, items);

@@ -13,7 +13,7 @@ use holdfast_storage::schema::sweep;
 use holdfast_types::{AccountId, Realm, RealmNumber};
 
 use super::runner::{ScanStep, Task};
-use super::{all_realms, ratio_before};
+use super::{all_realms, fraction_of_accounts_before};
 
 /// The most steps of an index build that run concurrently, if the budget for bulk work allows it.
 const CONCURRENT_STEPS: usize = 8;
@@ -84,7 +84,7 @@ async fn index_accounts(
         Ok(sweep::step(&*input.view, &realm, next)?.map(|step| {
             *visited += step.visited;
             ScanStep {
-                ratio: is_first().then(|| ratio_before(&realm.value, &next[0])),
+                ratio: is_first().then(|| fraction_of_accounts_before(&realm.value, &next[0])),
                 ..ScanStep::write(step.mutation)
             }
         }))

@@ -62,6 +62,6 @@ fn all_realms(shard: &Shard) -> Result<Vec<Versioned<Realm>>, Failure> {
 }
 
 /// The fraction of a realm's accounts that sort before this one, estimated from its slot.
-fn ratio_before(realm: &Realm, account: &AccountId) -> f64 {
+fn fraction_of_accounts_before(realm: &Realm, account: &AccountId) -> f64 {
     f64::from(schema::account::slot(realm, account).0) / 65_536.0
 }

@@ -94,7 +94,7 @@ async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
 pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, Failure> {
     let shard = &*writer.shard;
     let mut now = ClockState::of(shard)?;
-    let set_back_ms = now.steady.lead_ms();
+    let set_back_ms = now.steady.backward_jump_ms();
     if set_back_ms > 0 {
         feature_level::ensure(writer, Feature::ClockCorrection, deadline).await?;
         // Request IDs created before this time may have lost their records.
@@ -123,7 +123,7 @@ impl<'s> ClockState<'s> {
         Ok(ClockState {
             shard,
             log,
-            steady: shard.time_after(log),
+            steady: shard.steady_time_at(log),
             record: schema::clock::read(&*view).map_err(|error| shard.stop_on_unreadable_row(&error))?,
         })
     }
@@ -138,7 +138,7 @@ impl<'s> ClockState<'s> {
     fn can_set_back(&self) -> bool {
         let unconfirmed_ms = self.record.value.unconfirmed_ms;
         unconfirmed_ms > 0
-            && (1..=unconfirmed_ms + STEP_MS_MAX).contains(&self.steady.lead_ms())
+            && (1..=unconfirmed_ms + STEP_MS_MAX).contains(&self.steady.backward_jump_ms())
             && self.shard.agreed_clock().is_some()
             && self.log.era().next().is_some()
             && !planted!("clock-never-returns")
@@ -178,10 +178,11 @@ impl<'s> ClockState<'s> {
         Ok(())
     }
 
-    /// Sets the log clock back to the wall clocks, and the floor of request IDs to `floor`.
+    /// Sets the log clock back to the wall clocks. `floor` becomes the earliest creation time that
+    /// a request ID may have.
     async fn set_back(self, floor: Millis, is_confirmed: bool) -> Result<(), Failure> {
         reached!("clock.set-back");
-        let (era, wall, by_ms) = (self.log.era(), self.wall_time(), self.steady.lead_ms());
+        let (era, wall, by_ms) = (self.log.era(), self.wall_time(), self.steady.backward_jump_ms());
         let Some(next) = era.next().map(|next| next.at(wall)) else {
             let times = era.number();
             let why = format!("the cluster's time has been set back {times} times, which is the limit");
@@ -243,7 +244,7 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
     const CONFIRM_HINT: &str = "run `holdfast cluster confirm-time`";
     let now = ClockState::of(shard).ok().filter(|_| shard.leadership().is_me)?;
     let (steady, record, floor) = (now.steady, &now.record.value, shard.group.state().request_floor);
-    let what = if steady.lead_ms() > 0 {
+    let what = if steady.backward_jump_ms() > 0 {
         let upgrade = match shard.has(Feature::ClockCorrection) {
             true => "",
             false => "finish the upgrade and ",
@@ -251,7 +252,7 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
         format!(
             "the cluster's time is {} ahead of the nodes' wall clocks. {DEFERRED_WORK_TEXT} wait for the wall clocks. If these \
              are wrong, correct them. If they are right, {upgrade}{CONFIRM_HINT}",
-            span_text(steady.lead_ms())
+            span_text(steady.backward_jump_ms())
         )
     } else if steady.leap_ms() > 0 && steady.is_witnessed {
         format!(

@@ -73,9 +73,10 @@ pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
     .await
 }
 
-/// The first log index whose changes must be kept, by the realms' rules and this node's limit,
-/// which allows deleting those before `by_entries`. All realms share one log, so the most generous
-/// rules apply. `None`: there is too little to delete. `view` includes the log up to `applied`.
+/// The first log index that the change log must keep, by the realms' retention rules and this
+/// node's size limit. The size limit allows deleting the changes before `by_entries`. All realms
+/// share one log, so the most generous rules apply. `None`: there is too little to delete. `view`
+/// includes the log up to `applied`.
 fn first_retained_index(
     view: &dyn View,
     applied: u64,

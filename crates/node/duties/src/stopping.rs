@@ -23,16 +23,17 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Withdraws the record of the last shutdown before the node serves.
 ///
-/// This comes before the check for a fence, and a restore reads the shutdown records after it has
-/// raised one. So the restore sees that the node runs, or the node sees the fence.
-pub async fn withdraw_first(shard: &Shard) {
-    // `keep_withdrawn` tries again, and reports a failure.
+/// The node does this before it checks for a fence. A restore does the reverse: it sets its fence,
+/// and then reads the shutdown records. So the restore sees that the node runs, or the node sees
+/// the fence.
+pub async fn withdraw_stop_record_at_start(shard: &Shard) {
+    // `keep_stop_record_withdrawn` tries again, and reports a failure.
     drop(timeout(STARTUP_TIMEOUT, withdraw_stop_record(shard)).await);
 }
 
 /// Keeps withdrawing this node's shutdown record while it runs, because the backup folder may be
 /// mounted late.
-pub async fn keep_withdrawn(shard: Arc<Shard>) {
+pub async fn keep_stop_record_withdrawn(shard: Arc<Shard>) {
     let mut has_failed = false;
     loop {
         sleep(POLL_PAUSE_MAX.min(shard.node.config.ledger_interval())).await;

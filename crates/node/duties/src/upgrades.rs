@@ -8,7 +8,7 @@ use holdfast_node_write::proposal;
 use holdfast_storage::schema::{self, passkey_sweep, usage};
 use holdfast_types::{AccountId, Feature, Payer, Usage};
 
-use super::ratio_before;
+use super::fraction_of_accounts_before;
 use super::runner::{ScanStep, Task};
 
 /// The most accounts whose storage usage one migration step counts.
@@ -28,8 +28,9 @@ pub async fn claim_passkeys(task: &Task) -> Result<(), Failure> {
 /// Counts the usage of accounts that were stored before usage was tracked. Only the default realm
 /// can have any.
 ///
-/// All are counted in one view. The sequencer has counted every change after that view, and some
-/// before it. So the base is the difference between the two sums.
+/// The scan sums all accounts in one snapshot. The running usage counter in that snapshot already
+/// includes some of this sum, and tracks every later change. So the stored base is the sum minus
+/// that counter.
 pub async fn count_accounts(task: &Task) -> Result<(), Failure> {
     let uncounted = task.read(|input| {
         let view = &input.view;
@@ -51,7 +52,7 @@ pub async fn count_accounts(task: &Task) -> Result<(), Failure> {
         }
         Ok(last
             .as_ref()
-            .map(|last| ScanStep::default().with_progress(ratio_before(&realm, last))))
+            .map(|last| ScanStep::default().with_progress(fraction_of_accounts_before(&realm, last))))
     });
     // Items were introduced together with usage tracking, so all of them are already counted.
     let base = Usage {

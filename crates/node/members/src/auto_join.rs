@@ -88,8 +88,9 @@ pub async fn handle_join(
         let leader = leader.ok_or_else(|| Failure::no_leader("no leader is known"))?;
         return Ok(JoinReply { leader });
     }
-    // The node's former ID is still a member. If it runs at that member's addresses, `rebuilding`
-    // adds it. At other addresses, it may have its ID by mistake.
+    // Refuse a rebuilt node whose former ID is still a member. If the node runs at that member's
+    // addresses, `rebuilding` adds it instead. At other addresses, it may have been given that ID
+    // by mistake.
     let members = calls.shard.group.members();
     if let Some((former, at)) = former_ids(node_id)
         .iter()

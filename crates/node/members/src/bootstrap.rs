@@ -79,7 +79,8 @@ fn lacks_peers_to_rejoin(config: &Config) -> bool {
     config.automation.rebuild_empty && config.cluster.initial_members.len() == 1 && !config.has_other_seeds()
 }
 
-/// Gives the members of an existing cluster time to call a node that cannot ask them.
+/// Waits for calls from the members of an existing cluster, for a node that cannot ask them whether
+/// the cluster exists.
 async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
     let has_failed = tokio::time::timeout(MEMBER_CALL_TIMEOUT, shard.node.fatal.wait())
         .await

@@ -81,12 +81,12 @@ struct DigestComparison {
 impl DigestComparison {
     /// Whether a member had this node's state after all disputed entries. Agreement before them
     /// proves nothing, because the other side of the dispute agreed then, too.
-    fn is_backed_by(&self, node: NodeId, disputes: &Disputes) -> bool {
+    fn is_confirmed_by_member(&self, node: NodeId, disputes: &Disputes) -> bool {
         self.agreeing.get(&node) >= disputes.values().max()
     }
 
-    fn is_upheld(&self, me: NodeId, disputes: &Disputes, voters: &VoterSets) -> bool {
-        voters.have_majority(|node| node == me || self.is_backed_by(node, disputes))
+    fn is_confirmed_by_majority(&self, me: NodeId, disputes: &Disputes, voters: &VoterSets) -> bool {
+        voters.have_majority(|node| node == me || self.is_confirmed_by_member(node, disputes))
     }
 }
 
@@ -146,7 +146,7 @@ async fn update_disputes(members: &Members, found: &DigestComparison, voters: &V
                 disputes.entry(*node).or_insert(*index);
             }
         }
-        if found.is_upheld(members.node.id(), &disputes, voters) {
+        if found.is_confirmed_by_majority(members.node.id(), &disputes, voters) {
             known.overruled.extend(std::mem::take(&mut disputes).into_keys());
         }
     }
@@ -165,9 +165,10 @@ async fn update_disputes(members: &Members, found: &DigestComparison, voters: &V
     !is_suspect
 }
 
-/// Gets evidence from the voters that have no digest in common with this node after the disputed
-/// entries. The digests of voters that are behind are added to `others`. Returns the voters that
-/// are ahead with a state that this node's log leads to, and their log indexes.
+/// Compares this node with the voters that have not confirmed its state after the disputed log
+/// entries. A voter that is behind computes the digest that it would reach, which is added to
+/// `others`. For a voter that is ahead, this node checks whether its own log leads to that voter's
+/// digest. Returns the voters for which it does, with their log indexes.
 async fn collect_evidence(
     members: &Members,
     found: &DigestComparison,
@@ -176,7 +177,7 @@ async fn collect_evidence(
 ) -> BTreeMap<NodeId, u64> {
     let disputes = members.shard.group.disputes();
     let is_witness =
-        |node| voters.contains(node) && !disputes.contains_key(&node) && !found.is_backed_by(node, &disputes);
+        |node| voters.contains(node) && !disputes.contains_key(&node) && !found.is_confirmed_by_member(node, &disputes);
     let (mut reached, mut too_far_behind, mut needs_leader) = (BTreeMap::new(), BTreeSet::new(), false);
     for other in others.iter_mut().filter(|other| is_witness(other.node)) {
         let applied = members.shard.group.applied_index();
@@ -336,12 +337,12 @@ mod tests {
         let others = [replica(2, &[2, 3], None), replica(3, &[1, 2], None)];
         let found = compare_digests(own_digests(&[1, 2, 3], Some(2)), &others, &voters(3));
         assert_eq!(found.outvoted_at, Some(2));
-        assert!(!found.is_upheld(1, &found.differing, &voters(3)));
+        assert!(!found.is_confirmed_by_majority(1, &found.differing, &voters(3)));
 
         let others = [replica(2, &[2, 3], Some(2)), replica(3, &[1, 2], None)];
         let found = compare_digests(own_digests(&[1, 2, 3], None), &others, &voters(3));
         assert_eq!((&found.differing, found.outvoted_at), (&[(2, 2)].into(), None));
-        assert!(found.is_upheld(1, &found.differing, &voters(3)));
+        assert!(found.is_confirmed_by_majority(1, &found.differing, &voters(3)));
     }
 
     #[test]
@@ -349,7 +350,7 @@ mod tests {
         let others = [replica(2, &[2, 3], None), replica(3, &[1], None)];
         let found = compare_digests(own_digests(&[1, 2, 3], Some(2)), &others, &voters(3));
         assert_eq!(found.agreeing, [(3, 1)].into());
-        assert!(!found.is_upheld(1, &found.differing, &voters(3)));
+        assert!(!found.is_confirmed_by_majority(1, &found.differing, &voters(3)));
     }
 
     #[test]
@@ -357,8 +358,8 @@ mod tests {
         let others = [replica(2, &[3], None), replica(3, &[3], Some(1))];
         let found = compare_digests(own_digests(&[3], None), &others, &voters(3));
         let both = |after: [NodeId; 3]| VoterSets(vec![[1, 2, 3].into(), after.into()]);
-        assert!(found.is_upheld(1, &found.differing, &both([1, 2, 4])));
-        assert!(!found.is_upheld(1, &found.differing, &both([1, 3, 4])));
+        assert!(found.is_confirmed_by_majority(1, &found.differing, &both([1, 2, 4])));
+        assert!(!found.is_confirmed_by_majority(1, &found.differing, &both([1, 3, 4])));
     }
 
     #[test]
@@ -380,7 +381,7 @@ mod tests {
         ] {
             let found = compare_digests(own_digests(&[1, 2, 3], None), &others, &voters(count));
             assert_eq!((found.differing.len(), found.outvoted_at), (others.len(), None));
-            assert_eq!(found.is_upheld(1, &found.differing, &voters(count)), is_acquitted);
+            assert_eq!(found.is_confirmed_by_majority(1, &found.differing, &voters(count)), is_acquitted);
         }
     }
 }

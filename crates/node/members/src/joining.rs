@@ -9,7 +9,7 @@ use holdfast_consensus::{Directory, PeerAddresses};
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
-use holdfast_node_shard::bootstrap_id::bootstrap_in;
+use holdfast_node_shard::bootstrap_id::bootstrap_from_refusal;
 use holdfast_node_transport::peers::{CLUSTER_ID_KEY, NODE_ID_KEY};
 use holdfast_node_transport::start_error::StartError;
 use holdfast_types::{FieldViolation, Location, NodeId, Rejection};
@@ -36,8 +36,9 @@ pub fn has_data(shard: &Shard) -> bool {
     status.last_log.is_some() || !status.members.is_empty()
 }
 
-/// Adds to the refusal for a node of another cluster whether this node has joined its own cluster.
-/// If it has, the other node stops, unless that node has joined a cluster, too.
+/// Adds a flag to the error that refuses a node of another cluster: whether this node has joined
+/// its own cluster. If the flag is set, the refused node stops, unless it has joined a cluster,
+/// too.
 pub fn with_joined_flag(shard: &Shard, refusal: Failure) -> Failure {
     match refusal {
         Failure::Local(problem) => (*problem).fact(JOINED_KEY, has_joined(shard)).into(),
@@ -86,7 +87,7 @@ pub(crate) async fn verify_new_member(
             check_ports(&reply, addresses)?;
             let directory =
                 directory_in(&reply).ok_or_else(|| silent("its answer names no data directory"))?;
-            return Ok((directory, messages::location_in(&reply)));
+            return Ok((directory, messages::location_from_report(&reply)));
         }
         Ok(Err(status)) => status,
         Err(_) => return Err(silent("there was no reply in time")),
@@ -109,7 +110,7 @@ pub(crate) async fn verify_new_member(
             format!("the node at {peer} belongs to another cluster, {cluster}; this cluster is {ours}");
         return Err(other(what).fact("found_cluster_id", cluster).into());
     }
-    if let Some(founding) = bootstrap_in(&status) {
+    if let Some(founding) = bootstrap_from_refusal(&status) {
         let what = format!(
             "the node at {peer} has the data of another cluster with this id, from the bootstrap {founding}"
         );

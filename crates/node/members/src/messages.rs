@@ -54,7 +54,7 @@ pub fn location(location: &Location) -> Option<v1::Location> {
 }
 
 /// The location in a node's report.
-pub(crate) fn location_in(report: &ReportReply) -> Location {
+pub(crate) fn location_from_report(report: &ReportReply) -> Location {
     let location = report.location.clone().unwrap_or_default();
     Location {
         zone: location.zone,

@@ -41,7 +41,7 @@ struct PollRound {
 }
 
 /// The parts of a member's report that count towards a quorum.
-struct ClockAndDisk {
+struct ClockAndDiskReport {
     ahead_ms: i64,
     disk_nearly_full: bool,
 }
@@ -56,7 +56,7 @@ impl PollRound {
     }
 
     /// Adds a member to this round's totals, with its report if it answered.
-    fn count_member(&mut self, role: MemberRole, answer: Option<ClockAndDisk>) {
+    fn count_member(&mut self, role: MemberRole, answer: Option<ClockAndDiskReport>) {
         if role != MemberRole::Voter {
             return;
         }
@@ -122,7 +122,7 @@ pub async fn run(members: Arc<Members>) {
 
 /// Asks a member for its clock, its disk and the digests of its state. `None`: it did not answer in
 /// time.
-async fn poll_member(members: &Members, member: &MemberStatus) -> Option<(ClockAndDisk, ReplicaReport)> {
+async fn poll_member(members: &Members, member: &MemberStatus) -> Option<(ClockAndDiskReport, ReplicaReport)> {
     let mut client = members.node.peers.client(&member.addresses.peer).ok()?;
     let (index, state) = members.shard.group.applied();
     let digest = state.digest;
@@ -159,11 +159,11 @@ async fn poll_member(members: &Members, member: &MemberStatus) -> Option<(ClockA
     }
     members.contacts.record_report(members.node.id(), &report);
     members.writer.reported_levels.record(member.id, &report);
-    let location = messages::location_in(&report);
+    let location = messages::location_from_report(&report);
     members.reported_locations.lock().insert(member.id, location);
     // The member read its clock about halfway through the call.
     let middle = (asked.0 + members.node.clock.now().0) / 2;
-    let answer = ClockAndDisk {
+    let answer = ClockAndDiskReport {
         ahead_ms: report.wall_ms as i64 - middle as i64,
         disk_nearly_full: report.disk_nearly_full,
     };
@@ -195,7 +195,7 @@ mod tests {
             (MemberRole::Learner, 0, false),
             (MemberRole::Learner, 0, false),
         ] {
-            let answer = ClockAndDisk {
+            let answer = ClockAndDiskReport {
                 ahead_ms,
                 disk_nearly_full,
             };
@@ -213,7 +213,7 @@ mod tests {
 
         // Unreachable learners do not keep a quorum from agreeing.
         let mut round = PollRound::new();
-        let agrees = ClockAndDisk {
+        let agrees = ClockAndDiskReport {
             ahead_ms: 5,
             disk_nearly_full: false,
         };

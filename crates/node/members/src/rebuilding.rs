@@ -153,7 +153,8 @@ fn next_step(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option
     if let Some((old, _)) = outdated.next() {
         return Some(MembershipStep::Remove(old.id));
     }
-    // One node at a time: the next one is added once this one has replaced its former ID.
+    // One rebuilt node at a time: the next is added only after the current one has replaced its
+    // former ID.
     let begun = pairs.iter().find(|(_, new)| member(*new).is_some());
     let (old, new) = *begun.or(pairs.first())?;
     match member(new) {

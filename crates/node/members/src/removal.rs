@@ -22,7 +22,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// If the caller was removed from this cluster, adds that fact to the error that refuses its call.
 pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal: Failure) -> Failure {
-    // The same ID may mean another node in another bootstrap, so all other checks must pass.
+    // A cluster that was bootstrapped separately may use the same node ID for another node. So the
+    // caller must pass all checks of its header, except that of the receiver's ID.
     let to_node = shard.node.id();
     let sender = shard.check_sender(header.map(|header| ForwardHeader { to_node, ..header }).as_ref());
     match (sender.map(|sender| roster::removed_by(shard, sender)), refusal) {

@@ -14,7 +14,7 @@ use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::Writer;
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_storage::schema::member::{self as row, Member};
 use holdfast_types::{Location, NodeId};
 use holdfast_wire::status::Reason;
@@ -24,23 +24,23 @@ use super::Members;
 /// Whether a node ID has held a part of the log or was removed, as far as this node has applied the
 /// log.
 pub fn is_used(shard: &Shard, node: NodeId) -> bool {
-    record_matches(shard, node, |member| member.joined || member.retired)
+    member_record_matches(shard, node, |member| member.joined || member.retired)
 }
 
 /// Whether a node ID was removed, or is about to be, as far as this node has applied the log.
 pub(crate) fn is_retired(shard: &Shard, node: NodeId) -> bool {
-    record_matches(shard, node, |member| member.retired)
+    member_record_matches(shard, node, |member| member.retired)
 }
 
 /// Whether the roster rows certainly belong to this cluster. After `holdfast recover`, the only
 /// member has the old cluster's rows until it has applied its log.
-fn is_of_this_cluster(shard: &Shard) -> bool {
+fn roster_is_from_this_cluster(shard: &Shard) -> bool {
     let status = shard.group.status();
     status.recovered || status.members.len() > 1
 }
 
-fn record_matches(shard: &Shard, node: NodeId, so: fn(&Member) -> bool) -> bool {
-    if !is_of_this_cluster(shard) {
+fn member_record_matches(shard: &Shard, node: NodeId, so: fn(&Member) -> bool) -> bool {
+    if !roster_is_from_this_cluster(shard) {
         return false;
     }
     match row::read(&*shard.group.view(), node) {
@@ -76,7 +76,7 @@ pub(crate) async fn update_record(
     node: NodeId,
     change: impl Fn(&mut Member),
 ) -> Result<(), Failure> {
-    let changed = writer.change("the record of this node", Basis::Applied, |view| {
+    let changed = writer.change("the record of this node", ReadFreshness::Applied, |view| {
         let found = row::read(&**view, node).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
         let (before, expect) = match found {
             Some(found) => (found.value, Expect::Stamp(found.stamp)),

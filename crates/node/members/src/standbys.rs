@@ -110,10 +110,10 @@ pub fn awaits_vote(members: &Members) -> bool {
     let wanted = status
         .leader
         .and_then(|leader| members.contacts.voters_wanted_by(leader));
-    is_vote_due(&status, wanted.unwrap_or(members.node.config.automation.voters))
+    is_promotion_due(&status, wanted.unwrap_or(members.node.config.automation.voters))
 }
 
-fn is_vote_due(status: &GroupStatus, voters_wanted: u64) -> bool {
+fn is_promotion_due(status: &GroupStatus, voters_wanted: u64) -> bool {
     let address = |id: &NodeId| {
         let member = status.members.iter().find(|member| member.id == *id);
         member.map(|member| &member.addresses.peer)
@@ -370,7 +370,7 @@ mod tests {
             }
             status.node_id = 4;
             status.voter_sets = sets.iter().map(|set| set.to_vec()).collect();
-            is_vote_due(&status, wanted)
+            is_promotion_due(&status, wanted)
         };
         assert!(!is_due(&[&[1, 2, 3]], 3, "d"), "a spare");
         assert!(is_due(&[&[1, 2, 3]], 5, "d"));

@@ -160,7 +160,7 @@ impl Probe for NodeProbe {
     }
 
     fn admit(&self, extensions: &tonic::Extensions) -> Result<(), tonic::Status> {
-        holdfast_node_calls::access::check_observer(&self.observer.calls, extensions)
+        holdfast_node_calls::access::authorize_monitoring_request(&self.observer.calls, extensions)
     }
 
     async fn overview(&self, with_history: bool) -> Result<Bytes, String> {

@@ -103,7 +103,7 @@ impl OverviewCache {
         // Hide callers: a certificate's name may identify a person, and this port may be open to
         // anyone.
         let is_guarded = observer.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
-        if transport::knows_callers(observer.node.tls.as_ref()) && !is_guarded {
+        if transport::authenticates_callers(observer.node.tls.as_ref()) && !is_guarded {
             overview.callers_hidden = true;
             overview.stopped_callers.clear();
             overview.stop_times.clear();

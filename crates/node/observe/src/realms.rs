@@ -18,7 +18,7 @@ const QUOTA_ALARM_PERCENT: i128 = 80;
 /// create many realms.
 const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
 /// Reading many realms is slow. So after each measurement, one is skipped per this many realms.
-const REALMS_PER_SKIP: usize = 50;
+const REALMS_PER_SKIPPED_MEASUREMENT: usize = 50;
 /// The most realms or callers that an alarm names.
 const ALARM_FINDINGS_MAX: usize = 5;
 /// The most realms in the overview.
@@ -61,7 +61,7 @@ impl RealmMeasurements {
     fn read(view: &dyn View) -> Result<Self, EngineError> {
         let all: Vec<_> = schema::realm::all(view).collect::<Result<_, _>>()?;
         let mut found = RealmMeasurements {
-            skips_left: all.len() / REALMS_PER_SKIP,
+            skips_left: all.len() / REALMS_PER_SKIPPED_MEASUREMENT,
             ..RealmMeasurements::default()
         };
         for realm in all.iter().filter(|realm| realm.value.deletion.is_none()) {

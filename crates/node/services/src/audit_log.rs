@@ -95,7 +95,7 @@ fn may_show_reason(
     let Some((realm, id)) = Check::new().account_name("account", &entry.account) else {
         return Ok(true);
     };
-    let realm = match realms::even_if_deleted(shard, view, &realm) {
+    let realm = match realms::by_name_even_if_deleted(shard, view, &realm) {
         Err(failure) if failure.reason() == Reason::RealmNotFound => return Ok(false),
         found => found?,
     };

@@ -57,8 +57,8 @@ pub(super) async fn look_up(
     }
 }
 
-/// The result for each identifier. `None`: a claim and its account disagree, and `again` allows a
-/// retry.
+/// The result for each identifier. `None`: an identifier's index row and its account disagree, and
+/// `again` allows a retry.
 async fn lookup_results(
     fresh: &FreshRows<'_>,
     read: &BatchLookup,

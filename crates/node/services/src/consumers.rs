@@ -17,7 +17,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, rules};
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::{self, Consumer};
 use holdfast_storage::schema::realm;
@@ -85,7 +85,7 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
         };
         let changed = calls
             .writer
-            .change("the consumer", Basis::Acknowledged(call.deadline), decide)
+            .change("the consumer", ReadFreshness::Acknowledged(call.deadline), decide)
             .await?;
         let (number, consumer, missed) = changed.value;
         let gap = missed.map(|missed| describe_gap(&self.consumer, &missed));
@@ -180,7 +180,7 @@ impl OnLeader<Service> for v1::DeleteConsumerRequest {
         let (name, shard) = (messages::delete_consumer(&self)?, &calls.shard);
         let changed = calls
             .writer
-            .change("the consumer", Basis::Acknowledged(call.deadline), |view| {
+            .change("the consumer", ReadFreshness::Acknowledged(call.deadline), |view| {
                 let number = KnownRealm::find(shard, view, (&name, None), (&call.caller, &[]))?.number();
                 let row = consumer::read(&**view, number, &self.consumer)
                     .map_err(|error| shard.stop_on_unreadable_row(&error))?;

@@ -117,7 +117,7 @@ fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) ->
     let usage = observer.shard.engine.usage().unwrap_or_default();
     let leader_zones = observer.node.config.automation.leader_zones.clone();
     let log = observer.shard.group.state().stamp;
-    let steady = observer.shard.time_after(log);
+    let steady = observer.shard.steady_time_at(log);
     ReportReply {
         node_id: observer.node.id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -103,8 +103,8 @@ item_mutations! {
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
     TransactRequest => transact, transact_response, needs feature_of;
-    SlideSessionRequest => slide_session, slide_response;
-    RotateSessionRequest => rotate_session, rotate_response, needs |_| Some(Feature::WholeSessions);
+    SlideSessionRequest => slide_session, slide_session_response;
+    RotateSessionRequest => rotate_session, rotate_session_response, needs |_| Some(Feature::WholeSessions);
 }
 
 fn feature_of(request: &v1::TransactRequest) -> Option<Feature> {
@@ -123,7 +123,7 @@ fn feature_of(request: &v1::TransactRequest) -> Option<Feature> {
         .max()
 }
 
-fn slide_response(
+fn slide_session_response(
     _: &RealmId,
     _: ResponseShape,
     done: Done,
@@ -135,7 +135,7 @@ fn slide_response(
     }
 }
 
-fn rotate_response(
+fn rotate_session_response(
     _: &RealmId,
     _: ResponseShape,
     done: Done,
@@ -217,7 +217,7 @@ fn transact_response(
         item_etag: part.item_revision.to_string(),
         revision: part.revision,
     });
-    // The request record lacks these two fields, so a retry could not return them.
+    // The stored outcome of a request lacks the next two fields, so a retry could not return them.
     let taken = done.taken.into_iter().map(|one| v1::Item {
         etag: String::new(),
         expire_time: None,

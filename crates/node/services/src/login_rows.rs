@@ -120,7 +120,7 @@ impl LoginMiss {
                 "no account has a passkey with this id",
             ),
             LoginMiss::PasskeyIndex if !feature_level::is_available(shard, Feature::WholePasskeys) => {
-                feature_level::not_final()
+                feature_level::upgrade_not_final_error()
             }
             LoginMiss::PasskeyIndex => {
                 let why = "the leader is still indexing the passkeys; until then, name the account";

@@ -8,7 +8,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Feature, FieldViolation, Realm, Rejection};
@@ -28,7 +28,7 @@ impl OnLeader<Service> for v1::SetMirrorRequest {
     ) -> Result<v1::SetMirrorResponse, Failure> {
         let request = set_mirror(self)?;
         let decide = |view: &Arc<dyn View>| decide_mirror(&calls.shard, view, &request, call);
-        let basis = Basis::Acknowledged(call.deadline);
+        let basis = ReadFreshness::Acknowledged(call.deadline);
         let changed = calls.writer.change("the realm's mirror", basis, decide).await?;
         Ok(v1::SetMirrorResponse {
             realm: Some(realms::to_message(&changed.value)),

@@ -19,7 +19,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_api::methods::Audit;
 use holdfast_markers::reached;
-use holdfast_node_base::admission::{Permit, SMALL_DRAFT_BYTES};
+use holdfast_node_base::admission::{Permit, SMALL_PARTIAL_RESPONSE_BYTES};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
@@ -162,7 +162,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         }
         // Small reads need no memory reservation, so that large responses cannot block them.
         let large = readings.iter().map(Reading::bytes);
-        let kept = large.filter(|bytes| *bytes > SMALL_DRAFT_BYTES).sum();
+        let kept = large.filter(|bytes| *bytes > SMALL_PARTIAL_RESPONSE_BYTES).sum();
         // Fetched in chunks, because each row may be as large as a MiB.
         while !misses.is_empty() {
             let next = ..misses.len().min(FETCH_BATCH);

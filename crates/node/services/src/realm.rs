@@ -11,7 +11,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::reads::{fresh_view, read_barrier};
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_node_write::{declarations, features};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -63,7 +63,7 @@ impl Read for v1::GetRealmRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetRealmResponse, Failure> {
         let read = reads::get_realm(self)?;
         let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
-        let realm = &realms::even_if_deleted(&calls.shard, &fresh.view, &read.realm)?.value;
+        let realm = &realms::by_name_even_if_deleted(&calls.shard, &fresh.view, &read.realm)?.value;
         Ok(v1::GetRealmResponse {
             realm: Some(realm_with_usage(&calls.shard, &*fresh.view, realm)?),
             consistency_token: calls.shard.token(realm.number, fresh.index),
@@ -93,7 +93,7 @@ impl OnLeader<Service> for v1::UpdateRealmRequest {
         let mut update = messages::update_realm(self)?;
         call.fill_trace_id(&mut update.actor);
         Box::pin(check_declarations(calls, &update, call)).await?;
-        let basis = Basis::Acknowledged(call.deadline);
+        let basis = ReadFreshness::Acknowledged(call.deadline);
         let decide = |view: &Arc<dyn View>| decide_update(&calls.shard, view, &update, call);
         let changed = calls.writer.change("the realm's rules", basis, decide).await?;
         let realm = changed.value;

@@ -12,7 +12,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_node_write::features;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -97,7 +97,7 @@ async fn change_realm<T: Sync>(
 ) -> Result<(Realm, u64), Failure> {
     let changed = calls
         .writer
-        .change("the realms", Basis::Acknowledged(call.deadline), |view| {
+        .change("the realms", ReadFreshness::Acknowledged(call.deadline), |view| {
             rules::require(&calls.shard, &call.caller, None, &[])?;
             let (realm, mutation) = decide(&calls.shard, view, &request)?;
             let feature = features::of_rules(&realm.config).max(Feature::Realms);
@@ -190,7 +190,7 @@ fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Re
 }
 
 fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<RealmUpdate, Failure> {
-    let found = realms::even_if_deleted(shard, view, &request.realm)?;
+    let found = realms::by_name_even_if_deleted(shard, view, &request.realm)?;
     if let Some(mut deletion) = found.value.deletion {
         // The leader may not have noticed yet that the grace period is over.
         deletion.purged |= deletion.purge_time <= shard.steady_now();

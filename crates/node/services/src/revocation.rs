@@ -11,7 +11,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_members::overviews;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_transport::Tls;
-use holdfast_node_write::change::{Basis, Changed, Decision};
+use holdfast_node_write::change::{ReadFreshness, Changed, Decision};
 use holdfast_node_write::feature_level;
 use holdfast_storage::schema;
 use holdfast_types::{
@@ -49,7 +49,7 @@ impl OnLeader<Service> for v1::RevokeCertificateRequest {
     }
 }
 
-/// This call takes no permit, because the caller to be stopped may hold all of them.
+/// StopCaller needs no admission permit, because the caller to be stopped may hold all permits.
 impl OnLeader<Service> for v1::StopCallerRequest {
     async fn run(
         self,
@@ -76,7 +76,7 @@ async fn change_rules(
     call: &Call,
     edit: impl Fn(&mut AccessRules, Millis) -> Result<bool, Problem>,
 ) -> Result<Changed<AccessRules>, Failure> {
-    let basis = Basis::Acknowledged(call.deadline);
+    let basis = ReadFreshness::Acknowledged(call.deadline);
     let change = calls.writer.change("the rules", basis, |view| {
         let found = calls.shard.access.read(view);
         let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;

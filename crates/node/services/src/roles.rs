@@ -12,7 +12,7 @@ use holdfast_node_shard::node::Node;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::realms;
 use holdfast_node_transport as transport;
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_node_write::features;
 use holdfast_storage::schema;
 use holdfast_types::{
@@ -60,7 +60,7 @@ impl AccessService for Service {
                     .map(|one| messages::realm_rule(name, one))
                     .collect(),
                 certified: is_authenticated(&self.node, &call.caller),
-                enforced: transport::knows_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
+                enforced: transport::authenticates_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
                 roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
                 consistency_token: self.shard.token(realms::DEFAULT, fresh.index),
                 certificate_serial_number: call.serial_number(),
@@ -95,7 +95,7 @@ impl Read for v1::ListAuditRecordsRequest {
 
 /// Whether the caller's name is from a certificate or a token.
 pub(super) fn is_authenticated(node: &Node, caller: &Caller) -> bool {
-    transport::knows_callers(node.tls.as_ref()) && is_verified_name(caller.as_str())
+    transport::authenticates_callers(node.tls.as_ref()) && is_verified_name(caller.as_str())
 }
 
 impl OnLeader<Service> for v1::UpdateAccessRequest {
@@ -106,7 +106,7 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::UpdateAccessResponse, Failure> {
         let update = messages::update_access(self)?;
-        let basis = Basis::Acknowledged(call.deadline);
+        let basis = ReadFreshness::Acknowledged(call.deadline);
         let change = calls.writer.change("the rules", basis, |view| {
             let found = calls.shard.access.read(view);
             let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;

@@ -16,7 +16,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Feature, Realm, SessionReach};
@@ -150,7 +150,7 @@ impl OnLeader<Service> for v1::EndRealmSessionsRequest {
     ) -> Result<Self::Response, Failure> {
         let (request, basis) = (
             realm_life::end_realm_sessions(self)?,
-            Basis::Acknowledged(call.deadline),
+            ReadFreshness::Acknowledged(call.deadline),
         );
         let changed = calls.writer.change("the realm's sessions", basis, |view| {
             let realm = realms::by_name(&calls.shard, view, &request.realm)?;

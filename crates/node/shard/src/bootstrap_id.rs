@@ -56,7 +56,7 @@ impl Shard {
 
     /// Records the other cluster if `node` refused a call because it is from another bootstrap.
     pub fn note_refusal(&self, node: NodeId, refusal: &Status) {
-        if let Some(other) = bootstrap_in(refusal) {
+        if let Some(other) = bootstrap_from_refusal(refusal) {
             self.group.note_other_cluster(Some(node), other);
         }
     }
@@ -102,8 +102,8 @@ impl Shard {
         self.check_location(place).await.map(drop)
     }
 
-    /// Both bootstraps, if this node belongs to the later one and no operator has chosen to keep
-    /// it.
+    /// The two clusters that were bootstrapped with the same ID, if this node belongs to the later
+    /// cluster and no operator has chosen to keep it.
     pub fn later_bootstrap(&self) -> Option<TwoClusters> {
         let two = self.group.earlier_cluster()?;
         (self.node.config.kept_bootstrap() != Some(two.own.name)).then_some(two)
@@ -111,7 +111,7 @@ impl Shard {
 }
 
 /// The bootstrap named in a refusal from a node of the other cluster.
-pub fn bootstrap_in(refusal: &Status) -> Option<BootstrapId> {
+pub fn bootstrap_from_refusal(refusal: &Status) -> Option<BootstrapId> {
     let facts = ErrorView::of(refusal)?.metadata;
     Some(BootstrapId {
         time: Millis(facts.get(BOOTSTRAP_TIME_KEY)?.parse().ok()?),

@@ -37,7 +37,7 @@ pub struct KeyProgress {
 
 impl KeyProgress {
     /// The most urgent error or warning about the encryption keys, for the operator.
-    pub fn concern(self) -> Option<String> {
+    pub fn most_urgent_warning(self) -> Option<String> {
         self.problem.or(self.failed_check).or(self.token_warning)
     }
 }

@@ -26,7 +26,7 @@ use crate::rows::FreshRows;
 /// How often the cache is cleared, because a stale entry may still hold erased data.
 const CLEAR_INTERVAL: Duration = Duration::from_secs(60);
 /// How many entries are freed before yielding to other tasks.
-const FREED_PER_YIELD: usize = 128;
+const ENTRIES_FREED_PER_YIELD: usize = 128;
 /// Memory used by a cache entry besides the bytes of its key and its response.
 const OVERHEAD_BYTES: usize = size_of::<CacheEntry>() + 224;
 /// Larger responses are not cached, because each would evict many others.
@@ -147,7 +147,7 @@ pub async fn clear_periodically(shard: Arc<Shard>) {
         tokio::time::sleep(CLEAR_INTERVAL).await;
         // In chunks, because freeing a large cache at once would block all lookups.
         let mut entries = shard.lookups.0.drain();
-        while entries.by_ref().take(FREED_PER_YIELD).count() > 0 {
+        while entries.by_ref().take(ENTRIES_FREED_PER_YIELD).count() > 0 {
             tokio::task::yield_now().await;
         }
     }

@@ -34,7 +34,7 @@ impl KnownRealm {
         (caller, roles): (&Caller, &[Role]),
     ) -> Result<Self, Failure> {
         let is_meant = |found: RealmNumber| number.is_none_or(|number| number == found);
-        let present = realms::even_if_deleted(shard, view, name);
+        let present = realms::by_name_even_if_deleted(shard, view, name);
         if !present
             .as_ref()
             .is_ok_and(|realm| is_meant(realm.value.number) && !realms::is_purged(&realm.value))
@@ -78,7 +78,7 @@ impl KnownRealm {
 
 /// Whether the call is allowed without one of these roles, because the realm is purged and the
 /// caller was one of its pipelines.
-pub fn admits_pipeline(shard: &Shard, name: &RealmId, caller: &Caller, roles: &[Role]) -> bool {
+pub fn allows_former_pipeline(shard: &Shard, name: &RealmId, caller: &Caller, roles: &[Role]) -> bool {
     roles == [Role::Pipeline]
         && matches!(
             KnownRealm::find(shard, &shard.group.view(), (name, None), (caller, roles)),

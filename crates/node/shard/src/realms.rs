@@ -44,7 +44,7 @@ pub fn by_name(
     view: &Arc<dyn View>,
     name: &RealmId,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
-    let realm = even_if_deleted(shard, view, name)?;
+    let realm = by_name_even_if_deleted(shard, view, name)?;
     require_in_use(&realm.value)?;
     Ok(realm)
 }
@@ -69,7 +69,7 @@ pub fn is_purged(realm: &Realm) -> bool {
 }
 
 /// The realm with this name, which may be deleted.
-pub fn even_if_deleted(
+pub fn by_name_even_if_deleted(
     shard: &Shard,
     view: &Arc<dyn View>,
     name: &RealmId,

@@ -174,13 +174,13 @@ impl FreshRows<'_> {
     /// If no memory can be reserved for these bytes.
     pub async fn yield_now(&self, bytes: usize) -> Result<(), Failure> {
         self.kept.store(bytes, Ordering::Relaxed);
-        self.reserve_draft(0)?;
+        self.reserve_response_memory(0)?;
         tokio::task::yield_now().await;
         Ok(())
     }
 
     /// Reserves memory for the retained rows plus `more` bytes, before the call waits.
-    pub(super) fn reserve_draft(&self, more: usize) -> Result<(), Failure> {
+    pub(super) fn reserve_response_memory(&self, more: usize) -> Result<(), Failure> {
         let bytes = self.kept.load(Ordering::Relaxed).min(RETAINED_BYTES_MAX) + more;
         self.shard.node.admission.grow(&mut self.draft.lock(), bytes)
     }
@@ -210,7 +210,7 @@ impl FreshRows<'_> {
     ) -> Result<(), Failure> {
         let missing = readings.iter().filter(|reading| reading.has_guesses()).count();
         if missing > 0 {
-            self.reserve_draft(bytes)?;
+            self.reserve_response_memory(bytes)?;
             let completed = async {
                 let _permit = self.shard.node.admission.wait_to_fetch(missing).await;
                 reading::fetch(&*self.view, readings).await?;

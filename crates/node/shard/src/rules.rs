@@ -45,7 +45,7 @@ impl AccessCache {
 
 /// The rules that this node has applied. `None`: it enforces none.
 pub fn enforced(shard: &Shard) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
-    if !transport::knows_callers(shard.node.tls.as_ref()) {
+    if !transport::authenticates_callers(shard.node.tls.as_ref()) {
         return Ok(None);
     }
     let rules = shard.access.read(&shard.group.view());

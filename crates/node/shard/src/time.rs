@@ -12,7 +12,7 @@ use super::Shard;
 impl Shard {
     /// The steady time (the wall clock with large jumps filtered out), given that the log clock
     /// shows `log`.
-    pub fn time_after(&self, log: Stamp) -> Reading {
+    pub fn steady_time_at(&self, log: Stamp) -> Reading {
         let now = self.node.clock.now();
         let is_believed = self.node.clock_guard.may_stamp(now, log.millis());
         self.node.steady_time.read(is_believed.then_some(now), log)
@@ -20,7 +20,7 @@ impl Shard {
 
     /// The current steady time: the wall clock with large jumps filtered out.
     pub fn time(&self) -> Reading {
-        self.time_after(self.group.state().stamp)
+        self.steady_time_at(self.group.state().stamp)
     }
 
     /// The steady time, as used to evaluate and timestamp writes, and to compute their age.
@@ -40,7 +40,8 @@ impl Shard {
         (guard.confirmed() && guard.may_stamp(now, Millis(0))).then_some(now)
     }
 
-    /// Advances the steady time after a round of clock comparisons.
+    /// Advances the steady time (the wall clock with large jumps filtered out) after a round of
+    /// clock comparisons.
     pub fn advance_time(&self) {
         let (wall, log) = (self.agreed_clock(), self.group.state().stamp);
         // A restore bootstraps a new cluster, which confirms the time, however old the data is.
@@ -57,14 +58,14 @@ impl Shard {
         Ok(record.value.unconfirmed_ms)
     }
 
-    /// The steady time after the stamp `log`, and its uncertainty, given the recorded
-    /// `unconfirmed_ms`.
+    /// The cluster's time when the log clock shows `log`, and its uncertainty. `unconfirmed_ms` is
+    /// the recorded sum of unconfirmed clock jumps.
     pub fn time_estimate(&self, log: Stamp, unconfirmed_ms: u64) -> (Millis, ClockUncertainty) {
-        let reading = self.time_after(log);
+        let reading = self.steady_time_at(log);
         let doubt = ClockUncertainty {
             unconfirmed_ms: match planted!("unconfirmed-time-destroys") {
                 true => 0,
-                false => unconfirmed_ms.max(reading.lead_ms()),
+                false => unconfirmed_ms.max(reading.backward_jump_ms()),
             },
             ignored_ms: reading.leap_ms(),
             era: log.era(),

@@ -294,7 +294,7 @@ impl<'o> Import<'o> {
         // A leader of an earlier release would ignore these fields.
         let edits = |item: &v1::ImportItem| !item.etag.is_empty() || !item.remove_attributes.is_empty();
         if batch.items.iter().any(edits) && !self.has_feature(Feature::Undo) {
-            return Err(feature_level::not_final());
+            return Err(feature_level::upgrade_not_final_error());
         }
         self.uncharged = batch.items.len();
         self.charge_rate_limits();
@@ -415,7 +415,7 @@ impl<'o> Import<'o> {
             self.calls.node.tasks.spawn(job.in_current_span());
             self.steps.push_back(handle.boxed());
         } else {
-            self.start_singly(attempts, birth_ms, items);
+            self.start_items_separately(attempts, birth_ms, items);
         }
     }
 
@@ -529,8 +529,9 @@ async fn checkpoint_done(checkpoint: &mut Option<Checkpoint>) -> Result<ImportSt
     }
 }
 
-/// The creation time (birth) for an item's request ID, taken from the item's segment. If the
-/// segment was dropped, the time is 0, and the request ID is refused as expired.
+/// The creation time (birth) for an item's request ID. All items in a segment, which is a range of
+/// indexes, share it. If the segment was dropped, the time is 0, and the request ID is refused as
+/// expired.
 fn birth_time(state: &ImportState, index: u64) -> Millis {
     let segment = state
         .segments

@@ -153,7 +153,7 @@ struct Export {
 }
 
 /// Whether a collection may hold login secrets. An undeclared collection is assumed to.
-fn is_withheld(realm: &Realm, collection: &str) -> bool {
+fn is_secret_collection(realm: &Realm, collection: &str) -> bool {
     let rules = realm.config.collections.get(collection);
     rules.is_none_or(Collection::is_secret)
 }
@@ -211,7 +211,7 @@ impl Export {
             withheld_collections: self
                 .withheld
                 .iter()
-                .filter(|name| !self.shows_values(name))
+                .filter(|name| !self.shows_item_values(name))
                 .cloned()
                 .collect(),
             export_time: Some(time::timestamp(self.log_clock)),
@@ -220,7 +220,7 @@ impl Export {
     }
 
     /// Whether only the keys of this secret collection are withheld.
-    fn shows_values(&self, collection: &str) -> bool {
+    fn shows_item_values(&self, collection: &str) -> bool {
         self.with_session_values && self.rows.realm().config.has_sessions_in(collection)
     }
 
@@ -248,7 +248,7 @@ impl Export {
             .flat_map(|row| row.value.collections.into_keys());
         self.withheld.extend(
             collections
-                .filter(|name| !ItemPlace::new(name, "").is_internal() && is_withheld(rows.realm(), name)),
+                .filter(|name| !ItemPlace::new(name, "").is_internal() && is_secret_collection(rows.realm(), name)),
         );
         Ok(())
     }
@@ -322,7 +322,7 @@ impl Export {
                 Found::Expired => return Ok(None),
             };
             let mut change = changes::to_message(&realm.id, change, account.as_ref());
-            change.items.retain(|item| !is_withheld(realm, &item.collection));
+            change.items.retain(|item| !is_secret_collection(realm, &item.collection));
             if change.fields != ["legal_holds"] {
                 change.fields.retain(|field| field != "legal_holds");
                 answer.changes.push(change);
@@ -362,7 +362,7 @@ impl Export {
                 && inventory.has(&key.place.collection, &item, self.expiry_clock)
             {
                 let is_withheld = self.withheld.contains(&key.place.collection);
-                let has_value = !is_withheld || self.shows_values(&key.place.collection);
+                let has_value = !is_withheld || self.shows_item_values(&key.place.collection);
                 let place = if is_withheld {
                     ItemPlace::new(key.place.collection, "")
                 } else {

@@ -27,7 +27,7 @@ use tonic::codegen::http::{Request, Response};
 use tower_layer::Layer;
 
 pub use self::holder::Charge;
-use self::holder::{Holder, Size};
+use self::holder::{MemoryHolder, Size};
 pub(super) use self::pool::{ConnectionBuffers, Pool};
 use self::request_body::RequestBody;
 pub(super) use self::request_body::WINDOW_BYTES;
@@ -105,12 +105,12 @@ fn buffers_of(extensions: &Extensions) -> &Arc<ConnectionBuffers> {
 /// The responses that a stream produces ahead of its caller. They are charged to the pool when they
 /// are produced, and are dropped with the stream if it is evicted.
 #[derive(Clone)]
-pub struct Backlog(Arc<Holder>);
+pub struct Backlog(Arc<MemoryHolder>);
 
 impl Backlog {
     /// Creates the backlog for the call with these extensions.
     pub fn of(extensions: &Extensions) -> Self {
-        Backlog(Holder::new(buffers_of(extensions)))
+        Backlog(MemoryHolder::new(buffers_of(extensions)))
     }
 
     /// Charges a response until the result is dropped. `None`: the pool is full. A small response

@@ -139,7 +139,7 @@ impl Certificates {
     }
 
     /// The hosts that the first certificate does not name.
-    fn uncovered<'a>(&self, hosts: &'a [String]) -> Vec<&'a str> {
+    fn missing_hosts<'a>(&self, hosts: &'a [String]) -> Vec<&'a str> {
         let Ok(first) = EndEntityCert::try_from(&self.chain[0]) else {
             return Vec::new();
         };
@@ -160,7 +160,7 @@ impl Certificates {
                 self.what, needs.peer_name
             )
         };
-        self.uncovered(&needs.hosts).into_iter().map(message).collect()
+        self.missing_hosts(&needs.hosts).into_iter().map(message).collect()
     }
 }
 
@@ -220,7 +220,7 @@ pub(super) fn certificate_errors(
     }
     if !needs.peers
         && !has_peer_name
-        && let Some(host) = own.uncovered(&needs.hosts).first()
+        && let Some(host) = own.missing_hosts(&needs.hosts).first()
     {
         found.push(format!(
             "{what} is not valid for {host}, where clients are told to connect; its DNS names are {names:?}"

@@ -13,10 +13,10 @@ use super::certificates::WARNING_DIVISOR;
 
 const DAY_MS: u64 = 86_400_000;
 /// A certificate is forgotten this long after its last call.
-const UNUSED_MS: u64 = DAY_MS;
+const UNUSED_CERT_TTL_MS: u64 = DAY_MS;
 /// How long a certificate is remembered once its client has presented a newer one. Other processes
 /// of that client may still use the old one.
-const RENEWED_MS: u64 = 60_000;
+const RENEWED_CERT_TTL_MS: u64 = 60_000;
 /// Maximum number of certificates, and of refusal causes, that are remembered.
 const TRACKED_ENTRIES_MAX: usize = 1_000;
 /// Minimum time between two log lines with the same cause.
@@ -78,7 +78,7 @@ impl ExpiringCerts {
     pub(super) fn warnings(&self, now: Millis, is_revoked: impl Fn(&SerialNumber) -> bool) -> Vec<String> {
         let mut used = self.used.lock();
         used.retain(|serial, used| {
-            let kept_ms = if used.is_renewed { RENEWED_MS } else { UNUSED_MS };
+            let kept_ms = if used.is_renewed { RENEWED_CERT_TTL_MS } else { UNUSED_CERT_TTL_MS };
             now < used.last.plus(kept_ms) && !is_revoked(serial)
         });
         self.any.store(!used.is_empty(), Ordering::Relaxed);
@@ -149,10 +149,10 @@ mod tests {
 
         expiring.record_use("crm", &expiring_on_day(200), Millis(NOW + 1));
         assert_eq!(warnings(1).len(), 3, "another process may still use the old one");
-        assert_eq!(warnings(RENEWED_MS).len(), 2);
-        let without_lake = expiring.warnings(Millis(NOW + RENEWED_MS), |serial| serial.as_str() == "0a");
+        assert_eq!(warnings(RENEWED_CERT_TTL_MS).len(), 2);
+        let without_lake = expiring.warnings(Millis(NOW + RENEWED_CERT_TTL_MS), |serial| serial.as_str() == "0a");
         assert!(matches!(&without_lake[..], [desk] if desk.contains("desk")));
-        assert_eq!(warnings(UNUSED_MS), [""; 0]);
+        assert_eq!(warnings(UNUSED_CERT_TTL_MS), [""; 0]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use webpki::EndEntityCert;
 use x509_parser::asn1_rs::Any;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-const NO_NAME: &str = "must have a DNS name, a URI, an email or IP address, or a common name";
+const NO_NAME_ERROR: &str = "must have a DNS name, a URI, an email or IP address, or a common name";
 const AMBIGUOUS_ERROR: &str = "has a common name that other holders may share; give it a name of its own, or set \
                          tls.client_name = \"upn\" for certificates from Active Directory";
 /// The OID of a user principal name in Active Directory.
@@ -30,7 +30,7 @@ pub(super) fn client_name(
     first: ClientName,
 ) -> Result<String, &'static str> {
     // The handshake has checked signature and validity.
-    let names = EndEntityCert::try_from(certificate).map_err(|_| NO_NAME)?;
+    let names = EndEntityCert::try_from(certificate).map_err(|_| NO_NAME_ERROR)?;
     let dns = || names.valid_dns_names().map(str::to_ascii_lowercase);
     // Nodes may share the peer name, and access rules may refer to them by it.
     let is_node = dns().any(|name| name == peer_name);
@@ -43,7 +43,7 @@ pub(super) fn client_name(
         ClientName::Dns => host().or_else(uri),
         ClientName::Uri => uri().or_else(host),
         ClientName::Upn => {
-            let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| NO_NAME)?;
+            let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| NO_NAME_ERROR)?;
             principal_name(&parsed).or_else(host).or_else(uri)
         }
     };
@@ -80,7 +80,7 @@ fn principal_name(certificate: &X509Certificate<'_>) -> Option<String> {
 /// The fallback name: the certificate's email address, IP address or common name. `local` is its
 /// loopback DNS name, if any.
 fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Result<String, &'static str> {
-    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| NO_NAME)?;
+    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| NO_NAME_ERROR)?;
     let emails = alt_names(&certificate).filter_map(|name| match name {
         GeneralName::RFC822Name(email) => Some((*email).to_owned()),
         _ => None,
@@ -101,7 +101,7 @@ fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Res
     }
     let local = local.or(shared.into_iter().min());
     let common = common.filter(|name| local.is_none() || !is_local(name));
-    common.map(|name| format!("CN={name}")).or(local).ok_or(NO_NAME)
+    common.map(|name| format!("CN={name}")).or(local).ok_or(NO_NAME_ERROR)
 }
 
 fn parse_ip(bytes: &[u8]) -> Option<IpAddr> {

@@ -59,15 +59,15 @@ pub use buffers::{Backlog, Charge};
 pub use health::Health;
 #[cfg(not(madsim))]
 pub use real::{
-    Listener, caller_address, caller_certificate, connect, install_recorder, knows_callers, only_peers,
+    Listener, caller_address, caller_certificate, connect, install_recorder, authenticates_callers, only_peers,
     peer_server, public_server, serve_clients, serve_grpc, serve_http, with_max_connection_age,
-    with_standard,
+    with_health_and_reflection,
 };
 #[cfg(madsim)]
 pub use simulated::{
     Backlog, Charge, Health, Listener, SpanExporter, Tls, caller_address, caller_certificate, connect,
-    install_recorder, knows_callers, only_peers, peer_server, public_server, serve_clients, serve_grpc,
-    serve_http, with_max_connection_age, with_standard,
+    install_recorder, authenticates_callers, only_peers, peer_server, public_server, serve_clients, serve_grpc,
+    serve_http, with_max_connection_age, with_health_and_reflection,
 };
 #[cfg(not(madsim))]
 pub use span_exporter::SpanExporter;

@@ -247,7 +247,7 @@ pub async fn serve_clients(
 }
 
 /// Adds health and reflection, so that load balancers and grpcurl work without `.proto` files.
-pub fn with_standard(router: Router<PortLayers>, health: &Health) -> Router<PortLayers> {
+pub fn with_health_and_reflection(router: Router<PortLayers>, health: &Health) -> Router<PortLayers> {
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(holdfast_wire::FILE_DESCRIPTOR_SET)
@@ -297,7 +297,7 @@ fn has_dns_name(extensions: &Extensions, name: &str) -> bool {
 
 /// Whether this node authenticates its callers with certificates. Otherwise they declare their own
 /// names.
-pub fn knows_callers(tls: Option<&Tls>) -> bool {
+pub fn authenticates_callers(tls: Option<&Tls>) -> bool {
     tls.is_some_and(Tls::asks_for_certificates)
 }
 

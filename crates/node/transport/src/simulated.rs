@@ -103,7 +103,7 @@ impl Tls {
     }
 
     /// Always empty: there is no certificate to check.
-    pub fn unnamed_hosts(&self) -> Vec<String> {
+    pub fn missing_host_warnings(&self) -> Vec<String> {
         Vec::new()
     }
 
@@ -113,7 +113,7 @@ impl Tls {
     }
 
     /// Always `None`: there is no CA for clients.
-    pub fn clients_locked_out(&self) -> Option<String> {
+    pub fn no_valid_client_ca_warning(&self) -> Option<String> {
         None
     }
 
@@ -255,7 +255,7 @@ impl Health {
 }
 
 /// Returns the router unchanged, without health and reflection.
-pub fn with_standard(router: Router, _health: &Health) -> Router {
+pub fn with_health_and_reflection(router: Router, _health: &Health) -> Router {
     router
 }
 
@@ -270,7 +270,7 @@ pub fn connect(address: &str, _tls: Option<&Tls>) -> Result<Channel, String> {
 }
 
 /// In simulation, callers have the names that they give, and roles belong to these names.
-pub fn knows_callers(_tls: Option<&Tls>) -> bool {
+pub fn authenticates_callers(_tls: Option<&Tls>) -> bool {
     true
 }
 

@@ -393,7 +393,7 @@ impl Tls {
 
     /// A message for each host where clients are told to connect and that the node's certificate
     /// does not name.
-    pub fn unnamed_hosts(&self) -> Vec<String> {
+    pub fn missing_host_warnings(&self) -> Vec<String> {
         self.current_certificates().own.host_warnings(&self.0.needs)
     }
 
@@ -414,7 +414,7 @@ impl Tls {
 
     /// A warning if no client CA is currently valid. Such a file is loaded anyway, because the
     /// previous one may have a CA that must no longer be trusted.
-    pub fn clients_locked_out(&self) -> Option<String> {
+    pub fn no_valid_client_ca_warning(&self) -> Option<String> {
         let in_use = self.current_certificates();
         let file = in_use.client_authority.as_ref()?;
         let is_valid = |one| validity_of(one).contains(&UnixTime::now());

@@ -24,7 +24,7 @@ const CHANGE_ATTEMPTS_MAX: u32 = 5;
 
 /// How fresh the rows must be on which a change is decided.
 #[derive(Debug, Clone, Copy)]
-pub enum Basis {
+pub enum ReadFreshness {
     /// The locally applied rows. A leader that was deposed without noticing may have stale rows,
     /// but it cannot commit either.
     Applied,
@@ -84,12 +84,12 @@ impl Writer {
     pub async fn change<T>(
         &self,
         what: &str,
-        basis: Basis,
+        basis: ReadFreshness,
         decide: impl Fn(&Arc<dyn View>) -> Result<Decision<T>, Failure>,
     ) -> Result<Changed<T>, Failure> {
         let shard = &self.shard;
         for _ in 0..CHANGE_ATTEMPTS_MAX {
-            if let Basis::Acknowledged(deadline) = basis {
+            if let ReadFreshness::Acknowledged(deadline) = basis {
                 read_barrier(shard, deadline).await?;
             }
             let term = leader_term(shard)?;
@@ -101,7 +101,7 @@ impl Writer {
                 value,
             } = decide(&view)?;
             drop(view);
-            if let (Basis::Acknowledged(_), Some(_)) = (basis, &mutation) {
+            if let (ReadFreshness::Acknowledged(_), Some(_)) = (basis, &mutation) {
                 fence::refuse_if_fenced(shard.successor().as_deref())?;
             }
             if let Some((feature, deadline)) = needed {

@@ -221,8 +221,8 @@ pub(super) fn rejection_error(shard: &Shard, request: &Request, rejection: &Reje
     };
     let now = shard.time();
     let problem = match rejection {
-        Rejection::RequestIdExpired { oldest } if *oldest > now.time || now.lead_ms() > 0 => {
-            let ahead_ms = now.lead_ms().max(oldest.0.saturating_sub(now.time.0));
+        Rejection::RequestIdExpired { oldest } if *oldest > now.time || now.backward_jump_ms() > 0 => {
+            let ahead_ms = now.backward_jump_ms().max(oldest.0.saturating_sub(now.time.0));
             let why = format!(
                 "request ids from before {} are refused, because the cluster's time is or was {} ahead of its \
                  machines' clocks; the alarm CLOCK_LEAPT says what to do",

@@ -350,8 +350,8 @@ impl Evaluator {
             .view
             .proposed(Family::Meta, &schema::realm::key(number))
             .is_some();
-        // A proposed change may never commit. So it must not reach state that outlives the chain:
-        // the realm cache, and the flag that a realm has had an account.
+        // A proposed change may never commit. So it must not reach state that outlives the log
+        // entries in flight: the realm cache, and the flag that a realm has had an account.
         let realm = if is_changed {
             let realm = schema::realm::read(&*self.view, number).map_err(unreadable)?;
             realm.map(Arc::new)

@@ -108,7 +108,7 @@ fn require_initial_feature(shard: &Shard, feature: Feature) -> Result<(), Failur
         return Err(realms::not_bootstrapped());
     }
     let is_final = feature.is_in(initial_level(shard)?);
-    is_final.then_some(()).ok_or_else(not_final)
+    is_final.then_some(()).ok_or_else(upgrade_not_final_error)
 }
 
 /// Finalizes an upgrade: raises the cluster's level to the one of this release, and returns it.
@@ -240,7 +240,7 @@ fn unfinished_error(lacking: &BTreeMap<NodeId, Option<LevelReport>>) -> Failure 
 }
 
 /// The failure of a request that would make it impossible to undo an upgrade.
-pub fn not_final() -> Failure {
+pub fn upgrade_not_final_error() -> Failure {
     Failure::new(
         Reason::UpgradeUnfinished,
         "the upgrade of this cluster can still be undone, and the earlier release could not read this. Run `holdfast cluster \

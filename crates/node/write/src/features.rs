@@ -8,7 +8,7 @@ use holdfast_types::{
     AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig, SessionRules,
 };
 
-/// The newest of these features that is marked as used.
+/// The newest of the features whose flag is `true`.
 pub fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
     let used = features.into_iter().filter(|(is_used, _)| *is_used);
     used.fold(Feature::Accounts, |newest, (_, feature)| newest.max(feature))

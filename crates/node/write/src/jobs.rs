@@ -18,7 +18,7 @@ use holdfast_types::{Account, Item, RealmNumber};
 use holdfast_wire::status::OutcomeView;
 use tokio::sync::oneshot;
 
-use crate::preparation::Speculation;
+use crate::preparation::SpeculativeEvaluations;
 
 /// The result of a successful request.
 #[derive(Debug, Clone)]
@@ -51,7 +51,7 @@ pub type Answer = Result<Done, Failure>;
 pub(crate) struct Job {
     /// The requests. They become part of the same log entry, in this order.
     pub(crate) requests: Vec<Request>,
-    pub(crate) early: Speculation,
+    pub(crate) early: SpeculativeEvaluations,
     pub(crate) deadline: Deadline,
     pub(crate) progress: Arc<ProposalState>,
     /// The timeline of the call that the requests belong to.

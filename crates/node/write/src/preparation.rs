@@ -42,7 +42,7 @@ impl RowMemory {
 
 /// The speculative evaluations of a job's requests, in request order.
 #[derive(Default)]
-pub(crate) struct Speculation {
+pub(crate) struct SpeculativeEvaluations {
     pub(super) readings: Vec<Reading<EvaluationResult>>,
     memory: Vec<OwnedSemaphorePermit>,
     /// Whether rows were dropped, because there was no memory for them.
@@ -54,11 +54,11 @@ pub(crate) struct Speculation {
 pub(super) async fn evaluate(
     writer: &Writer,
     mut requests: Vec<Request>,
-) -> Result<(Vec<Request>, Speculation), Failure> {
+) -> Result<(Vec<Request>, SpeculativeEvaluations), Failure> {
     stages::enter(Stage::Evaluate);
-    let mut early = Speculation {
+    let mut early = SpeculativeEvaluations {
         readings: requests.iter().map(reading_for).collect(),
-        ..Speculation::default()
+        ..SpeculativeEvaluations::default()
     };
     let (budget, is_bulk) = (&writer.node.budget, is_bulk(&requests));
     for from in (0..requests.len()).step_by(FETCH_BATCH) {
@@ -66,7 +66,7 @@ pub(super) async fn evaluate(
         let mut evaluator = Evaluator::new(&writer.shard, leader_term(&writer.shard)?, Vec::new(), None)?;
         loop {
             let mut state = (evaluator, requests, early);
-            let compute = move |(evaluator, requests, early): &mut (Evaluator, Vec<Request>, Speculation)| {
+            let compute = move |(evaluator, requests, early): &mut (Evaluator, Vec<Request>, SpeculativeEvaluations)| {
                 evaluator.compute(&requests[from..to], &mut early.readings[from..to]);
             };
             if is_bulk {

@@ -81,7 +81,7 @@ pub async fn propose_entry(
     deadline: Deadline,
 ) -> Result<Committed, ProposeError> {
     let log = shard.group.state().stamp;
-    let time = log.era().at(shard.time_after(log).time);
+    let time = log.era().at(shard.steady_time_at(log).time);
     propose_at(shard, body, time, term, deadline).await
 }
 

@@ -150,9 +150,9 @@ impl Controller {
     /// The ratio of this period's latency to the baseline. `None`: there were no requests.
     fn slowdown(&mut self, latencies: &Latencies, is_baseline_period: bool) -> Option<f64> {
         let (mut requests, mut sum) = (0.0, 0.0);
-        // While bulk work runs, baseline samples are rare, so a fast one gets more weight. A slow
-        // one gets less, because the last steps or their compaction may have caused it. So a
-        // lasting rise takes up to two minutes to become the baseline.
+        // While bulk work runs, the baseline latency is rarely sampled, so a low sample gets more
+        // weight. A high sample gets less, because the last bulk steps or their compaction may have
+        // caused it. So a lasting rise takes up to two minutes to become the baseline.
         let (down, up) = if self.busy_periods > 0 {
             (0.5, 0.125)
         } else {
@@ -165,7 +165,8 @@ impl Controller {
                 *baseline += (average - *baseline) * if average < *baseline { down } else { up };
             }
             requests += count;
-            // Requests without a baseline count as slow until a probe has measured them.
+            // A method without a baseline latency counts as slowed down, until a period with
+            // minimal bulk work has measured its baseline.
             sum += count * baseline.map_or(2.0, |baseline| average / baseline);
         }
         (requests > 0.0).then(|| (sum / requests).powi(3))

@@ -14,12 +14,13 @@ use tokio::time::Instant;
 use super::controller::WIDTH_MIN;
 use super::{Budget, PERIOD};
 
-/// From this budget width on, a step may be prepared before it gets its [`Turn`].
+/// Once the budget allows this many concurrent steps, a step may be prepared before it gets its
+/// [`Turn`].
 const PREPARE_AHEAD_WIDTH: f64 = 4.0;
 /// The fraction of the time that long steps get while the node serves requests. Each step of an
 /// erasure compaction deletes many files, and some disks delay syncs after that. A larger fraction
 /// would delay too many requests.
-const LONG_STEPS_WIDTH: f64 = 0.45;
+const LONG_STEPS_TIME_FRACTION: f64 = 0.45;
 /// The most unused time that a lane may accumulate, in seconds. It compensates for late timers.
 const CREDIT_S_MAX: f64 = 0.002;
 
@@ -58,7 +59,8 @@ pub struct Lane {
     width_min: f64,
     /// The upper limit of this lane's width (its concurrency). An idle node ignores the limit.
     width_max: f64,
-    /// The cap on the debt, in seconds. A longer step was blocked, for example by an election.
+    /// The most step time that later steps must pause for (the debt), in seconds. A step that took
+    /// longer was blocked, for example by an election.
     debt_max: f64,
     debt: Mutex<BusyTime>,
     /// Keeps waiting steps in FIFO order.
@@ -79,7 +81,8 @@ impl Lane {
         }
     }
 
-    /// A lane for work that must finish in time, such as an erasure. It has a higher minimum width.
+    /// A throttle for work that must finish in time, such as an erasure. It has a higher minimum
+    /// concurrency.
     pub fn with_deadline() -> Self {
         Lane {
             width_min: 0.2,
@@ -91,8 +94,8 @@ impl Lane {
     /// latency of one period says little about them. They get a fixed fraction of the time.
     pub fn with_long_steps() -> Self {
         Lane {
-            width_min: LONG_STEPS_WIDTH,
-            width_max: LONG_STEPS_WIDTH,
+            width_min: LONG_STEPS_TIME_FRACTION,
+            width_max: LONG_STEPS_TIME_FRACTION,
             debt_max: 60.0,
             ..Lane::deferrable()
         }
@@ -106,7 +109,8 @@ impl Lane {
         }
     }
 
-    /// Updates the debt, then calls `then` with the debt and this lane's width.
+    /// Drains the leaky bucket up to now. Then calls `then` with the step time that is left in it
+    /// (the debt), and with this lane's allowed concurrency.
     fn with_debt<T>(&self, budget: &Budget, then: impl FnOnce(&mut BusyTime, f64) -> T) -> T {
         let (mut width, mut debt) = (budget.width(), self.debt.lock());
         if width.is_finite() {

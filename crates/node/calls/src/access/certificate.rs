@@ -20,7 +20,8 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
         return Ok(());
     };
     let rules = rules::enforced(shard)?;
-    // A pattern could grant roles to an overlong name, and no rule could name it to revoke them.
+    // An overlong caller name could get roles through a wildcard rule, but would be too long for a
+    // rule of its own that revokes them.
     if call.caller.as_str().len() > CALLER_BYTES_MAX
         && rules
             .as_ref()

@@ -119,8 +119,8 @@ impl DisclosurePolicy {
         Ok(())
     }
 
-    /// Reserves allowance for a write, or refuses the write. A later refusal would be too late,
-    /// because the caller must learn what it has changed.
+    /// Reserves one account of the caller's daily limit before a write, or refuses the write. The
+    /// response cannot be withheld afterwards, because the caller must learn what it has changed.
     pub fn reserve_for_write(self, calls: &Calls, call: &Call) -> Result<Option<Reservation>, Failure> {
         let Some(limit) = self.limit else { return Ok(None) };
         let left = calls
@@ -143,8 +143,8 @@ impl DisclosurePolicy {
     }
 }
 
-/// The name whose allowance a call uses. Unauthenticated callers share one, because they can choose
-/// any name.
+/// The caller name whose daily limit of accounts a call counts against. Unauthenticated callers
+/// share one limit, because they can choose any name.
 fn allowance_holder(call: &Call) -> &str {
     match call.caller.as_str() {
         name if !is_verified_name(name) => OTHER_CALLERS,

@@ -18,7 +18,7 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     if let Some(token) = &call.token {
         token.check(shard.node.clock.now())?;
     }
-    // A leader of an earlier release would give this caller the roles of `*`.
+    // A leader of an earlier release would give a token caller the roles of the wildcard rule `*`.
     let until = if !shard.has(Feature::Tokens) {
         "the upgrade is final"
     } else if rules::enforced(shard)?.is_none_or(|rules| rules.value.roles.is_empty()) {

@@ -14,14 +14,14 @@ use tokio::time::Instant;
 use super::{Backups, Problem};
 
 /// The archive is late once its newest entry is this much older than the interval.
-const MARGIN: Duration = Duration::from_secs(30);
+const LATENESS_MARGIN: Duration = Duration::from_secs(30);
 /// The alarm is raised once the archive has been late for this long. A cluster that starts, or
 /// regains its quorum, has an old archive and needs a moment to continue it.
-const GRACE: Duration = Duration::from_secs(30);
+const ALARM_DELAY: Duration = Duration::from_secs(30);
 
 /// Records whether the archive is late. Called every second.
 pub(super) fn track_lateness(backups: &Backups, interval: Duration) {
-    let is_late = backups.backlog_age().is_some_and(|age| age > interval + MARGIN);
+    let is_late = backups.backlog_age().is_some_and(|age| age > interval + LATENESS_MARGIN);
     let mut state = backups.archive.lock();
     state.late_since = is_late.then(|| state.late_since.unwrap_or_else(Instant::now));
 }
@@ -36,7 +36,7 @@ pub(super) fn track_restorability(backups: &Backups, needs_backup: bool) {
 pub fn condition(backups: &Backups) -> Option<Condition> {
     let state = backups.archive.lock();
     let mut found = Vec::new();
-    if state.late_since.is_some_and(|since| since.elapsed() >= GRACE) {
+    if state.late_since.is_some_and(|since| since.elapsed() >= ALARM_DELAY) {
         let until = state.newest.as_ref().map(|file| time_text(file.time));
         let until = until.map_or("nothing of the log is archived".into(), |until| {
             format!("the log is archived only until {until}")
@@ -51,7 +51,7 @@ pub fn condition(backups: &Backups) -> Option<Condition> {
     }
     if state
         .unrestorable_since
-        .is_some_and(|since| since.elapsed() >= GRACE)
+        .is_some_and(|since| since.elapsed() >= ALARM_DELAY)
     {
         found.push(
             "the archived log cannot be restored until the next full backup is complete; until then, new writes \

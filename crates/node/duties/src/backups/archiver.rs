@@ -26,7 +26,7 @@ const INTERVALS_BEFORE_A_GAP: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long this node waits to catch up, if the archive is ahead of it.
 const BARRIER_WAIT: Duration = Duration::from_secs(2);
-/// How long the archive of a new cluster waits for its ledger.
+/// How long a new cluster delays log archiving until its erasure ledger exists.
 const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Archives the log when it is this node's turn.
@@ -83,8 +83,8 @@ struct Archiver<'c> {
     log: AppliedLog,
     archive: LogArchive,
     place: Place,
-    /// Whether the archive was compared with this node's log. Once is enough, because a node gets
-    /// another history only at a start.
+    /// Whether the archive was compared with this node's log. Once is enough, because only a
+    /// restart can replace this node's log with a different one.
     is_same_history: bool,
     /// The file with the newest archived entry.
     end: Option<LogFile>,
@@ -131,8 +131,9 @@ impl<'c> Archiver<'c> {
         Ok(newest.is_some_and(|end| end.last >= index))
     }
 
-    /// Waits for the leader to create the ledger first. A restore that finds a reserved cluster id
-    /// without a ledger assumes that the ledger is lost.
+    /// Waits for the leader to create the erasure ledger in the backup location. If a restore finds
+    /// the location reserved for this cluster but without a ledger, it assumes that the ledger is
+    /// lost.
     async fn await_ledger(&self, at_most: Duration) {
         let (shard, began) = (&self.backups.shard, Instant::now());
         let is_awaited = || {
@@ -235,8 +236,9 @@ impl<'c> Archiver<'c> {
         Ok(true)
     }
 
-    /// Checks that the last archived entry is the one in this node's log. Terms do not prove that:
-    /// another history has the same ones. `false`: this node cannot tell yet.
+    /// Checks that the last archived entry is the one in this node's log. Equal Raft terms do not
+    /// prove that, because the log of another cluster has the same term numbers. `false`: this node
+    /// cannot tell yet.
     async fn compare_last_entry(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
         let group = &self.backups.shard.group;
         if group.applied_index() < end.last {
@@ -339,8 +341,8 @@ impl<'c> Archiver<'c> {
                 // The file ends at the last entry whose digest is known. A restore compares the
                 // restored state with that digest.
                 Some((index, _)) => part.end_at(index),
-                // Digests are noted every second. So a full file without one has only entries from
-                // before this node started.
+                // This node records a state digest every second. So if a full archive file has no
+                // digest, all its entries are from before this node started.
                 None if has_more => {}
                 None => break,
             }

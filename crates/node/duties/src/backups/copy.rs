@@ -37,7 +37,7 @@ pub(super) struct BackupCopier<'c> {
     place: &'c Place,
     /// The interval of the heartbeats that show other nodes that the backup is in progress.
     tick: Duration,
-    /// Whether the engine may have the view of an interrupted backup.
+    /// Whether the engine may still have the snapshot of an interrupted backup.
     pub(super) may_resume: bool,
     /// Whether the engine has released the view during the last attempt. The next attempt then
     /// reads an ordinary view, which needs less disk space.
@@ -88,9 +88,9 @@ impl<'c> BackupCopier<'c> {
         schedule: &mut Schedule<'_>,
         key: Option<&Key>,
     ) -> Result<Option<Manifest>, Problem> {
-        // Each attempt opens the view, so the engine would keep it for as long as the backup
-        // location fails. The view has accounts that were purged since, so it is released in the
-        // end.
+        // Each attempt reopens the backup's snapshot, so the engine would keep it for as long as
+        // the backup location fails. But the snapshot still has accounts that were purged since. So
+        // it is released after too long without progress.
         if self.progressed.elapsed() >= IDLE_MAX {
             self.release_view().await;
             return Ok(None);
@@ -99,7 +99,7 @@ impl<'c> BackupCopier<'c> {
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
             let (newest, unfinished) = schedule.newest(self.backup_time()).await?;
-            let next = schedule.next_after(newest, key, [self.backup_time(); 2]).await?;
+            let next = schedule.next_backup_after(newest, key, [self.backup_time(); 2]).await?;
             track_restorability(self.backups, next.is_needed_by_archive());
             for name in unfinished {
                 let progress = self.place.fail_fast().progress(&name, key).await?;

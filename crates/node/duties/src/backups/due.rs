@@ -15,11 +15,11 @@ use holdfast_types::Millis;
 use tokio::time::Instant;
 
 /// Number of headers of log files that are read at the same time.
-const READS: usize = 16;
+const CONCURRENT_HEADER_READS: usize = 16;
 /// The progress of checking the archived log is stored after this many files.
 const EXAMINED_FILES: usize = if cfg!(test) { 2 } else { sizes::EXAMINED_FILES };
 /// A backup that is further in the future than this was made while the clocks were wrong.
-const AHEAD_MS_MAX: u64 = 300_000;
+const FUTURE_BACKUP_MS_MAX: u64 = 300_000;
 /// How often all files of the log archive are listed, to find lost ones.
 const RELIST_PAUSE: Duration = Duration::from_secs(86_400);
 
@@ -48,7 +48,8 @@ pub(super) enum DueReason {
 }
 
 impl NextBackup {
-    /// Whether the newest archived entries cannot be restored until that backup is complete.
+    /// Whether the newest archived entries cannot be restored until the next full backup is
+    /// complete.
     pub(super) fn is_needed_by_archive(&self) -> bool {
         matches!(self, NextBackup::Due(why) | NextBackup::InProgress(why) if matches!(why, DueReason::First | DueReason::Gap))
     }
@@ -99,10 +100,11 @@ impl<'p> Schedule<'p> {
     }
 
     /// The newest complete backup of the cluster, and the names of the incomplete ones after it,
-    /// the newest first. One with a name from a wrong future would hide all others until then.
+    /// the newest first. Backups that a wrong clock has dated in the future are skipped, because
+    /// they would count as the newest until that date.
     pub(super) async fn newest(&self, now: Millis) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
         let mut unfinished = Vec::new();
-        let latest = scheduled_name(now.plus(AHEAD_MS_MAX));
+        let latest = scheduled_name(now.plus(FUTURE_BACKUP_MS_MAX));
         let names = self.place.scheduled().await?.into_iter().rev();
         for name in names.skip_while(|name| *name > latest) {
             match self.place.manifest(&name).await {
@@ -119,27 +121,29 @@ impl<'p> Schedule<'p> {
         Ok((None, unfinished))
     }
 
-    /// Checks the backup location. `sure` is `now` without unconfirmed clock leaps.
+    /// Finds out from the backup location whether a full backup is due. `sure` is `now` minus the
+    /// clock jumps that are not confirmed yet.
     pub(super) async fn next_backup(
         &mut self,
         key: Option<&Key>,
         now: Millis,
         sure: Millis,
     ) -> Result<NextBackup, BackupError> {
-        // If this check fails, the writer may not reach the location either. So the wait restarts.
+        // If this check fails, the node that writes an incomplete backup may not reach the location
+        // either. So a failure restarts the timeout for that backup's heartbeat.
         let watched = self.watched.take();
         let (newest, unfinished) = self.newest(now).await?;
-        let next = self.next_after(newest, key, [now, sure]).await?;
+        let next = self.next_backup_after(newest, key, [now, sure]).await?;
         // Older incomplete backups were abandoned when the newest one began.
         if let (NextBackup::Due(why), Some(name)) = (&next, unfinished.into_iter().next())
-            && self.may_be_running(name, watched, key).await?
+            && self.backup_may_be_running(name, watched, key).await?
         {
             return Ok(NextBackup::InProgress(*why));
         }
         Ok(next)
     }
 
-    async fn may_be_running(
+    async fn backup_may_be_running(
         &mut self,
         name: String,
         watched: Option<WatchedBackup>,
@@ -177,7 +181,7 @@ impl<'p> Schedule<'p> {
     }
 
     /// Whether the newest complete backup makes another one due. Incomplete backups do not count.
-    pub(super) async fn next_after(
+    pub(super) async fn next_backup_after(
         &mut self,
         newest: Option<Manifest>,
         key: Option<&Key>,
@@ -190,7 +194,7 @@ impl<'p> Schedule<'p> {
         // Ignore unconfirmed clock jumps here. A backup that only such a jump made due would get a
         // name with the date from before the jump.
         let is_recent = |time: Millis| {
-            let is_at = |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(AHEAD_MS_MAX);
+            let is_at = |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_BACKUP_MS_MAX);
             times.iter().any(is_at)
         };
         if !shard.time().is_some_and(is_recent) {
@@ -203,7 +207,8 @@ impl<'p> Schedule<'p> {
         Ok(why.map_or_else(|| NextBackup::After(Box::new(newest)), NextBackup::Due))
     }
 
-    /// Why the archived log after this backup, whose last entry is `index`, calls for another one.
+    /// Checks the log that was archived after this backup, whose last entry is `index`. Returns the
+    /// reason if that log makes a new full backup necessary.
     async fn examine_log(
         &mut self,
         backup: &str,
@@ -253,7 +258,7 @@ impl<'p> Schedule<'p> {
         for files in files.chunks(EXAMINED_FILES) {
             let reads = files.iter().cloned();
             let reads = reads.map(|file| async move { archive.encryption(&file).await });
-            let found: Result<Vec<_>, _> = stream::iter(reads).buffered(READS).boxed().try_collect().await;
+            let found: Result<Vec<_>, _> = stream::iter(reads).buffered(CONCURRENT_HEADER_READS).boxed().try_collect().await;
             match found {
                 Ok(found) if found.iter().all(|found| Encryption::is_with(found.as_ref(), key)) => {}
                 Ok(_) => return Ok(Some(DueReason::Key)),
@@ -379,7 +384,7 @@ mod tests {
         let manifest = manifest(&new);
         let mut schedule = Schedule::new(&place, "1", DAY_MS, Duration::ZERO);
         let mut why = async |key| match schedule
-            .next_after(Some(manifest.clone()), key, [NOW; 2])
+            .next_backup_after(Some(manifest.clone()), key, [NOW; 2])
             .await
             .unwrap()
         {

@@ -31,9 +31,9 @@ const MISSED_HEARTBEATS_MAX: u32 = 4;
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// The interval between two deletions of expired backups, unless there is a new backup. If full
 /// backups are rare, the one before the last expires long before the next is made.
-const DELETE: Duration = Duration::from_secs(86_400);
+const DELETION_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The pause before a failed backup is retried.
-const RETRY: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// How long the cluster may take to record a backup.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -60,8 +60,8 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
         copier: BackupCopier::new(&backups, section, &place, tick),
         deleted: None,
     };
-    // When to check next whether a backup is due. A key with another fingerprint causes a check at
-    // once.
+    // When to check next whether a backup is due, and the fingerprint of the backup key. If the key
+    // changes, the check runs at once.
     let mut planned: Option<(Instant, Option<String>)> = None;
     tokio::time::sleep(TICK_INTERVAL_MAX - tick).await;
     loop {
@@ -91,7 +91,7 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
         if matches!(checked, Err(Problem::Interrupted)) {
             continue;
         }
-        planned = Some((Instant::now() + *checked.as_ref().unwrap_or(&RETRY), fingerprint));
+        planned = Some((Instant::now() + *checked.as_ref().unwrap_or(&RETRY_PAUSE), fingerprint));
         backups.archive.lock().full_problem = checked.err().map(|problem| problem.to_string());
     }
 }
@@ -146,7 +146,7 @@ impl BackupMaker<'_> {
             }
         };
         record_backup(&self.backups.calls, &newest).await;
-        if self.section.keep_days > 0 && self.deleted.is_none_or(|deleted| deleted.elapsed() >= DELETE) {
+        if self.section.keep_days > 0 && self.deleted.is_none_or(|deleted| deleted.elapsed() >= DELETION_INTERVAL) {
             let problem = self.delete_expired().await;
             self.deleted = problem.is_none().then(Instant::now);
             self.backups.archive.lock().deletion_problem = problem;

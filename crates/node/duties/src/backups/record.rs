@@ -9,7 +9,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_storage::schema::backup::{self as row, Backup};
 use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::convert::{members, time};
@@ -33,7 +33,7 @@ impl OnLeader<Backups> for v1::RecordBackupRequest {
         };
         let change = calls
             .writer
-            .change("the record of the newest backup", Basis::Applied, |view| {
+            .change("the record of the newest backup", ReadFreshness::Applied, |view| {
                 // A backup time in the future would hide all later backups.
                 let log_clock = calls.shard.group.state().stamp.millis();
                 if backup.state_time > log_clock {

@@ -7,13 +7,14 @@
 
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
 
-use super::{CHANGES_PER_ENTRY, ENTRIES_MAX};
+use super::{CHANGES_PER_ENTRY, URGENT_LOG_ENTRIES_MAX};
 
 /// How many items are removed for each one written. The surplus covers the pauses between rounds.
 const REMOVALS_PER_WRITE: usize = 2;
 /// The most cleanups in an urgent step. This bounds its memory.
-const CLEANUPS_MAX: usize = ENTRIES_MAX * CHANGES_PER_ENTRY;
-/// The cap on the debt. It bounds the time for which clients are slowed down after a long wait.
+const CLEANUPS_MAX: usize = URGENT_LOG_ENTRIES_MAX * CHANGES_PER_ENTRY;
+/// The cap on the number of items that cleanup must catch up on. It bounds the time for which
+/// clients are slowed down after a long wait.
 const DEBT_MAX: usize = 100_000;
 
 /// Computes the size of the next cleanup step.
@@ -25,8 +26,9 @@ pub(super) struct CleanupPacer {
     /// The number of cleanups in the last step, and the number of items that they removed.
     cleanups: usize,
     items: usize,
-    /// The most log entries that a deadline gets in the next step. This follows the writes
-    /// during the last step. If the whole debt were paid at once, logins would wait.
+    /// The most log entries that one scheduled cleanup gets in the next step. It depends on how
+    /// many items were written during the last step. If the whole backlog were removed at once,
+    /// logins would have to wait.
     pub(super) entries: usize,
 }
 
@@ -41,7 +43,8 @@ impl CleanupPacer {
         }
     }
 
-    /// Begins a step, and returns how many cleanups are urgent. `None`: a normal step keeps up.
+    /// Begins a step, and returns how many cleanups must run unthrottled to keep up with the
+    /// writes. `None`: a throttled step is enough.
     pub(super) fn begin_step(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
         let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_WRITE));
@@ -49,7 +52,7 @@ impl CleanupPacer {
         self.entries = more
             .div_ceil(STEP_ITEMS_MAX)
             .min(2 * self.entries)
-            .clamp(1, ENTRIES_MAX);
+            .clamp(1, URGENT_LOG_ENTRIES_MAX);
         let cleanups = (self.owed * self.cleanups).div_ceil(self.items);
         // Steps grow gradually. Otherwise a long wait would be followed by a step that blocks all
         // writes.

@@ -15,7 +15,7 @@ use holdfast_storage::schema::session::{DueSession, due_until};
 use holdfast_wire::status::Reason;
 
 use super::pace::CleanupPacer;
-use super::{CHANGES_PER_ENTRY, ENTRIES_MAX};
+use super::{CHANGES_PER_ENTRY, URGENT_LOG_ENTRIES_MAX};
 use crate::runner::{Task, is_temporary};
 use crate::{PROPOSAL_TIMEOUT, item_cleanup};
 
@@ -42,7 +42,7 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
         let batches = stream::iter(entries).map(|requests| expire_batch(calls, task, requests));
         budget::urgent_if(
             urgent.is_some(),
-            batches.buffered(ENTRIES_MAX).try_collect::<()>(),
+            batches.buffered(URGENT_LOG_ENTRIES_MAX).try_collect::<()>(),
         )
         .await?;
         pace.end_step(due.len(), due.len());

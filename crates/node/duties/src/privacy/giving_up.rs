@@ -26,10 +26,10 @@ pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure>
         return Ok(stored.value.generation);
     }
     let not_lost = |why| Failure::new(Reason::SecretsNotLost, format!("nothing was given up: {why}"));
-    require_lost_here(shard, &stored.value, lost_root_key)
+    require_key_lost_on_this_node(shard, &stored.value, lost_root_key)
         .await
         .map_err(not_lost)?;
-    require_lost_elsewhere(shard).await.map_err(not_lost)?;
+    require_key_lost_on_other_nodes(shard).await.map_err(not_lost)?;
     let root = shard.keys.root().map_err(key_error)?;
     let receipt_key = shard.keys.new_receipt_key();
     let wrapped = root.wrap(&[receipt_key.seed().clone(), DataKey::random()]).await;
@@ -39,7 +39,7 @@ pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure>
 }
 
 /// Fails with an explanation if this node may still be able to decrypt the secrets.
-async fn require_lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<(), String> {
+async fn require_key_lost_on_this_node(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<(), String> {
     if stored.keys.is_empty() {
         return Err("the secrets are not sealed".into());
     }
@@ -52,7 +52,8 @@ async fn require_lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) ->
     if !shard.keys.is_locked(stored) {
         return Err(format!("the leader has the keys; {ROTATE_HINT}"));
     }
-    // Wrapping the new keys tests the current root key's source. Nothing tests the previous one's.
+    // Wrapping the new keys will prove that the source of the current root key works. Nothing
+    // proves that for the previous root key, which may only be unreachable and not lost.
     if shard.node.config.previous_root_key.is_some() {
         return Err(
             "the leader's [previous_root_key] may only need a new token or path; fix it, or remove it".into(),
@@ -73,7 +74,7 @@ async fn require_lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) ->
 }
 
 /// Fails with an explanation if another member may still be able to decrypt the secrets.
-async fn require_lost_elsewhere(shard: &Shard) -> Result<(), String> {
+async fn require_key_lost_on_other_nodes(shard: &Shard) -> Result<(), String> {
     for other in overviews::of_others(shard, Deadline::after(Duration::from_secs(3)), false).await {
         let id = other.node_id;
         match other.status.and_then(|status| status.privacy) {

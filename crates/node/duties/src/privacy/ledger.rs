@@ -21,9 +21,9 @@ use crate::backups::read_key;
 
 /// The longest pause before a failed copy of the ledger is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// The backups are checked for erased data once in this many ledger intervals. They are also
-/// checked after an erasure compaction, and after a repair of the ledger.
-const INTERVALS_PER_CHECK: u32 = 20;
+/// The backups are checked for erased data once in this many periods of copying the erasure ledger.
+/// They are also checked after an erasure compaction, and after a repair of the ledger.
+const LEDGER_INTERVALS_PER_BACKUP_CHECK: u32 = 20;
 
 /// Copies the ledger periodically while this node leads, if a backup location is configured for it.
 pub async fn run(privacy: Arc<Privacy>) {
@@ -86,7 +86,7 @@ pub async fn run(privacy: Arc<Privacy>) {
         }
         if config.backup.is_some()
             && stages.clean > 0
-            && is_due(examined, stages.clean, interval * INTERVALS_PER_CHECK)
+            && is_due(examined, stages.clean, interval * LEDGER_INTERVALS_PER_BACKUP_CHECK)
         {
             examined = Some((Instant::now(), stages.clean));
             let why = mark_erasures_final(&privacy, place, &stages).await.err();
@@ -138,7 +138,8 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
             stages.recorded = stages.recorded.max(last);
             stages.is_kept |= has_level;
         } else if let Some(lost) = copier.first_lost() {
-            // No erasure receipt may call the lost entries recorded until they are copied again.
+            // The backup location has lost ledger entries. Erasure receipts must not report them as
+            // recorded until they are copied again.
             stages.recorded = stages.recorded.min(lost - 1);
         }
     });
@@ -203,8 +204,9 @@ async fn check_related_clusters(
     Ok(())
 }
 
-/// Marks clean erasures as final once the backup location has no data from before their compaction
-/// order. Reverts that if older data has appeared there.
+/// Marks erasures as final once all members have compacted them, and the backup location has no
+/// data from before that compaction was requested. Reverts the mark if older data has appeared
+/// there.
 async fn mark_erasures_final(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
     let cluster_id = privacy.shard.node.cluster_id().to_string();
     let found = OldestData::read(place, &cluster_id)

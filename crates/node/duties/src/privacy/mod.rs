@@ -27,7 +27,7 @@ use holdfast_node_base::metric_definitions::{ERASURE_UNCLEAN_SECONDS, SECRETS_SE
 use holdfast_node_members::overviews;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::Writer;
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{self, ledger::Stages};
 use holdfast_types::{Feature, Millis};
@@ -111,7 +111,7 @@ impl Privacy {
             leader_obstacles: self.obstacles().into_values().collect(),
             oldest_unclean_time: self.oldest_unclean_erasure().map(time::timestamp),
             key_generation: keys.generation,
-            key_problem: keys.concern().unwrap_or_default(),
+            key_problem: keys.most_urgent_warning().unwrap_or_default(),
             keys_in_memory: self.shard.read_applied(schema::keys::read).is_ok_and(|stored| {
                 !stored.value.keys.is_empty() && !self.shard.keys.is_locked(&stored.value)
             }),
@@ -194,7 +194,7 @@ impl Privacy {
             .map(|stored| stored.value)
             .unwrap_or_default();
         metrics::gauge!(SECRETS_SEALED).set(f64::from(u8::from(stored.resealed)));
-        if let Some(why) = self.shard.keys.progress().concern() {
+        if let Some(why) = self.shard.keys.progress().most_urgent_warning() {
             raise(v1::AlarmKind::RootKeyUnavailable, why);
         }
         if stored.keys.is_empty()
@@ -219,7 +219,7 @@ impl Privacy {
 
 /// Updates the stored stages of erasures. Returns the log index of the updated state.
 pub async fn advance(writer: &Writer, change: impl Fn(&mut Stages)) -> Result<u64, Failure> {
-    let changed = writer.change("the stages of erasures", Basis::Applied, |view| {
+    let changed = writer.change("the stages of erasures", ReadFreshness::Applied, |view| {
         let mut stages =
             schema::ledger::stages(&**view).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
         let before = stages.value.clone();

@@ -19,7 +19,7 @@ use holdfast_storage::schema::{self, Record, RowView};
 use holdfast_types::{AccountId, Feature, Millis, Realm, RealmNumber, Retention};
 
 use crate::runner::{ScanStep, StepInput, Task};
-use crate::{all_realms, item_cleanup, ratio_before};
+use crate::{all_realms, item_cleanup, fraction_of_accounts_before};
 
 const DAY_MS: u64 = 86_400_000;
 /// The most accounts that a step examines, and the most that it changes.
@@ -133,7 +133,7 @@ fn next_step(
     )?;
     progress.is_behind &= has_backlog;
     let last = AccountId::new(&progress.last_account).ok();
-    let ratio = last.as_ref().map_or(1.0, |last| ratio_before(&realm.value, last));
+    let ratio = last.as_ref().map_or(1.0, |last| fraction_of_accounts_before(&realm.value, last));
     // The write is skipped only if nothing but the position differs from the stored row.
     row.value.last_account.clone_from(&progress.last_account);
     if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
@@ -170,7 +170,8 @@ fn begin_scan(progress: &mut Retaining, day: u64, revision: u64) {
 
 /// Moves the scan back to an earlier position, and keeps the daily counts.
 fn rewind_scan(progress: &mut Retaining, position: String) {
-    // With the current revision, an empty position would mean that the scan is complete.
+    // An empty position together with the realm's current revision would mean that the scan is
+    // complete, not that it starts over.
     if position.is_empty() {
         progress.revision = 0;
     }

@@ -64,10 +64,11 @@ pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Fail
     };
     let ordered = advance(&privacy.writer, |stages| {
         if stages.order().number < number {
-            // The last finalized compaction order is kept, to detect older backups that reappear.
+            // The last compaction request whose erasures are final is kept, to detect older backups
+            // that reappear.
             stages.orders.retain(|earlier| earlier.number >= stages.settled);
-            // Drop a compaction order if there are too many. Its erasures become final with those
-            // of the new order.
+            // If too many compaction requests are stored, drop one. Its erasures then become final
+            // together with those of the new request.
             if stages.orders.len() >= COMPACTION_ORDERS_MAX {
                 stages.orders.pop();
             }
@@ -84,7 +85,7 @@ pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Fail
 }
 
 /// Marks erasures as clean once all members have finished their compaction.
-pub async fn confirm_clean(privacy: &Privacy) -> Result<(), Failure> {
+pub async fn mark_compacted_erasures(privacy: &Privacy) -> Result<(), Failure> {
     let stages = privacy.stages()?;
     let ordered = stages.order().number;
     if ordered <= stages.clean {

@@ -123,7 +123,7 @@ pub async fn start(
     let health = Health::default();
     let Servers { public, mut internal } = serve(&observer, listeners, &health);
     internal.push(tokio::spawn(stop_when_fatal(observer.node.clone())));
-    Box::pin(stopping::withdraw_first(&observer.shard)).await;
+    Box::pin(stopping::withdraw_stop_record_at_start(&observer.shard)).await;
     Box::pin(holdfast_node_duties::fence::check_at_start(&observer.shard)).await;
     let mut background = holdfast_node_background::start(&observer, &health);
     if let Err(error) = Box::pin(bootstrap::try_at_start(&observer.shard)).await {

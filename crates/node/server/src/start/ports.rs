@@ -93,13 +93,13 @@ pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Hea
         .add_service(public!(LifecycleServiceServer))
         .add_service(public!(NodeServiceServer))
         .add_service(public!(PrivacyServiceServer));
-    let client = transport::with_standard(client, health);
+    let client = transport::with_health_and_reflection(client, health);
     let admin = transport::public_server(bytes)
         .add_service(public!(AccessServiceServer))
         .add_service(public!(ClusterServiceServer))
         .add_service(public!(PrivacyAdminServiceServer))
         .add_service(public!(RealmServiceServer));
-    let admin = transport::with_standard(admin, health);
+    let admin = transport::with_health_and_reflection(admin, health);
     let peer = transport::peer_server()
         .add_service(transport::only_peers(observer.shard.group.peer_service(), tls))
         .add_service(transport::only_peers(forward, tls));

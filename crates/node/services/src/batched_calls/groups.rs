@@ -63,7 +63,7 @@ pub(super) fn start_groups<'b, M: PointRead + prost::Name>(
             groups.len() - 1
         });
         let group = &mut groups[at];
-        group.timeouts = group.timeouts_with(call.timeout);
+        group.timeouts = group.timeout_range_including(call.timeout);
         group.indexes.push(call.index);
         group.traces.push(call.trace);
         group.messages.push(message);
@@ -84,12 +84,12 @@ impl<M: PointRead> Group<M> {
         }
     }
 
-    fn timeouts_with(&self, timeout: Duration) -> (Duration, Duration) {
+    fn timeout_range_including(&self, timeout: Duration) -> (Duration, Duration) {
         (self.timeouts.0.min(timeout), self.timeouts.1.max(timeout))
     }
 
     fn accepts(&self, common: &GroupKey, timeout: Duration) -> bool {
-        let (shortest, longest) = self.timeouts_with(timeout);
+        let (shortest, longest) = self.timeout_range_including(timeout);
         let is_alike = self.common == *common
             || (planted!("frame-mixes-consistencies") && self.common.realm == common.realm);
         is_alike && (longest - shortest) * TIMEOUT_DIVISOR <= longest

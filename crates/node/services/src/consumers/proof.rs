@@ -30,7 +30,7 @@ pub(super) struct ProvenProgress {
 pub(super) enum MissedPurge {
     /// The consumer missed the purge with this timestamp.
     Purge(Stamp),
-    /// The consumer missed the purges of any accounts of its realm that a restore has lost.
+    /// A restore may have lost accounts of the consumer's realm, and no purge was sent for them.
     LostAccounts,
 }
 

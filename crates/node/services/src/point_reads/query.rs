@@ -58,7 +58,8 @@ pub(crate) trait Query: Send + Sync {
     /// must have no side effects.
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError>;
 
-    /// Builds the response, and may cache it if `warm` has the footprint of its rows.
+    /// Builds the response. It may be cached if `warm` is set, which tells the rows that it depends
+    /// on.
     fn finish(
         &self,
         rows: Self::Rows,

@@ -18,8 +18,8 @@ use holdfast_types::{
 use holdfast_wire::convert::accounts::{account_name, realm_name};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
-const REMAINS_OF_ACCOUNT: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
-const REMAINS_OF_REALM: &str = "the realm's name, the ids of its accounts, and who changed which fields when";
+const KEPT_AFTER_ACCOUNT_PURGE_TEXT: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
+const KEPT_AFTER_REALM_PURGE_TEXT: &str = "the realm's name, the ids of its accounts, and who changed which fields when";
 const ROLES: &[Role] = &[Role::Support];
 
 /// The purged account or realm that a receipt is about.
@@ -95,7 +95,7 @@ impl SubjectLookup<'_> {
                 ("realm", realm_name(self.realm)),
                 ("a later realm has this name", is_reused.into()),
             ],
-            remains: REMAINS_OF_REALM,
+            remains: KEPT_AFTER_REALM_PURGE_TEXT,
         })
     }
 
@@ -123,7 +123,7 @@ impl SubjectLookup<'_> {
                     purge_time: Millis(former.purge_time_ms),
                     merge_time: None,
                     lines: [("account", name), ("purged as", purged_as)],
-                    remains: REMAINS_OF_ACCOUNT,
+                    remains: KEPT_AFTER_ACCOUNT_PURGE_TEXT,
                 });
             }
             if !is_complete {
@@ -170,7 +170,7 @@ impl SubjectLookup<'_> {
                 ("account", account_name(self.realm, id)),
                 ("purged as", account_name(self.realm, &person.id)),
             ],
-            remains: REMAINS_OF_ACCOUNT,
+            remains: KEPT_AFTER_ACCOUNT_PURGE_TEXT,
         })
     }
 }

@@ -23,7 +23,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::realms;
-use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::change::{ReadFreshness, Decision};
 use holdfast_node_write::{feature_level, proposal};
 use holdfast_storage::schema::import::{self as row, ImportProgress, ImportSegment};
 use holdfast_types::{Feature, Millis, RequestId};
@@ -62,7 +62,7 @@ impl OnLeader<Streams> for ImportCheckpoint {
         }
         let change = calls
             .writer
-            .change("the position of this import", Basis::Applied, |view| {
+            .change("the position of this import", ReadFreshness::Applied, |view| {
                 let realm = &realms::by_name(&calls.shard, view, &options.realm)?.value;
                 let found = row::read(&**view, realm, options.import_id, &call.caller);
                 let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
@@ -128,9 +128,10 @@ fn after_checkpoint(
         .iter()
         .rev()
         .find(|segment| segment.from_index <= progress.resume_after_index + 1);
-    // A segment in use is replaced at three quarters of the window, although items above the
-    // position may have been tried in it. A slow import may have most of its reserved items still
-    // ahead, and their request IDs must not expire.
+    // A segment (a range of items whose request IDs share a creation time) is replaced once its age
+    // is three quarters of the request window, even if its unfinished items have been tried. A slow
+    // import may have most of its reserved items still ahead, and their request IDs must not
+    // expire.
     let from_index = if age_ms(in_use) >= window_ms / 4 * 3 {
         Some(progress.resume_after_index + 1)
     } else if age_ms(progress.segments.last()) >= window_ms / 2 {

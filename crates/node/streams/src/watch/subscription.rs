@@ -93,7 +93,8 @@ impl Subscription {
             bytes: 0,
             complete: Millis(0),
         });
-        // A resumed snapshot may have a narrower filter than its first stream.
+        // A stream that resumes a snapshot may have a narrower filter than the stream that began
+        // it, and may therefore miss purges.
         let lacks_earlier_purges = match feed.position.accounts.is_complete() {
             true => cursor.is_none(),
             false => !feed.shows_tombstones() && feed.purges_after.millis() == Millis(0),

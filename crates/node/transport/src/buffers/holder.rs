@@ -39,7 +39,7 @@ impl Size {
 }
 
 /// The request or the response of one call, as a consumer of pool memory.
-pub(super) struct Holder {
+pub(super) struct MemoryHolder {
     pub(super) buffers: Arc<ConnectionBuffers>,
     pub(super) began: Instant,
     meter: Mutex<TransferProgress>,
@@ -77,10 +77,10 @@ impl TransferProgress {
     }
 }
 
-impl Holder {
+impl MemoryHolder {
     pub(super) fn new(buffers: &Arc<ConnectionBuffers>) -> Arc<Self> {
         let began = Instant::now();
-        let holder = Arc::new(Holder {
+        let holder = Arc::new(MemoryHolder {
             buffers: buffers.clone(),
             began,
             meter: Mutex::new(TransferProgress {
@@ -99,7 +99,7 @@ impl Holder {
         self.meter.lock().bytes
     }
 
-    /// How long the caller has made no progress, if the holder has stalled.
+    /// How long the caller has made no progress, if this request or response has stalled.
     pub(super) fn stalled_for(&self, now: Instant) -> Option<Duration> {
         let meter = self.meter.lock();
         let idle = now.saturating_duration_since(meter.progressed);
@@ -130,8 +130,8 @@ impl Holder {
         }
     }
 
-    /// Evicts the holder by dropping its content, unless its own task is using it. Returns whether
-    /// it did.
+    /// Evicts this request or response by dropping its content, unless its own task is using it.
+    /// Returns whether it did.
     pub(super) fn evict(&self) -> bool {
         let Some(content) = self.content.try_lock().and_then(|mut content| content.take()) else {
             return false;
@@ -149,14 +149,14 @@ impl Holder {
     }
 }
 
-/// Bytes charged to a holder and its pool, until this is dropped.
+/// Bytes charged to a request or response and to its port's memory pool, until this is dropped.
 pub struct Charge {
-    pub(super) holder: Arc<Holder>,
+    pub(super) holder: Arc<MemoryHolder>,
     bytes: usize,
 }
 
 impl Charge {
-    pub(super) fn new(holder: &Arc<Holder>) -> Self {
+    pub(super) fn new(holder: &Arc<MemoryHolder>) -> Self {
         Charge {
             holder: holder.clone(),
             bytes: 0,

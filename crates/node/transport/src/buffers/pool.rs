@@ -24,16 +24,16 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::header_limit::HeaderLimit;
-use super::holder::{Holder, Size};
+use super::holder::{MemoryHolder, Size};
 
 /// After eviction has failed to make room, newer calls are refused for this long without another
-/// attempt, because each attempt scans all holders.
+/// attempt, because each attempt scans all requests and responses.
 const EVICTION_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The memory for the requests and responses of one port.
 pub(crate) struct Pool {
     port: &'static str,
-    /// The size of the pool. Small holders may use a reserve of another quarter.
+    /// The size of the pool. Small requests and responses may use a reserve of another quarter.
     pub(super) bytes_max: usize,
     bytes: AtomicUsize,
     connections: WeakList<ConnectionBuffers>,
@@ -83,7 +83,7 @@ impl Pool {
     }
 
     /// Makes room for the bytes that `asker` has just added. Returns whether they fit.
-    pub(super) fn make_room(&self, asker: &Holder, size: Size) -> bool {
+    pub(super) fn make_room(&self, asker: &MemoryHolder, size: Size) -> bool {
         let limit = match size {
             Size::Small => self.bytes_max + self.bytes_max / 4,
             Size::Large => self.bytes_max,
@@ -101,7 +101,7 @@ impl Pool {
         fits
     }
 
-    fn evict_for(&self, asker: &Holder, mut limit: usize, now: Instant) -> bool {
+    fn evict_for(&self, asker: &MemoryHolder, mut limit: usize, now: Instant) -> bool {
         let (mut open, mut large) = (Vec::new(), Vec::new());
         for connection in self.connections.all() {
             let holders = connection.holders.all();
@@ -119,7 +119,7 @@ impl Pool {
             open.push((connection, holders));
         }
 
-        let cost = |holder: &Holder| Some(holder.stalled_for(now)?.as_millis() * holder.bytes() as u128);
+        let cost = |holder: &MemoryHolder| Some(holder.stalled_for(now)?.as_millis() * holder.bytes() as u128);
         large.sort_by_cached_key(|holder| Reverse(cost(holder)));
         let stalled = large.iter().filter(|holder| holder.stalled_for(now).is_some());
         if self.evict(stalled, limit) {
@@ -135,8 +135,8 @@ impl Pool {
         )
     }
 
-    /// Evicts holders until the pool is within `limit`. Returns whether it is.
-    fn evict<'h>(&self, mut holders: impl Iterator<Item = &'h Arc<Holder>>, limit: usize) -> bool {
+    /// Evicts requests and responses until the pool is within `limit`. Returns whether it is.
+    fn evict<'h>(&self, mut holders: impl Iterator<Item = &'h Arc<MemoryHolder>>, limit: usize) -> bool {
         while self.bytes() > limit {
             let Some(holder) = holders.next() else {
                 return false;
@@ -148,10 +148,10 @@ impl Pool {
         true
     }
 
-    /// Closes connections until stalled holders have at most a quarter of the pool. Returns the
-    /// bytes that this will free.
-    fn close_stalled(&self, open: &[(Arc<ConnectionBuffers>, Vec<Arc<Holder>>)], now: Instant) -> usize {
-        let stalled_bytes = |holders: &[Arc<Holder>]| -> usize {
+    /// Closes connections until stalled requests and responses have at most a quarter of the pool.
+    /// Returns the bytes that this will free.
+    fn close_stalled(&self, open: &[(Arc<ConnectionBuffers>, Vec<Arc<MemoryHolder>>)], now: Instant) -> usize {
+        let stalled_bytes = |holders: &[Arc<MemoryHolder>]| -> usize {
             let stalled = holders.iter().filter(|holder| holder.stalled_for(now).is_some());
             stalled.map(|holder| holder.bytes()).sum()
         };
@@ -179,13 +179,13 @@ impl Pool {
 pub(crate) struct ConnectionBuffers {
     pub(super) pool: Arc<Pool>,
     pub(crate) heads: HeaderLimit,
-    holders: WeakList<Holder>,
+    holders: WeakList<MemoryHolder>,
     is_closed: AtomicBool,
     task: AtomicWaker,
 }
 
 impl ConnectionBuffers {
-    pub(super) fn add(&self, holder: &Arc<Holder>) {
+    pub(super) fn add(&self, holder: &Arc<MemoryHolder>) {
         self.holders.add(holder);
     }
 

@@ -13,7 +13,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::holder::{CALL_OVERHEAD_BYTES, Charge, Holder, Size};
+use super::holder::{CALL_OVERHEAD_BYTES, Charge, MemoryHolder, Size};
 use super::{ConnectionBuffers, Protocol};
 use crate::connect_protocol::GRPC_PREFIX_BYTES;
 
@@ -25,7 +25,7 @@ pub(super) struct RequestBody {
     body: Body,
     buffers: Arc<ConnectionBuffers>,
     messages: MessageFraming,
-    holder: Option<Arc<Holder>>,
+    holder: Option<Arc<MemoryHolder>>,
     /// Whether the holder was told that this body is waiting for the caller.
     is_waiting: bool,
     /// Data read after the error is discarded, so it is not charged.
@@ -63,7 +63,7 @@ impl RequestBody {
 
     /// Charges `bytes` for this request. Returns whether it may continue.
     fn try_charge(&mut self, bytes: usize, context: &Context<'_>) -> bool {
-        let holder = self.holder.get_or_insert_with(|| Holder::new(&self.buffers));
+        let holder = self.holder.get_or_insert_with(|| MemoryHolder::new(&self.buffers));
         let mut content = holder.content.lock();
         let Some(content) = content.as_mut() else {
             return false;

@@ -17,7 +17,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
 
-use super::holder::{CALL_OVERHEAD_BYTES, Charge, HeldMemory, Holder, Size};
+use super::holder::{CALL_OVERHEAD_BYTES, Charge, HeldMemory, MemoryHolder, Size};
 use super::{Backlog, ConnectionBuffers, Protocol};
 use crate::connect_protocol;
 
@@ -44,7 +44,7 @@ pub(crate) fn charge_response(
     let backlog = head.extensions.remove::<Backlog>();
     let mut leaving = ResponseBody {
         has_backlog: backlog.is_some(),
-        holder: backlog.map_or_else(|| Holder::new(buffers), |backlog| backlog.0),
+        holder: backlog.map_or_else(|| MemoryHolder::new(buffers), |backlog| backlog.0),
         protocol,
         left: body.size_hint().exact(),
         largest: 0,
@@ -68,7 +68,7 @@ fn pool_full_status() -> Status {
 }
 
 struct ResponseBody {
-    holder: Arc<Holder>,
+    holder: Arc<MemoryHolder>,
     protocol: Protocol,
     /// Whether a [`Backlog`] has already charged the messages.
     has_backlog: bool,
@@ -207,7 +207,7 @@ struct ResponsePiece {
 }
 
 impl ResponsePiece {
-    fn new(holder: &Arc<Holder>, data: &[u8]) -> Self {
+    fn new(holder: &Arc<MemoryHolder>, data: &[u8]) -> Self {
         let mut charge = Charge::new(holder);
         charge.add(data.len() + PIECE_OVERHEAD_BYTES);
         holder.begin_wait();

@@ -73,8 +73,8 @@ impl Claims {
         }
         let value = self.0[claim].as_str().unwrap_or_default();
         let caller = format!("{TOKEN_CALLER}{name}:{value}");
-        // Only ASCII: other text has several spellings, and a rule with `none` would deny only one
-        // of them.
+        // Only ASCII names are accepted. Other text has several Unicode spellings, and an access
+        // rule that denies a caller (`none`) would match only one of them.
         let is_plain =
             value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') && value == value.trim();
         if value.is_empty() || caller.len() > CALLER_BYTES_MAX || !is_plain {

@@ -38,8 +38,8 @@ const EVALUATIONS_PER_YIELD: usize = 32;
 /// A Raft log entry that the sequencer is still filling with requests.
 pub(super) struct Entry<'c> {
     writer: &'c Arc<Writer>,
-    /// Evaluates on the applied rows, overlaid with the chain and with this entry. Its state is the
-    /// entry's base state, with the stamp of the latest change.
+    /// Evaluates on the applied rows, overlaid with the entries in flight and with this entry. Its
+    /// state is the entry's base state, with the stamp of the latest change.
     on: Evaluator,
     /// The data key that encrypts the secrets of this entry.
     key_id: Option<u8>,
