@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::choice::{BackupQuery, ChosenBackup};
 pub use self::family::ClusterFamily;
-pub use self::fence::{Fence, LastWrites, LiftRequest};
+pub use self::fence::{Fence, FenceConfirmations, LiftRequest};
 use self::file::Record;
 pub use self::liveness::Liveness;
 pub use self::removal::Removal;
@@ -78,7 +78,7 @@ pub struct Provenance {
 
 /// The content of a `claim` or `lift` file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Marker {
+struct FenceMarker {
     /// The id of the successor.
     cluster_id: String,
     time: Millis,
@@ -87,9 +87,9 @@ struct Marker {
 /// The files of one attempt to replace a cluster.
 #[derive(Default)]
 struct FenceAttempt {
-    claim: Record<Marker>,
+    claim: Record<FenceMarker>,
     ready: Record<Provenance>,
-    lift: Record<Marker>,
+    lift: Record<FenceMarker>,
 }
 
 impl FenceAttempt {
@@ -98,14 +98,15 @@ impl FenceAttempt {
         self.ready.proven().filter(|_| self.lift.proven().is_none())
     }
 
-    /// Why it is unknown whether a fence is in force.
-    fn doubt(&self) -> Option<&str> {
-        self.ready.doubt().filter(|_| !self.lift.exists())
+    /// Why this attempt's `ready` file cannot be trusted, so that it is unknown whether its fence
+    /// is in force. `None` if the fence was lifted.
+    fn distrust_reason(&self) -> Option<&str> {
+        self.ready.distrust_reason().filter(|_| !self.lift.exists())
     }
 }
 
 /// The generation files of one cluster in one backup location.
-struct Records {
+struct GenerationFiles {
     place: Place,
     origin: Record<Provenance>,
     attempts: BTreeMap<u64, FenceAttempt>,
@@ -115,10 +116,10 @@ struct Records {
     doubted_states: BTreeMap<String, String>,
 }
 
-impl Records {
+impl GenerationFiles {
     async fn read(place: &Place, cluster_id: &str, keys: &Keys) -> Result<Self, BackupError> {
         let directory = &format!("{DIRECTORY_PREFIX}{cluster_id}");
-        let mut member = Records {
+        let mut member = GenerationFiles {
             place: place.clone(),
             origin: Record::Absent,
             attempts: BTreeMap::new(),
@@ -128,14 +129,14 @@ impl Records {
         let names = place.files(directory).await?;
         for name in &names {
             if name == ORIGIN {
-                member.origin = member.read_descent((directory, name), &names, keys).await?;
+                member.origin = member.read_provenance((directory, name), &names, keys).await?;
             } else if let Some((Ok(number), kind)) =
                 name.split_once('-').map(|(one, kind)| (one.parse(), kind))
             {
                 let mut attempt = member.attempts.remove(&number).unwrap_or_default();
                 match kind {
                     "claim" => attempt.claim = file::read(place, directory, name, keys).await?,
-                    "ready" => attempt.ready = member.read_descent((directory, name), &names, keys).await?,
+                    "ready" => attempt.ready = member.read_provenance((directory, name), &names, keys).await?,
                     "lift" => attempt.lift = file::read(place, directory, name, keys).await?,
                     _ => {}
                 }
@@ -146,7 +147,7 @@ impl Records {
     }
 
     /// Reads `origin` or `ready` with its last revision. `names` are all files in its directory.
-    async fn read_descent(
+    async fn read_provenance(
         &mut self,
         file: (&str, &str),
         names: &[String],
@@ -155,7 +156,7 @@ impl Records {
         let revised = RevisedRecord::read(&self.place, file, names, keys).await?;
         let id = revised.descent.value().map(|descent| descent.cluster_id.clone());
         self.revisions += revised.number;
-        self.doubted_states.extend(id.zip(revised.doubt));
+        self.doubted_states.extend(id.zip(revised.distrust_reason));
         Ok(revised.descent)
     }
 
@@ -205,11 +206,11 @@ impl Place {
         known: Option<&str>,
         keys: &Keys,
     ) -> Result<Option<String>, BackupError> {
-        let member = Records::read(self, cluster_id, keys).await?;
+        let member = GenerationFiles::read(self, cluster_id, keys).await?;
         let standing = member.last().and_then(FenceAttempt::active_fence);
         let known = known.filter(|known| member.lifted().all(|(id, _)| id != known));
         let found = standing.map(|one| one.cluster_id.as_str()).or(known);
-        match member.last().and_then(FenceAttempt::doubt) {
+        match member.last().and_then(FenceAttempt::distrust_reason) {
             Some(why) if found.is_none() => Err(RefusalKind::State.because(why, "")),
             _ => Ok(found.map(str::to_owned)),
         }
@@ -234,7 +235,7 @@ impl Succession {
 pub struct Generations {
     places: Vec<Place>,
     keys: Keys,
-    members: BTreeMap<String, Records>,
+    members: BTreeMap<String, GenerationFiles>,
     /// The backup locations that could not be read, with the cause, so that each is tried once.
     failed: BTreeMap<String, String>,
     /// The id of the cluster that is being restored. An earlier attempt may already have raised its
@@ -276,7 +277,7 @@ impl Generations {
             return Ok(());
         }
         for id in place.subdirectories(DIRECTORY_PREFIX).await? {
-            let member = Records::read(&place, &id, &self.keys).await?;
+            let member = GenerationFiles::read(&place, &id, &self.keys).await?;
             let known = self.members.get(&id);
             if known.is_none_or(|known| known.completeness() < member.completeness()) {
                 self.members.insert(id, member);
@@ -311,8 +312,8 @@ impl Generations {
 
     /// Whether this cluster is certainly not fenced.
     pub fn has_no_successor(&self, cluster_id: &str) -> bool {
-        let doubt = self.members.get(cluster_id).and_then(|one| one.last()?.doubt());
-        self.successor(cluster_id).is_none() && doubt.is_none()
+        let distrust_reason = self.members.get(cluster_id).and_then(|one| one.last()?.distrust_reason());
+        self.successor(cluster_id).is_none() && distrust_reason.is_none()
     }
 
     /// What a cluster was restored from, according to an authenticated file.
@@ -341,7 +342,7 @@ impl Generations {
     /// The clusters that this cluster is a test copy of. A successor whose fence was lifted counts
     /// as a copy.
     pub fn originals(&self, cluster_id: &str) -> Option<Vec<String>> {
-        let is_lifted = |one: &&Records| one.lifted().any(|(id, _)| id == cluster_id);
+        let is_lifted = |one: &&GenerationFiles| one.lifted().any(|(id, _)| id == cluster_id);
         if self.fences().any(|one| one.cluster_id == cluster_id) {
             return None;
         }
@@ -357,7 +358,7 @@ impl Generations {
 
     /// All clusters that are known to be copies.
     fn test_copies(&self) -> Vec<String> {
-        let lifted = self.members.values().flat_map(Records::lifted).map(|(id, _)| id);
+        let lifted = self.members.values().flat_map(GenerationFiles::lifted).map(|(id, _)| id);
         let all = self.members.keys().chain(lifted);
         all.filter(|id| self.originals(id).is_some()).cloned().collect()
     }
@@ -370,7 +371,7 @@ impl Generations {
         };
         loop {
             let old = line.newest_id().clone();
-            if let Some(why) = self.members.get(&old).and_then(|one| one.last()?.doubt()) {
+            if let Some(why) = self.members.get(&old).and_then(|one| one.last()?.distrust_reason()) {
                 line.gaps
                     .push(format!("cluster {old} may have been replaced: {why}"));
             }

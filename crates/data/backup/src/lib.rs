@@ -59,7 +59,7 @@ pub use clock_corrections::ArchivedCorrections;
 pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError, shell_quote};
 pub use format::Format;
 pub use generations::{
-    BackupQuery, ChosenBackup, ClusterFamily, Fence, Generations, LastWrites, LiftRequest, Liveness,
+    BackupQuery, ChosenBackup, ClusterFamily, Fence, Generations, FenceConfirmations, LiftRequest, Liveness,
     Provenance, Removal, Role, Summary,
 };
 pub use key::{Key, Keys};

@@ -19,7 +19,7 @@ use crate::workers::Workers;
 /// The file that is written last, and completes a backup.
 pub(crate) const MANIFEST_FILE: &str = "manifest.json";
 /// The file that reserves a name for a backup. It is created first, and only if it does not exist.
-pub(crate) const BEGUN: &str = "begun";
+pub(crate) const RESERVATION_FILE: &str = "begun";
 /// Prefix of the names of all other files in a backup.
 pub(crate) const ROWS_PREFIX: &str = "rows-";
 /// The file with the [`Progress`](crate::Progress) of a backup.
@@ -197,7 +197,7 @@ impl Place {
             let found = self.store.any_file(&name).await?;
             // A file in a subdirectory does not count. It may belong to a complete backup, if
             // `name` is a folder of backups.
-            let is_begun = found.is_some_and(|file| file == BEGUN || file.starts_with(ROWS_PREFIX));
+            let is_begun = found.is_some_and(|file| file == RESERVATION_FILE || file.starts_with(ROWS_PREFIX));
             return Err(if is_begun {
                 BackupError::Unfinished { place, name }
             } else {
@@ -304,7 +304,7 @@ impl Place {
         check_name(name)?;
         self.delete_files(name, &[MANIFEST_FILE.into()]).await?;
         self.store.delete_partial(name, Duration::ZERO).await?;
-        for file in [BEGUN, PROGRESS, KEY_CHECK_FILE] {
+        for file in [RESERVATION_FILE, PROGRESS, KEY_CHECK_FILE] {
             self.store.delete_versions(name, file).await?;
         }
         let mut files = self.files(name).await?;

@@ -49,7 +49,7 @@ impl Generations {
             _ => None,
         };
         let Some((cluster_id, gaps)) = newest else {
-            return self.choose_in(place, wanted).await;
+            return self.choose_in_location(place, wanted).await;
         };
         let wanted = BackupQuery {
             cluster_id: Some(cluster_id.clone()),
@@ -63,13 +63,13 @@ impl Generations {
                 .filter_map(|backup| backup.manifest);
             let mut own = backups.filter(|one| one.cluster_id == cluster_id);
             if own.any(|one| one.is_until(wanted.moment.unwrap_or(PointInTime::Newest))) {
-                return self.choose_in(place, &wanted).await;
+                return self.choose_in_location(place, &wanted).await;
             }
         }
         // No backup seems old enough. Try the cluster's own location anyway, because a backup from
         // before a clock correction shows a wrong time.
         let home = self.fence_location(&cluster_id).await?;
-        let chosen = self.choose_in(home.as_ref().unwrap_or(place), &wanted).await;
+        let chosen = self.choose_in_location(home.as_ref().unwrap_or(place), &wanted).await;
         match (chosen, self.descent(&cluster_id).filter(|one| !one.is_copy)) {
             (Err(BackupError::Invalid(why)), Some(descent)) => {
                 Err(no_usable_backup(descent, gaps.first().unwrap_or(&why)))
@@ -120,7 +120,7 @@ impl Generations {
         if let Some(PointInTime::Time(time)) = moment
             && let Some(origin) = self.members.get(&newest).map(|one| &one.origin)
             && let Some(why) = origin
-                .doubt()
+                .distrust_reason()
                 .filter(|_| origin.value().is_some_and(|one| time < one.time))
         {
             gaps.insert(0, format!("that time is before cluster {newest}, but {why}"));
@@ -167,7 +167,8 @@ impl Generations {
                     .filter(|(_, counts)| !**counts)
                     .map(|(id, _)| id.clone()),
             );
-            // The newest generation does not need the backup keys that authenticated the fences of
+            // Rule out a cluster whose successor is a candidate too, even if the fence is not
+            // authenticated. Restoring the newest generation must not need the backup keys of
             // earlier generations.
             others.extend(roots.contains(&ready.cluster_id).then(|| id.clone()));
         }
@@ -175,7 +176,7 @@ impl Generations {
         Ok(if rest.is_empty() { roots } else { rest })
     }
 
-    async fn choose_in(&self, place: &Place, wanted: &BackupQuery) -> Result<ChosenBackup, BackupError> {
+    async fn choose_in_location(&self, place: &Place, wanted: &BackupQuery) -> Result<ChosenBackup, BackupError> {
         let pick = async |moment: Option<PointInTime>, cluster_id: Option<&str>| match &wanted.name {
             Some(name) => Ok::<_, BackupError>((place.manifest(name).await?, moment)),
             None => {

@@ -10,7 +10,7 @@ use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
 use super::liveness::POLL_PAUSE;
-use super::{DIRECTORY_PREFIX, Generations, Liveness, Marker, Provenance, Records, file, revision};
+use super::{DIRECTORY_PREFIX, Generations, Liveness, FenceMarker, Provenance, GenerationFiles, file, revision};
 use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, shell_quote, time_text};
 
 const FENCE_HINT: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
@@ -41,7 +41,7 @@ impl OldCluster {
         )
     }
 
-    fn claim_error(&self, claim: Option<&Marker>) -> BackupError {
+    fn claim_error(&self, claim: Option<&FenceMarker>) -> BackupError {
         let by = claim.map_or_else(String::new, |one| {
             format!(": {}, since {}", one.cluster_id, time_text(one.time))
         });
@@ -66,7 +66,7 @@ impl OldCluster {
 
 /// How the old clusters have reacted to the fence.
 #[derive(Debug, Default)]
-pub struct LastWrites {
+pub struct FenceConfirmations {
     /// The clusters that have stored the fence, and have archived every write before it.
     pub confirmed: BTreeSet<String>,
     /// A warning for each cluster that still runs and has not confirmed the fence.
@@ -128,7 +128,7 @@ impl Generations {
             let place = home.clone().ok_or_else(|| {
                 cannot_fence(id, "its backup location was not found; --ledger PLACE names it")
             })?;
-            let member = Records::read(&place, id, &self.keys).await?;
+            let member = GenerationFiles::read(&place, id, &self.keys).await?;
             let mut old = OldCluster {
                 cluster_id: id.clone(),
                 place,
@@ -137,7 +137,7 @@ impl Generations {
             match member.last() {
                 Some(last) if last.lift.exists() && last.active_fence().is_none() => old.number += 1,
                 Some(last) if last.claim.value().is_none_or(|one| one.cluster_id != new_id) => {
-                    return Err(last.doubt().map_or_else(
+                    return Err(last.distrust_reason().map_or_else(
                         || old.claim_error(last.claim.value()),
                         |why| cannot_fence(id, why),
                     ));
@@ -183,9 +183,9 @@ impl Fence {
         Ok(())
     }
 
-    /// Keeps other restores from replacing the same clusters.
+    /// Writes a claim file for each old cluster, which keeps other restores from replacing it.
     pub async fn claim(&self, now: Millis) -> Result<(), BackupError> {
-        let mark = Marker {
+        let mark = FenceMarker {
             cluster_id: self.new_id.clone(),
             time: now,
         };
@@ -205,7 +205,7 @@ impl Fence {
             let directory = old.directory();
             let stored =
                 file::write_once(&old.place, (&directory, &old.file("ready")), descent, &self.keys).await?;
-            let lift = file::read::<Marker>(&old.place, &directory, &old.file("lift"), &self.keys).await?;
+            let lift = file::read::<FenceMarker>(&old.place, &directory, &old.file("lift"), &self.keys).await?;
             if lift.exists() || stored.proven().is_none_or(|one| one.cluster_id != self.new_id) {
                 return Err(RefusalKind::State.because(
                     format!(
@@ -239,8 +239,8 @@ impl Fence {
 
     /// Waits until each old cluster has stopped, or has archived all its writes from before it saw
     /// the fence.
-    pub async fn await_last_writes(&self, mut note: impl FnMut(String)) -> Result<LastWrites, BackupError> {
-        let mut last_writes = LastWrites::default();
+    pub async fn await_last_writes(&self, mut note: impl FnMut(String)) -> Result<FenceConfirmations, BackupError> {
+        let mut last_writes = FenceConfirmations::default();
         for old in &self.olds {
             let Some(life) = old.liveness().await? else {
                 continue;
@@ -315,7 +315,7 @@ impl Generations {
         let Some(last) = self
             .members
             .get(id)
-            .and_then(Records::last)
+            .and_then(GenerationFiles::last)
             .filter(|last| !last.lift.exists())
         else {
             return match self.fence_location(id).await? {
@@ -334,7 +334,7 @@ impl Generations {
         if last.ready.exists() {
             self.require_unused(lifting, &new_id).await?;
         }
-        let mark = Marker {
+        let mark = FenceMarker {
             cluster_id: new_id.clone(),
             time: lifting.now,
         };
@@ -356,7 +356,7 @@ impl Generations {
             let name = (&*old.directory(), &*old.file("lift"));
             if let Some(why) = file::write_once(&old.place, name, &mark, &self.keys)
                 .await?
-                .doubt()
+                .distrust_reason()
             {
                 return Err(BackupError::Key(why.to_owned()));
             }

@@ -28,7 +28,7 @@ impl<T> Record<T> {
     }
 
     pub(super) fn proven(&self) -> Option<&T> {
-        self.value().filter(|_| self.doubt().is_none())
+        self.value().filter(|_| self.distrust_reason().is_none())
     }
 
     pub(super) fn value(&self) -> Option<&T> {
@@ -39,7 +39,7 @@ impl<T> Record<T> {
         }
     }
 
-    pub(super) fn doubt(&self) -> Option<&str> {
+    pub(super) fn distrust_reason(&self) -> Option<&str> {
         match self {
             Record::Untrusted(_, why) => Some(why),
             _ => None,
@@ -131,7 +131,7 @@ pub(super) async fn write_once<T: Serialize + DeserializeOwned>(
 mod tests {
     use holdfast_types::Millis;
 
-    use super::super::{Marker, Provenance};
+    use super::super::{FenceMarker, Provenance};
     use super::*;
     use crate::Key;
 
@@ -152,7 +152,7 @@ mod tests {
         let again = encode("generations-1", "1-ready", ready.value().unwrap(), &keys(&["a"]));
         assert_eq!(String::from_utf8_lossy(&again), String::from_utf8_lossy(stored));
         assert_eq!(ready.proven().unwrap().generation, 2);
-        let mark = Marker {
+        let mark = FenceMarker {
             cluster_id: "2".into(),
             time: Millis(3),
         };

@@ -52,7 +52,7 @@ pub(super) struct RevisedRecord {
     /// The number of the last revision. 0: there is none.
     pub(super) number: u64,
     /// Why the last revision cannot be trusted. It is then not applied, but a fence stays in force.
-    pub(super) doubt: Option<String>,
+    pub(super) distrust_reason: Option<String>,
 }
 
 impl RevisedRecord {
@@ -67,12 +67,12 @@ impl RevisedRecord {
         let mut revised = RevisedRecord {
             descent: file::read(place, directory, name, keys).await?,
             number: names.iter().filter_map(number_of).max().unwrap_or(0),
-            doubt: None,
+            distrust_reason: None,
         };
         if let (Record::Trusted(descent), number @ 1..) = (&mut revised.descent, revised.number) {
             match file::read::<Revision>(place, directory, &format!("{name}.{number}"), keys).await? {
                 Record::Trusted(revision) => revision.apply_to(descent),
-                Record::Untrusted(_, why) => revised.doubt = Some(why),
+                Record::Untrusted(_, why) => revised.distrust_reason = Some(why),
                 Record::Absent => {}
             }
         }
@@ -90,7 +90,7 @@ pub(super) async fn record(
     let names = place.files(directory).await?;
     let stored = RevisedRecord::read(place, (directory, name), &names, keys).await?;
     let revision = Revision::extract(descent);
-    if stored.doubt.is_none() && stored.descent.value().map(Revision::extract).as_ref() == Some(&revision) {
+    if stored.distrust_reason.is_none() && stored.descent.value().map(Revision::extract).as_ref() == Some(&revision) {
         return Ok(());
     }
     let name = format!("{name}.{}", stored.number + 1);
@@ -153,7 +153,7 @@ mod tests {
         // The MAC covers the file name, so an old revision cannot pose as a new one.
         fs::write(path.join("1-ready.3"), sample).unwrap();
         let revised = read().await;
-        assert!(revised.doubt.is_some());
+        assert!(revised.distrust_reason.is_some());
         assert_eq!(revised.descent.proven(), Some(&descent));
     }
 }

@@ -170,9 +170,9 @@ impl LedgerCopier {
                 break;
             };
             match copying.verify_file(&file).await? {
-                Integrity::Intact | Integrity::Unreadable => {}
-                Integrity::Unencrypted => copying.rewrite(&file).await?,
-                Integrity::Damaged => {
+                FileIntegrity::Intact | FileIntegrity::Unreadable => {}
+                FileIntegrity::Unencrypted => copying.rewrite(&file).await?,
+                FileIntegrity::Damaged => {
                     self.note_lost_entry(file.first);
                     copying.rewrite(&file).await?;
                     self.repaired.push((file.first, file.last));
@@ -220,7 +220,7 @@ impl Ledger {
 }
 
 /// The result of verifying a ledger file.
-enum Integrity {
+enum FileIntegrity {
     Intact,
     /// The file is intact, but was written before a key was configured.
     Unencrypted,
@@ -328,11 +328,11 @@ impl CopyRun<'_> {
     /// Fails unless the file has entries of this state.
     async fn require_own_entries(&self, file: &LogFile) -> Result<(), BackupError> {
         let integrity = self.verify_file(file).await?;
-        if matches!(integrity, Integrity::Intact | Integrity::Unencrypted) {
+        if matches!(integrity, FileIntegrity::Intact | FileIntegrity::Unencrypted) {
             return Ok(());
         }
-        // Only the file's name is readable. A diverged history would have made its entry after the
-        // file was written.
+        // The file cannot be read, so judge by the time in its name. If the state's history had
+        // diverged, the state's entry with this number would be newer than the file.
         let stamp = entry_stamp(self.view, file.last)?;
         match stamp > 0 && (file.last <= self.stages.recorded || Stamp(stamp).millis() <= file.time) {
             true => Ok(()),
@@ -341,14 +341,14 @@ impl CopyRun<'_> {
     }
 
     /// Verifies a file. Fails if its entries differ from the state's.
-    async fn verify_file(&self, file: &LogFile) -> Result<Integrity, BackupError> {
+    async fn verify_file(&self, file: &LogFile) -> Result<FileIntegrity, BackupError> {
         let keys = self.key.cloned().map(Keys::from).unwrap_or_default();
         let (read, condition) = match self.ledger.read(file, &keys).await {
             Err(BackupError::Unencrypted(_)) => (
                 self.ledger.read(file, &Keys::default()).await,
-                Integrity::Unencrypted,
+                FileIntegrity::Unencrypted,
             ),
-            read => (read, Integrity::Intact),
+            read => (read, FileIntegrity::Intact),
         };
         match read {
             // Diverged histories never converge again, so comparing the last entry is enough.
@@ -356,18 +356,18 @@ impl CopyRun<'_> {
                 Some(last) if has_entry(self.view, last)? => Ok(condition),
                 _ => Err(self.history_error(file.last)),
             },
-            Err(BackupError::DamagedLog { .. }) => Ok(Integrity::Damaged),
+            Err(BackupError::DamagedLog { .. }) => Ok(FileIntegrity::Damaged),
             Err(BackupError::Key(_)) => {
                 let encryption = self.ledger.archive().encryption(file).await?;
                 let needed = encryption.and_then(|encryption| encryption.key_fingerprint);
                 let has_key = needed.is_some() && needed == self.key.map(Key::fingerprint);
                 Ok(if has_key {
-                    Integrity::Damaged
+                    FileIntegrity::Damaged
                 } else {
-                    Integrity::Unreadable
+                    FileIntegrity::Unreadable
                 })
             }
-            Err(error) if error.affects_one_backup() => Ok(Integrity::Unreadable),
+            Err(error) if error.affects_one_backup() => Ok(FileIntegrity::Unreadable),
             Err(error) => Err(error),
         }
     }
@@ -399,8 +399,8 @@ impl CopyRun<'_> {
             ..file.clone()
         };
         match self.verify_file(&second).await? {
-            Integrity::Intact | Integrity::Unreadable => Ok(()),
-            Integrity::Unencrypted | Integrity::Damaged => self.write(&second).await.map_err(|_| refusal),
+            FileIntegrity::Intact | FileIntegrity::Unreadable => Ok(()),
+            FileIntegrity::Unencrypted | FileIntegrity::Damaged => self.write(&second).await.map_err(|_| refusal),
         }
     }
 

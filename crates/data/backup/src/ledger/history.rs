@@ -56,9 +56,9 @@ impl LedgerHistory {
         Arc::new(other)
     }
 
-    /// Whether this cluster certainly has the entry with this number in the history `of`. An
-    /// inherited entry has a new number, so the answer may be no even for the cluster that first
-    /// wrote it.
+    /// Whether this cluster certainly has the ledger entry `number` of the history `of`. Inherited
+    /// entries are renumbered, so the result may be `false` even for the cluster that first wrote
+    /// the entry.
     pub fn knows(&self, of: &LedgerHistory, number: u64) -> bool {
         self == of || self.seen.get(&of.cluster).is_some_and(|last| number <= *last)
     }

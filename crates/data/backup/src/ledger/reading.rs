@@ -229,8 +229,8 @@ impl LedgerReader<'_> {
             read.gaps.extend(self.truncation_gap(copies));
             return Ok(read);
         }
-        // A cluster that was rolled back has reused entry numbers, but has copied none of those
-        // entries.
+        // A cluster that was rolled back reuses entry numbers, but has copied none of those entries
+        // to the backup location. So only copied or inherited entries certainly match.
         let certain = self.stages.recorded.max(self.stages.inherited).min(last);
         let mut read = self.read_after(cluster, copies, certain).await?;
         let mut has_forked = false;
@@ -314,8 +314,8 @@ impl LedgerReader<'_> {
             .or(first_file)
             .unwrap_or(0);
         if self.is_in_lineage(cluster) {
-            // Release 0.3.0 has restored the state. It gave each re-applied entry its original
-            // time.
+            // The state comes from a restore by release 0.3.0, which gave each re-applied ledger
+            // entry its original time.
             let until = match self.known {
                 StateScope::All => Stamp(entry_stamp(self.view, self.stages.inherited)?).millis(),
                 _ => Millis(u64::MAX),
