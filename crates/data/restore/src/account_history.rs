@@ -84,10 +84,10 @@ pub(crate) struct AccountNotes {
     unmoved: Vec<String>,
 }
 
-/// The log entry that a successor was restored to.
+/// The log entry up to which a successor cluster was restored from its predecessor.
 #[derive(Clone, Copy)]
 pub(crate) struct RestorePoint {
-    /// The number of the log with that entry.
+    /// The number of the cluster log that contains the entry.
     pub(crate) log: usize,
     pub(crate) index: u64,
 }
@@ -310,8 +310,9 @@ impl AccountHistory {
         })
     }
 
-    /// The credentials in [`AccountNotes::unmoved`], collected from all these accounts.
-    pub(crate) fn unmoved_credentials(
+    /// The credentials of these accounts that are still valid, but that a successor cluster lacks
+    /// because it never had their merge. See [`AccountNotes::unmoved`].
+    pub(crate) fn credentials_of_missed_merges(
         &self,
         realm: &Realm,
         ids: &[&AccountId],
@@ -361,7 +362,8 @@ pub(crate) fn add_stricter_restrictions(all: &mut Vec<Restriction>, others: &[Re
     }
 }
 
-/// Whether a row cannot be opened. With a different key of the same ID, it seems damaged.
+/// Whether a read failed because the row cannot be decrypted. A damaged row counts too, because
+/// decrypting with a different key of the same ID gives that error.
 fn is_sealed<T>(read: &Result<T, EngineError>) -> bool {
     matches!(
         read,

@@ -35,7 +35,8 @@ pub async fn archive_rest(
     let (id, places) = (survivor.cluster_id.to_string(), std::slice::from_ref(place));
     let (stops, life) = (StopRecords::new(place, &id), Liveness::find(places, &id).await?);
     let last = life.as_ref().and_then(Liveness::stop);
-    // A standby records no shutdown. It can only contradict the last record of the voters.
+    // A standby writes no shutdown record. Its directory can only disprove the voters' last
+    // shutdown record.
     let as_standby = last
         .filter(|last| !last.voter_sets.concat().contains(&survivor.node_id))
         .map(|last| StopRecord {

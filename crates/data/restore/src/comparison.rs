@@ -188,7 +188,7 @@ struct AccountComparison<'t> {
     merged: Option<AccountId>,
     /// The last version of the account, or of the survivor that it was merged into.
     last: Account,
-    /// The account, and those that it was merged into.
+    /// The account, followed by the chain of survivors that it was merged into.
     holders: Vec<AccountId>,
 }
 
@@ -299,7 +299,8 @@ impl<'t> AccountComparison<'t> {
             {
                 break;
             }
-            // A successor without the merge may have written the account, but not its credentials.
+            // A successor cluster that lacks the merge may have written the account's row, but not
+            // its credentials. They are then still with the survivor of the last merge.
             let earlier = match steps.iter().rfind(|step| is_merge(step)).map(|step| &step.action) {
                 Some(Action::Merge(survivor)) if self.merged.is_none() => Some(survivor),
                 _ => None,
@@ -362,7 +363,7 @@ impl<'t> AccountComparison<'t> {
         {
             let steps = || self.group.steps().filter(|step| step.is_spared == is_spared);
             let attribution =
-                Attribution::from_steps(steps().filter(|step| step.restriction_set(&new.code).is_some()))
+                Attribution::from_steps(steps().filter(|step| step.restriction_set_by_step(&new.code).is_some()))
                     .or_else(|| Attribution::from_steps(steps().filter(|step| is_merge(step))));
             let authors = attribution.unwrap_or_default().authors;
             name(Change::Restricted, new, Attribution { authors, is_spared });
@@ -450,7 +451,7 @@ impl<'t> AccountComparison<'t> {
         let unseen = self.history.notes(&self.realm.value, holder)?.unseen;
         let unmoved = self
             .history
-            .unmoved_credentials(&self.realm.value, &credential_holders)?;
+            .credentials_of_missed_merges(&self.realm.value, &credential_holders)?;
         let is_unseen = |old: &Credential| {
             let own = old.id.to_string();
             unmoved.contains(&own)

@@ -198,8 +198,8 @@ impl ErasureReplay<'_> {
         }
         self.advance_past_ledger(state).await?;
         self.postpone_purges(state, &mut repeated).await?;
-        // Related clusters must learn what was spared, so those entries count as the new cluster's
-        // own.
+        // Ledger entries up to this number count as inherited. The entries about spared accounts
+        // come after it, as the new cluster's own, because related clusters must learn of them.
         let inherited = ledger::last(&*state.view())?;
         self.record_spared(state).await?;
         let mut stages = ledger::stages(&*state.view())?;
@@ -246,7 +246,8 @@ impl ErasureReplay<'_> {
     /// The edits that give a realm and its accounts their final states, each with its time.
     fn edits(&self, realm: &Realm, final_states: &FinalStates) -> Vec<(Millis, Edit)> {
         let mut edits = withdrawals::edits(self.later, realm, &final_states.merges);
-        // No later restore reads the related cluster's entry again, so the new ledger must keep it.
+        // Copy the entries that cancelled a deletion into the new ledger, because no later restore
+        // reads them from the related cluster's ledger again.
         edits.extend(
             final_states
                 .cancelled_deletions()

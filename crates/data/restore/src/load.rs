@@ -121,7 +121,7 @@ pub(crate) struct ArchiveReach {
     pub(crate) has_log: bool,
     /// The error to expect, if the point in time is so near the end of the log that it is probably
     /// not reached.
-    pub(crate) doubt: Option<BackupError>,
+    pub(crate) expected_error: Option<BackupError>,
 }
 
 impl ArchiveReach {
@@ -139,7 +139,7 @@ impl ArchiveReach {
             index: shard.log_index,
             time: shard.time().unwrap_or_default(),
             has_log: false,
-            doubt: None,
+            expected_error: None,
         };
         let Some(until) = *until else { return Ok(reach) };
         let files = archive.files().await?;
@@ -147,7 +147,7 @@ impl ArchiveReach {
         let log = Continuation::after(shard.log_index, &files);
         require_reachable(place, &log, until, manifest, shard)?;
         if let PointInTime::Time(time) = until {
-            reach.doubt = require_reachable(
+            reach.expected_error = require_reachable(
                 place,
                 &log,
                 PointInTime::Time(time.plus(CLOCK_SLACK_MS + 1)),

@@ -58,7 +58,7 @@ impl Preflight<'_> {
             count += 1;
             writeln!(out, "{verb} {line}").map_err(local_error)
         };
-        let coverage = Box::pin(self.visit_lines(host, now, write)).await?;
+        let coverage = Box::pin(self.visit_plan_lines(host, now, write)).await?;
         for why in coverage.unknown.iter().chain([&coverage.end()]) {
             writeln!(out, "# {}", why.replace('\n', " ")).map_err(local_error)?;
         }
@@ -74,7 +74,8 @@ impl Preflight<'_> {
             return Ok(());
         }
         let (mut unknown, mut unseen) = (sparing.lines.clone(), sparing.actors.clone());
-        // The operator must name these actors again, even if their changes precede the restored
+        // Accept an actor that a later generation has spared, even if the plan has no line for it.
+        // The operator must name such an actor again, although its changes may precede the restored
         // point in time.
         for later in self.later_generations() {
             unseen.retain(|actor| !later.spared_actors.contains(actor));
@@ -99,7 +100,7 @@ impl Preflight<'_> {
             Ok(())
         };
         // A restriction may have ended since the plan was made.
-        Box::pin(self.visit_lines(host, Millis(0), find)).await?;
+        Box::pin(self.visit_plan_lines(host, Millis(0), find)).await?;
         if let Some(((name, ..), number)) = unknown.iter().min_by_key(|(_, number)| **number) {
             return Err(plan_line_error(
                 *number,

@@ -56,8 +56,9 @@ impl<'o> Preflight<'o> {
         };
         if let (Origin::Backup(chosen), Some(reach)) = (&origin, &mut reach) {
             require_no_successor(&kin, chosen, reach)?;
-            // Fail now, because a refusal after the copy would leave a claim on the old cluster.
-            if let Some(error) = reach.doubt.take().filter(|_| options.purpose.is_some()) {
+            // Fail before the copy. A later refusal would leave this restore's claim on the old
+            // cluster, which blocks other restores.
+            if let Some(error) = reach.expected_error.take().filter(|_| options.purpose.is_some()) {
                 return Err(error);
             }
         }
@@ -94,7 +95,7 @@ impl<'o> Preflight<'o> {
             host.note(warning);
         }
         preflight.require_same_options()?;
-        Box::pin(preflight.try_root_key(&later)).await?;
+        Box::pin(preflight.check_root_key(&later)).await?;
         Ok(preflight)
     }
 
@@ -168,7 +169,7 @@ impl<'o> Preflight<'o> {
         options.purpose.is_some() || later.has_changes() || options.pause_ms > 0 || !options.spared.is_empty()
     }
 
-    async fn try_root_key(&self, later: &LaterErasures) -> Result<(), BackupError> {
+    async fn check_root_key(&self, later: &LaterErasures) -> Result<(), BackupError> {
         let (options, is_needed) = (self.options, self.needs_secrets(later));
         match DataKeys::open(&self.metadata.meta, options, is_needed).await {
             // Ignore the result for a surviving node: its unapplied entries may change the keys,

@@ -117,8 +117,8 @@ impl DataKeys {
                     "",
                 ));
             }
-            // Wrapping the new keys tests the current root key. No such test exists for the
-            // previous one.
+            // Wrapping the new keys proves that the current root key is usable. Nothing proves that
+            // for the previous root key, so its error may be only a configuration mistake.
             Err(error) if options.root.has_previous => {
                 let what = "--give-up-secrets: [previous_root_key] may only need a new token or path";
                 return Err(refusal(

@@ -24,8 +24,8 @@ pub(crate) async fn end_all(state: &mut Amending) -> Result<EndedSessions, Backu
         .iter()
         .filter(|one| one.value.deletion.is_none_or(|deletion| !deletion.purged))
     {
-        // A plain counter could repeat a value, because a node of 0.6.0 drops the field from the
-        // realm's row.
+        // Derive the new code generation from the log stamp. A plain counter could repeat a value,
+        // because a node of 0.6.0 drops this field when it rewrites the realm's row.
         let generation = match planted!("restore-keeps-codes") {
             true => one.value.code_generation,
             false => state.state().stamp.0.max(one.value.code_generation + 1),

@@ -27,7 +27,7 @@ impl GroupState {
         self.0.entry(id.clone()).or_default()
     }
 
-    /// The account, and those that it is merged into.
+    /// The account, followed by the chain of survivors that it is merged into.
     fn merge_chain<'s>(&'s self, id: &'s AccountId) -> impl Iterator<Item = &'s AccountId> {
         let survivor = |id: &&AccountId| Some(&self.0.get(*id)?.merge.as_ref()?.0);
         // Merges can form a cycle only if the log has a gap.
@@ -52,7 +52,7 @@ impl GroupState {
         all
     }
 
-    pub(crate) fn only_merges(&self) -> Self {
+    pub(crate) fn without_restrictions(&self) -> Self {
         let mut all = self.clone();
         all.0.values_mut().for_each(|one| one.restrictions.clear());
         all

@@ -43,7 +43,7 @@ impl AccountHistory {
 impl RestrictionDiff<'_> {
     /// Records the steps of a log entry, given that a restore may have re-applied any of the
     /// `guessed` restrictions before it.
-    pub(super) fn store_with_guess(&self, guessed: &[Restriction]) -> Result<(), EngineError> {
+    pub(super) fn store_steps_with_guessed_start(&self, guessed: &[Restriction]) -> Result<(), EngineError> {
         let maybe_lifted = self.lifted_codes(guessed);
         // The entry has changed some restriction. If there is only one candidate, the entry made
         // that change, not the restore.
@@ -66,8 +66,9 @@ impl RestrictionDiff<'_> {
             return Ok(());
         }
         let lifted = self.lifted_codes(&self.old);
-        // An entry without a visible change has lifted a restriction that a restore had re-applied.
-        // With several candidates, none is recorded, so sparing brings back too many, not too few.
+        // The log entry changed restrictions, but no difference is visible. So it lifted a
+        // restriction that a restore had re-applied. With several candidates, no lifting is
+        // recorded: sparing then brings back too many restrictions, not too few.
         match lifted.is_empty() && !has_set && maybe_lifted.len() == 1 {
             true => self.store_lift_steps(&maybe_lifted),
             false => self.store_lift_steps(&lifted),

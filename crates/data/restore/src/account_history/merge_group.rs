@@ -121,7 +121,7 @@ impl MergeGroup {
         for (replaced, start) in starts.iter().enumerate() {
             let mut next = match start {
                 Some(start) => at(&starts_by_log, start.log, start.index),
-                None => first.only_merges(),
+                None => first.without_restrictions(),
             };
             for (id, step) in &steps {
                 if step.log <= replaced && matches!(step.action, Action::Unmerge(_)) {
@@ -146,11 +146,11 @@ impl MergeGroup {
         let spared = || self.steps().filter(|step| step.is_spared);
         let has_spared_merge = spared().any(|step| matches!(step.action, Action::Merge(_)));
         let is_mistake = |one: &Restriction| {
-            let mut set = spared().filter_map(|step| step.restriction_set(&one.code));
+            let mut set = spared().filter_map(|step| step.restriction_set_by_step(&one.code));
             has_spared_merge || set.any(|set| (set.expire_time, &set.actor) == (one.expire_time, &one.actor))
         };
-        // The rows can be more complete than the steps, as after a gap. So a restriction in a row
-        // counts unless a spared step has set it.
+        // The recorded steps may be incomplete, for example after a gap in the log. So keep each
+        // restriction in the account's last row, unless a spared step has set it.
         let mut all = Vec::from_iter(real.iter().filter(|one| !is_mistake(one)).cloned());
         if spared().next().is_some() {
             let mut replayed = self

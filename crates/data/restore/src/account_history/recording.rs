@@ -244,7 +244,8 @@ impl AccountHistory {
     ) -> Result<(), EngineError> {
         self.add_step(realm, merged, Action::Merge(survivor.clone()), vec![by])?;
         self.add_step(realm, survivor, Action::Absorb(merged.clone()), Vec::new())?;
-        // Only accounts with a row here are compared, and sparing may give the survivor a ban.
+        // Only accounts with a row in the temporary store are compared later. Add the survivor's
+        // row, because sparing a change may give the survivor a ban.
         let key = account::key(realm, survivor);
         if self.view().get(Family::Account, &key)?.is_none()
             && let Some(row) = self.restored.get(Family::Account, &key)?
@@ -363,7 +364,8 @@ impl AccountHistory {
         self.put(Family::Credential, key, row)?;
         let (mut ids, mut used) = (BTreeSet::new(), Vec::new());
         if let Some((before, after)) = before.zip(self.credentials(None, realm, id)?) {
-            // The successor's restore may have brought the restored credentials back.
+            // The successor's restore may have brought back the credentials of the restored state.
+            // So its first write of this row is compared with those credentials too.
             let restored = match is_first {
                 true => self
                     .credentials(Some(&self.restored), realm, id)?

@@ -53,13 +53,13 @@ impl AccountHistory {
         if !self.has_all_start_records() {
             guessed = self.guess_initial_restrictions(realm, &account.id)?;
         } else if let Some(start) = self.initial_restrictions(&realm.value, &account.id)? {
-            diff.diff_with_start(start)?;
+            diff.diff_with_start_record(start)?;
         }
         let after = &account.restrictions;
         diff.old
             .retain(|one| one.is_in_force(last.time) || after.contains(one));
         match guessed {
-            Some(guessed) => diff.store_with_guess(&guessed),
+            Some(guessed) => diff.store_steps_with_guessed_start(&guessed),
             None => diff.store(),
         }
     }
@@ -68,7 +68,7 @@ impl AccountHistory {
 impl RestrictionDiff<'_> {
     /// Compares with the restrictions in a successor's start record. A restriction that its restore
     /// has re-applied becomes a step without an author.
-    fn diff_with_start(&mut self, start: Vec<Restriction>) -> Result<(), EngineError> {
+    fn diff_with_start_record(&mut self, start: Vec<Restriction>) -> Result<(), EngineError> {
         for reapplied in self.changed().filter(|one| start.contains(one)) {
             self.add_step(&reapplied.code, Some(reapplied), false, Vec::new())?;
         }
@@ -95,8 +95,9 @@ impl RestrictionDiff<'_> {
         after.filter(|new| !self.old.contains(new))
     }
 
-    /// The changed restrictions that this entry may have set, each with the authors whose actor it
-    /// names. If it names none, it may instead come from a merge or from the restored state.
+    /// The changed restrictions that this log entry may have set, each with the entry's authors
+    /// whose actor the restriction names. A restriction without such an author may instead come
+    /// from a merge or from the restored state.
     pub(super) fn newly_set(&self) -> impl Iterator<Item = (&Restriction, Vec<Author>)> {
         self.changed().filter_map(|new| {
             let own = Vec::from_iter(self.authors.iter().filter(|by| by.actor == new.actor).cloned());

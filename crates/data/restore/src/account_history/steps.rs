@@ -12,7 +12,7 @@ use super::identifiers::Claim;
 use super::{AccountHistory, Author, RestorePoint};
 use crate::support::damaged;
 
-/// What a step has changed.
+/// The change that one [`Step`] has made to an account.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Action {
     /// Sets or removes a restriction. A merge that moves a restriction is not such a step.
@@ -89,7 +89,7 @@ impl Step {
     }
 
     /// The restriction with this code, if this step has set it.
-    pub(crate) fn restriction_set(&self, wanted: &str) -> Option<&Restriction> {
+    pub(crate) fn restriction_set_by_step(&self, wanted: &str) -> Option<&Restriction> {
         match &self.action {
             Action::Restrict { code, after, .. } if code == wanted => after.as_ref(),
             _ => None,

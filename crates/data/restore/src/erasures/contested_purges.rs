@@ -15,12 +15,12 @@ use super::final_states::Subject;
 
 /// The history and number of each entry that protects a subject from a purge. A hold is listed
 /// under its case.
-type Protections = BTreeMap<Option<CaseId>, (Arc<LedgerHistory>, u64)>;
+type PurgeProtections = BTreeMap<Option<CaseId>, (Arc<LedgerHistory>, u64)>;
 
 /// The entries that protect or purge the subjects of one realm.
 #[derive(Default)]
 pub(super) struct ContestedPurges {
-    protections: BTreeMap<Subject, Protections>,
+    protections: BTreeMap<Subject, PurgeProtections>,
     /// The histories with a purge that the state lacks.
     purges: BTreeMap<Subject, Vec<Arc<LedgerHistory>>>,
 }

@@ -258,9 +258,9 @@ impl FinalStates {
             Erasure::Spared(_) => covered.extend(self.accounts_sharing_erasure(account)),
             _ => {}
         }
-        self.note_request(account, &entry.erasure);
-        // The restored state stores deletions and holds only with the survivor, so they are new to
-        // a merged account.
+        self.note_direct_erasure(account, &entry.erasure);
+        // The restored state stores deletions and holds only with the survivor. So for a merged
+        // account, such a ledger entry always counts as missing from the state.
         let is_new = is_new || !matches!(entry.erasure, Erasure::Purged { .. } | Erasure::Spared(_));
         for part in covered {
             if is_about_deletion {
@@ -271,7 +271,7 @@ impl FinalStates {
         }
     }
 
-    fn note_request(&mut self, account: &AccountId, erasure: &Erasure) {
+    fn note_direct_erasure(&mut self, account: &AccountId, erasure: &Erasure) {
         match erasure {
             Erasure::Spared(_) => self.requests.remove(account),
             Erasure::Purged { .. } => self.requests.insert(account.clone(), None),
@@ -304,8 +304,9 @@ impl FinalStates {
             .collect()
     }
 
-    /// The new entries that have overruled a deletion, with their times. They may contest a purge
-    /// in the next restore, even if this state has never had that deletion.
+    /// The ledger entries after the restored state that have cancelled a deletion, with their
+    /// times. The next restore needs them to detect a contested purge, even if this state has never
+    /// had the deletion.
     pub(super) fn cancelled_deletions(&self) -> impl Iterator<Item = (Millis, Erasure)> {
         let reprieved = self
             .all
@@ -324,7 +325,8 @@ impl FinalStates {
             Erasure::Merged { account, survivor } => {
                 drop(self.survivors.insert(account.clone(), survivor.clone()))
             }
-            // A related cluster may have had the account without its merge.
+            // These entries treat the account as separate, so it is no longer merged. They may come
+            // from a related cluster that never had the merge.
             Erasure::MergeUndone(account)
             | Erasure::Deleted {
                 account: Some(account),

@@ -120,7 +120,8 @@ fn stays_merged(
         || rows.stored().get(RowKind::Remains.family(), &remains)?.is_none())
 }
 
-/// The subjects on which two clusters disagree, each with the reason. The operator must spare them.
+/// The accounts and realms on whose erasure two clusters disagree, each with the reason. The
+/// operator must spare them.
 fn conflicts(
     rows: &RowView,
     final_states: &FinalStates,

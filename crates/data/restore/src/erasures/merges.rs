@@ -158,8 +158,8 @@ impl Merges {
         found
     }
 
-    /// Whether an account is merged in this history by an entry that an earlier restore has read,
-    /// and the state's own history has not merged it likewise.
+    /// Whether the account has a merge in this history that an earlier restore read from the ledger
+    /// but did not re-apply, so that the restored state lacks it.
     fn is_merge_skipped(
         &self,
         account: &AccountId,

@@ -110,15 +110,16 @@ impl<'r> RealmWriter<'r> {
                     final_states.separate(&merged, &survivor);
                     repeated.separated += 1;
                 } else if !is_merged_in_the_end {
-                    self.require_both_erased(final_states, merged, survivor)?;
+                    self.require_both_or_neither_erased(final_states, merged, survivor)?;
                 }
             }
         }
         self.read_holds(final_states)
     }
 
-    /// Fails if only one of two people is erased whose merge cannot be undone here.
-    fn require_both_erased(
+    /// For a merge that can no longer be undone: fails if only one of its two accounts is to be
+    /// erased.
+    fn require_both_or_neither_erased(
         &self,
         final_states: &FinalStates,
         merged: AccountId,

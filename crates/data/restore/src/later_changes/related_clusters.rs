@@ -35,8 +35,8 @@ impl LaterChanges<'_> {
                 stages.logs.get(id),
                 self.preflight.options.relatives.contains_key(id),
             );
-            // A restore by an earlier release has fenced that cluster and re-applied its log, but
-            // stored no position.
+            // A restore by an earlier release has already fenced this ancestor and re-applied its
+            // log, but did not store how far it had read.
             if mark.is_none() && !is_named && stages.ancestors.contains(id) {
                 continue;
             }

@@ -25,7 +25,7 @@ const KEY_PREFIX_BYTES: usize = 8;
 impl Preflight<'_> {
     /// Calls `take` with each line, except those of restrictions that have expired by `now`.
     /// Returns how complete the lines are.
-    pub(super) async fn visit_lines(
+    pub(super) async fn visit_plan_lines(
         &self,
         host: &mut dyn RestoreHost,
         now: Millis,

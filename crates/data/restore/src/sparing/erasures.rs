@@ -149,7 +149,8 @@ impl Sparing {
         let (before, spared) = lines.split_at(lines.len() - count);
         let is_deleted = match (before.last(), spared) {
             (_, []) => true,
-            // The id may have been given to another person since.
+            // An earlier purge that is not spared counts too, because the ID may have been given to
+            // another person since.
             (Some((last, _)), _) => {
                 last.what == DELETED || before.iter().any(|(line, _)| line.what == PURGED)
             }
