@@ -16,7 +16,7 @@ use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
 use crate::field::{is_same_after_logins, is_same_value};
-use crate::sessions::AddedLogins;
+use crate::sessions::AddedLoginMethods;
 use crate::sets::DisjointSets;
 use crate::survey::{Event, Survey};
 use crate::ties::{Tie, Ties};
@@ -38,12 +38,12 @@ pub(crate) struct Plan {
     pub(crate) last_event: Millis,
     /// The account's tied changes. Indexed by [`Change::atomic_group`] until the atomic groups are
     /// built.
-    pub(crate) tied_sets: Vec<TiedSet>,
+    pub(crate) tied_sets: Vec<TiedChanges>,
 }
 
 /// The changes of one log entry to one account that must be reverted in a single request.
 #[derive(Default)]
-pub(crate) struct TiedSet {
+pub(crate) struct TiedChanges {
     pub(crate) index: u64,
     pub(crate) ties: Vec<Tie>,
     pub(crate) conflict: Option<Conflict>,
@@ -55,7 +55,8 @@ pub(crate) struct TiedSet {
 struct FieldStep {
     before: Option<Value>,
     index: u64,
-    /// The index of the step's [`TiedSet`]. `None`: the step covers any number of untied changes.
+    /// The index of the step's [`TiedChanges`]. `None`: the step covers any number of untied
+    /// changes.
     tied_set: Option<usize>,
 }
 
@@ -76,8 +77,8 @@ pub(crate) struct Blame<'b> {
     marks: BTreeMap<Field, FieldHistory>,
     /// For each field that someone has reverted already: the value that the job had set.
     repaired: BTreeMap<Field, Option<Value>>,
-    pub(crate) tied_sets: Vec<TiedSet>,
-    /// The fields that belong to any [`TiedSet`].
+    pub(crate) tied_sets: Vec<TiedChanges>,
+    /// The fields that belong to any [`TiedChanges`].
     tied: BTreeSet<Field>,
     /// Items whose expiry prevents reverting a transaction. None of their other changes may be
     /// reverted either.
@@ -101,7 +102,7 @@ pub(crate) fn plan_account(
         now,
     );
     let (mut item_event, mut last_event) = (None, Millis(0));
-    let mut given = AddedLogins::default();
+    let mut given = AddedLoginMethods::default();
     while let Some(entry) = timeline.next_entry()? {
         blame.add_entry(&entry);
         given.add_entry(job, &entry);
@@ -267,9 +268,9 @@ impl<'b> Blame<'b> {
                 if let Some(tied_set) = tied_set {
                     self.tied_sets[tied_set].fields.retain(|other| *other != field);
                 } else if has_ties {
-                    self.tied_sets.push(TiedSet {
+                    self.tied_sets.push(TiedChanges {
                         index,
-                        ..TiedSet::default()
+                        ..TiedChanges::default()
                     });
                 }
                 let from = std::mem::replace(&mut from, before.clone());
@@ -295,10 +296,10 @@ impl<'b> Blame<'b> {
         changes
     }
 
-    /// Records the [`TiedSet`] of the job's events `own` in an entry. Returns its index, or `None`
-    /// if the events are tied to no other change.
+    /// Records the [`TiedChanges`] of the job's events `own` in an entry. Returns its index, or
+    /// `None` if the events are tied to no other change.
     fn record_tied_set(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
-        let (mut tied_set, mut tying, mut is_mixed) = (TiedSet::default(), Vec::new(), false);
+        let (mut tied_set, mut tying, mut is_mixed) = (TiedChanges::default(), Vec::new(), false);
         for event in own {
             let Some((tie, conflict)) = self.ties.request_tie(event) else {
                 continue;
@@ -369,7 +370,8 @@ impl<'b> Blame<'b> {
             .copied()
             .filter(|event| event.value.request_id.is_some())
             .collect();
-        // Someone may delete a collection from which the job has removed an item already.
+        // Deleting a collection changes no row of an item that the job has already removed. It
+        // still conflicts with restoring that item.
         if asked
             .iter()
             .flat_map(|event| &event.value.items)

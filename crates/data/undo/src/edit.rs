@@ -33,7 +33,7 @@ pub struct Change {
     /// The result of the change.
     pub outcome: Outcome,
     /// The number of the atomic group that this change is reverted with, if any. Until those are
-    /// built, the index of its [`TiedSet`].
+    /// built, the index of its [`TiedChanges`].
     pub(crate) atomic_group: Option<u64>,
 }
 

@@ -20,7 +20,7 @@ use crate::{Change, Edit, Field, Job, Outcome, Value, Writer};
 
 /// Tracks the identifiers and credentials that the job added to one account.
 #[derive(Default)]
-pub(crate) struct AddedLogins {
+pub(crate) struct AddedLoginMethods {
     identifiers: Vec<v1::Identifier>,
     /// True if an identifier that the job added was removed or lost its verification, and the
     /// sessions have not been ended since.
@@ -32,13 +32,13 @@ pub(crate) struct AddedLogins {
     originals: BTreeMap<Field, Option<Value>>,
     /// The fields to which others added an identifier or a credential after the job had added one.
     added_by_others: BTreeSet<Field>,
-    /// True if an event shows that others changed credentials after `has_opened` became true, but
-    /// the rows were not read. They need the root key, so the undo reads them only if the job
-    /// changed credentials too.
+    /// True if an event shows that someone else changed credentials after the job had added a login
+    /// method, but the credential rows were not read. Reading them needs the root key, so the undo
+    /// does it only if the job changed credentials too.
     has_unread_credential: bool,
 }
 
-impl AddedLogins {
+impl AddedLoginMethods {
     pub(crate) fn add_entry(&mut self, job: &Job, entry: &Entry) {
         let mut own = entry.events.iter().filter(|event| is_job_event(job, event));
         // Ignore the identifiers of an account that the job has created, because the undo deletes

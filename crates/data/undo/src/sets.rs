@@ -18,7 +18,7 @@ impl DisjointSets {
         member
     }
 
-    pub(crate) fn is_alone(&self, member: u64) -> bool {
+    pub(crate) fn is_singleton(&self, member: u64) -> bool {
         !self.nodes.contains_key(&member)
     }
 

@@ -135,7 +135,7 @@ impl WantedRows {
     /// The number of an account's group, if it is in one.
     pub(crate) fn group(&self, account_key: &[u8]) -> Option<u64> {
         let hash = self.hasher.hash_one(account_key);
-        (!self.groups.is_alone(hash)).then(|| self.groups.root(hash))
+        (!self.groups.is_singleton(hash)).then(|| self.groups.root(hash))
     }
 
     fn add_event(&mut self, realm: &Realm, index: u64, event: ChangeEvent) {

@@ -223,7 +223,7 @@ impl Undo {
             Box::pin(refresh_plan(cluster, plan)).await?;
             Box::pin(skip_taken_identifiers(cluster, &mut plan.edit, atomic_groups)).await?;
             skip_tied_deletion(&mut plan.edit);
-            keep_replacements(&mut plan.edit);
+            skip_reverts_of_replacements(&mut plan.edit);
             if self.writer.write(&mut plan.edit).await? {
                 break;
             }
@@ -316,9 +316,10 @@ fn skip_unsafe_undeletion(edit: &mut Edit) {
     }
 }
 
-/// Keeps the job's deletion, restrictions and credentials if what they may have replaced cannot be
-/// restored.
-fn keep_replacements(edit: &mut Edit) {
+/// The job may have replaced a ban or a credential with another one. If a conflict prevents
+/// restoring the original, this keeps the job's deletion, restrictions or credentials, so that the
+/// account is not left unprotected.
+fn skip_reverts_of_replacements(edit: &mut Edit) {
     let (lacks_ban, mut lost) = (edit.changes.iter().any(is_unrestorable_ban), Vec::new());
     for change in &edit.changes {
         if let (Outcome::Left(_), None, Some(Value::Credential(to))) =
@@ -396,7 +397,8 @@ async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
         edit.skip_changes(&Conflict::Used, |_| plan.is_new);
         skip_changed_fields(cluster, edit, false, |change| change.revision <= known).await?;
     }
-    // An absent item has no etag, and may have been written and taken again.
+    // No etag shows whether an absent item was written and consumed again since the plan was made.
+    // So check the account's history for later item changes.
     if let Some(last) = &plan.item_event {
         let time = Some(time::timestamp(last.stamp.millis()));
         let request = last.value.request_id.map(|id| id.to_string()).unwrap_or_default();

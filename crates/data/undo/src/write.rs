@@ -126,8 +126,9 @@ impl Writer {
             };
             let outcome = match sent {
                 Ok(revision) => {
-                    // A request under a credential's etag does not detect other changes of the
-                    // account. Advance by one at most, so that the next request does.
+                    // A request that checks only a credential's etag misses concurrent changes of
+                    // the account. So advance the expected revision by one at most. The next
+                    // request's etag check then detects such a change.
                     edit.revision = revision.min(edit.revision + 1);
                     changes
                         .iter()
