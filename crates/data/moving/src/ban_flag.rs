@@ -15,10 +15,10 @@ use crate::restrictions::{
     CODE, EXPIRE_TIME, FIELD, active_bans, ban_codes, end_ms, is_lockout, restrictions_of_row,
 };
 use crate::session::Session;
-use crate::{Attempt, message_with_hint};
+use crate::{RetryableResult, message_with_hint};
 
 /// The flags of each ban of an account, by the ban's code.
-type Flags = BTreeMap<String, BTreeSet<String>>;
+type FlagsByBan = BTreeMap<String, BTreeSet<String>>;
 
 impl Session<'_> {
     /// The paths in which the bans of an account and its row differ. Changes nothing. The source
@@ -28,7 +28,7 @@ impl Session<'_> {
         account: &v1::Account,
         row: &Converted,
         now_ms: i64,
-    ) -> Attempt<&'static [&'static str]> {
+    ) -> RetryableResult<&'static [&'static str]> {
         let bans = active_bans(&account.restrictions, now_ms);
         let mut changes = vec![change_of_bans(account, row, None)];
         changes.extend(bans.map(|ban| change_of_bans(account, row, Some(ban))));
@@ -40,7 +40,8 @@ impl Session<'_> {
         let stored = row.item.account.as_ref().map_or(&[][..], |row| &row.restrictions);
         Ok(match flags {
             Ok(flags) => differing_paths(&account.restrictions, stored, &flags, now_ms),
-            // An error must not stop the replication of other users. This user keeps a problem.
+            // An error must not stop the replication of other users. This user stays in the table
+            // `problems`.
             Err(trouble) => {
                 let (name, why) = (&account.name, message_with_hint(&trouble));
                 (self.migration.notify)(&format!(
@@ -58,7 +59,7 @@ impl Session<'_> {
         calls: &[Arguments],
         account: &v1::Account,
         now_ms: i64,
-    ) -> Attempt<Flags> {
+    ) -> RetryableResult<FlagsByBan> {
         let (id, mut codes) = (self.view.source_id(&account.account_id), Vec::new());
         for call in calls.chunks(1) {
             put_back.call(self.db, call).await?;
@@ -92,12 +93,13 @@ fn change_of_bans(
     }
 }
 
-/// Each ban that the row lacks needs a flag that lasts as long. Each ban that only the row has must
-/// be a flag, and must not outlast the bans that set it.
+/// The field paths in which the account's bans and the source row's bans differ. A ban that the row
+/// lacks is no difference if the row has one of its flags for at least as long. A ban that only the
+/// row has is no difference if it is a flag, and does not outlast the account's bans that set it.
 fn differing_paths(
     account: &[v1::Restriction],
     row: &[v1::Restriction],
-    flags: &Flags,
+    flags: &FlagsByBan,
     now_ms: i64,
 ) -> &'static [&'static str] {
     let is_in = |all: &[v1::Restriction], ban: &v1::Restriction| {
@@ -106,7 +108,8 @@ fn differing_paths(
     let is_covered = |ban: &v1::Restriction| {
         let own = &flags[&ban.code];
         let mut lasting = active_bans(row, now_ms).filter(|stored| end_ms(stored) >= end_ms(ban));
-        // A status column holds one code, so the flag of another ban may have displaced this one's.
+        // A status column holds only one code. So the flag of another ban may have overwritten the
+        // flag of this ban, and counts as well.
         lasting.any(|stored| own.contains(&stored.code) || !own.is_empty() && !is_in(account, stored))
     };
     let lockout_end = account.iter().find(|one| is_lockout(one)).map(end_ms);

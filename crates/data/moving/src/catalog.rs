@@ -8,7 +8,7 @@ use holdfast_sinks::Error;
 use tokio_postgres::{Client, Row};
 
 pub(crate) use self::unqueued::{TIMELINE_FINGERPRINT, fingerprints, unlisted_tables, volatility_warnings};
-use crate::Attempt;
+use crate::RetryableResult;
 use crate::settings::Settings;
 
 /// Two SQL CTEs. `used` is the view `$1` and every relation that it reads. `watched` is the tables
@@ -36,7 +36,7 @@ pub(crate) struct Table {
 }
 
 /// The tables that the settings list, except those without a column for the user's ID.
-pub(crate) async fn listed_tables(db: &Client, settings: &Settings) -> Attempt<Vec<Table>> {
+pub(crate) async fn listed_tables(db: &Client, settings: &Settings) -> RetryableResult<Vec<Table>> {
     let sql = "SELECT format('%s.%I', relnamespace::regnamespace, relname),
                       EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indkey[0] = attnum)
                FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
@@ -66,7 +66,7 @@ async fn query_relations(
     settings: &Settings,
     with_constant: bool,
     query: &str,
-) -> Attempt<Vec<Row>> {
+) -> RetryableResult<Vec<Row>> {
     let tables = settings
         .tables
         .iter()
@@ -82,7 +82,7 @@ fn first_column_texts(rows: &[Row]) -> Vec<String> {
 }
 
 /// A message for each table whose triggers are missing or disabled.
-pub(crate) async fn missing_triggers(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn missing_triggers(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let query =
         "SELECT format('a trigger of %s is missing or disabled; run the SQL of `holdfast move setup` again',
                                id::regclass)
@@ -99,7 +99,7 @@ pub(crate) async fn tables_with_wrong_fence(
     db: &Client,
     settings: &Settings,
     is_up: bool,
-) -> Attempt<Vec<String>> {
+) -> RetryableResult<Vec<String>> {
     let query = format!(
         "SELECT id::regclass::text FROM watched LEFT JOIN pg_trigger ON tgrelid = id AND tgname = 'holdfast_fence'
          WHERE coalesce(tgenabled, 'D') <> '{}' ORDER BY 1",
@@ -111,7 +111,7 @@ pub(crate) async fn tables_with_wrong_fence(
 }
 
 /// A message for each table whose trigger reads a column that no longer exists.
-pub(crate) async fn broken_triggers(db: &Client) -> Attempt<Vec<String>> {
+pub(crate) async fn broken_triggers(db: &Client) -> RetryableResult<Vec<String>> {
     let query = "
         SELECT format('each write to %s fails, because the column that its trigger reads was renamed or dropped',
                       tgrelid::regclass)
@@ -122,7 +122,7 @@ pub(crate) async fn broken_triggers(db: &Client) -> Attempt<Vec<String>> {
 }
 
 /// Names the oldest other transaction that writes to the tables, or has locked rows of them.
-pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> Attempt<String> {
+pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> RetryableResult<String> {
     let query = "
         SELECT concat('process ', pid, ' of ', usename, ', open since ' || date_trunc('second', xact_start))
         FROM pg_locks JOIN pg_stat_activity USING (pid)
@@ -134,7 +134,7 @@ pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> Attempt<S
 }
 
 /// A message for each table whose trigger was created for another ID column than the settings name.
-pub(crate) async fn triggers_on_wrong_column(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn triggers_on_wrong_column(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
         SELECT format('the trigger of %s reads another column than %I', tgrelid::regclass, col)
@@ -145,7 +145,7 @@ pub(crate) async fn triggers_on_wrong_column(db: &Client, settings: &Settings) -
 }
 
 /// A message for each listed ID column that is virtual, so that a trigger reads it as NULL.
-pub(crate) async fn virtual_columns(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn virtual_columns(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
         WITH RECURSIVE listed (id, col) AS (
@@ -198,7 +198,7 @@ fn type_kind_sql(oid: &str) -> String {
 }
 
 /// Reads the [`Schema`] from the catalog. `id_number` is the number of the view's ID column.
-pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> Attempt<Schema> {
+pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> RetryableResult<Schema> {
     let kind_of_column = type_kind_sql("atttypid");
     let query = format!(
         "SELECT attrelid, {kind_of_column} = 'text',
@@ -251,7 +251,7 @@ pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> 
 }
 
 /// A warning for each unlisted table with a foreign key to the users.
-pub(crate) async fn foreign_key_warnings(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn foreign_key_warnings(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let query =
         "SELECT DISTINCT format('%s has a foreign key to %s, where new users arrive late after the switch',
                                         conrelid::regclass, confrelid::regclass)
@@ -263,7 +263,7 @@ pub(crate) async fn foreign_key_warnings(db: &Client, settings: &Settings) -> At
 }
 
 /// A warning for each listed table with columns that the view does not read.
-pub(crate) async fn unread_column_warnings(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn unread_column_warnings(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let query = "
         SELECT format('after the switch, the fence also refuses writes to these columns of %s, which the view '
                       'does not read: %s', attrelid::regclass, string_agg(quote_ident(attname), ', ' ORDER BY attnum))
@@ -280,7 +280,7 @@ pub(crate) async fn unread_column_warnings(db: &Client, settings: &Settings) -> 
 
 /// Warnings about standbys that are disconnected, or whose progress this PostgreSQL user may not
 /// see.
-pub(crate) async fn standby_warnings(db: &Client) -> Attempt<Vec<String>> {
+pub(crate) async fn standby_warnings(db: &Client) -> RetryableResult<Vec<String>> {
     let query =
         "SELECT DISTINCT format('the progress of the standbys is hidden; GRANT pg_read_all_stats TO %I',
                                         session_user)
@@ -292,7 +292,7 @@ pub(crate) async fn standby_warnings(db: &Client) -> Attempt<Vec<String>> {
 }
 
 /// Whether all connected physical standbys have flushed the WAL up to this position.
-pub(crate) async fn standbys_have_flushed(db: &Client, position: &str) -> Attempt<bool> {
+pub(crate) async fn standbys_have_flushed(db: &Client, position: &str) -> RetryableResult<bool> {
     let query = "SELECT NOT EXISTS (
                      SELECT FROM pg_stat_replication WHERE replay_lsn IS NOT NULL AND flush_lsn < $1::text::pg_lsn
                      AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = pid AND slot_type = 'logical'))";

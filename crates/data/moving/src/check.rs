@@ -17,13 +17,13 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use self::collisions::Collisions;
+use self::collisions::CollisionFinder;
 use crate::ids::IdCheck;
 use crate::put_back::PutBack;
 use crate::session::Session;
 use crate::view::{self, Columns, User, View};
 use crate::{
-    Attempt, Move, Progress, catalog, encoding, message_with_hint, problems, realm, timeline, without_retry,
+    RetryableResult, Move, Progress, catalog, encoding, message_with_hint, problems, realm, timeline, without_retry,
 };
 
 /// The disk space of a typical account, an estimate like the rate below. `docs/performance.md` has
@@ -46,7 +46,7 @@ pub struct Checked {
     pub users: u64,
     /// How many passwords have each form of hash.
     pub hash_forms: BTreeMap<&'static str, u64>,
-    /// The problems that users would have, by their descriptions.
+    /// The reasons why users would not be migrated correctly, keyed by description.
     pub findings: BTreeMap<String, Finding>,
     /// What would stop the move, and what to do.
     pub obstacles: Vec<String>,
@@ -58,7 +58,7 @@ pub struct Checked {
     pub bytes_per_node: u64,
 }
 
-/// One kind of problem.
+/// One kind of migration problem, and the users that have it.
 #[derive(Debug, Default, Serialize)]
 pub struct Finding {
     /// How many times the problem occurs.
@@ -138,7 +138,7 @@ impl Move {
     }
 
     /// The warnings that follow from PostgreSQL's system catalog.
-    async fn warnings(&self, db: &Client) -> Attempt<Vec<String>> {
+    async fn warnings(&self, db: &Client) -> RetryableResult<Vec<String>> {
         let tables = catalog::listed_tables(db, &self.settings).await?.into_iter();
         let mut all: Vec<String> = tables
             .filter(|table| !table.has_index)
@@ -161,7 +161,7 @@ impl Move {
     }
 
     /// Guesses what the columns mean, from their names and the first rows.
-    async fn draft_mapping(&self, db: &Client) -> Attempt<()> {
+    async fn draft_mapping(&self, db: &Client) -> RetryableResult<()> {
         let columns = Columns::read(db, &self.settings).await?;
         let rules = self.get_realm().await?.config.unwrap_or_default();
         let guess =
@@ -172,7 +172,7 @@ impl Move {
             // No column looks like the ID, so the operator must name it in the mapping.
             Err(_) => {
                 let first = db
-                    .query(&format!("{} LIMIT {}", columns.select(), view::PAGE), &[])
+                    .query(&format!("{} LIMIT {}", columns.select(), view::USERS_PER_PAGE), &[])
                     .await;
                 first.map_err(crate::redact_error)?
             }
@@ -194,10 +194,10 @@ impl Move {
 
 impl Session<'_> {
     /// Lets the cluster validate each user, through an import that only compares.
-    async fn check_users(&self, checked: &mut Checked, progress: Progress<'_>) -> Attempt<()> {
+    async fn check_users(&self, checked: &mut Checked, progress: Progress<'_>) -> RetryableResult<()> {
         let Session { db, view, .. } = self;
         let on_disk = |error| Error::io("a temporary file", &error).hint("TMPDIR names another directory");
-        let mut collisions = Collisions::new().map_err(on_disk)?;
+        let mut collisions = CollisionFinder::new().map_err(on_disk)?;
         let mut remarks = BTreeMap::<_, Finding>::new();
         let estimate = view.estimate_users(db).await?;
         let mut pages = self.compared_pages();
@@ -238,15 +238,15 @@ impl Session<'_> {
         }));
         let mut pairs = collisions.pairs().map_err(on_disk)?.peekable();
         while pairs.peek().is_some() {
-            let some: Result<Vec<_>, _> = pairs.by_ref().take(view::PAGE as usize / 2).collect();
+            let some: Result<Vec<_>, _> = pairs.by_ref().take(view::USERS_PER_PAGE as usize / 2).collect();
             self.confirm_collisions(&some.map_err(on_disk)?, checked).await?;
         }
         Ok(())
     }
 
-    /// Rereads both users of each pair in one query. An identifier may have moved between two
-    /// pages.
-    async fn confirm_collisions(&self, pairs: &[String], checked: &mut Checked) -> Attempt<()> {
+    /// Rereads each two users that seem to share an identifier, in one query. The collision may be
+    /// false, because the identifier may have moved between the reads of two pages.
+    async fn confirm_collisions(&self, pairs: &[String], checked: &mut Checked) -> RetryableResult<()> {
         let ids = pairs.iter().flat_map(|pair| pair.split(' ')).map(str::to_owned);
         let users = self.view.users(self.db, &ids.collect()).await?;
         for (one, other) in pairs.iter().filter_map(|pair| pair.split_once(' ')) {

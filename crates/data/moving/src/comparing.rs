@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use futures::{Stream, TryStreamExt, stream};
 
-use crate::Attempt;
+use crate::RetryableResult;
 use crate::importer::{Importer, Results};
 use crate::session::Session;
 use crate::view::Users;
@@ -23,13 +23,13 @@ impl Session<'_> {
     /// Between two pages, the caller must not query this connection. That would deadlock: the
     /// response would wait behind the rows of a later page, which are read only while the stream is
     /// polled.
-    pub(crate) fn compared_pages(&self) -> impl Stream<Item = Attempt<(Users, Results)>> + Unpin {
+    pub(crate) fn compared_pages(&self) -> impl Stream<Item = RetryableResult<(Users, Results)>> + Unpin {
         let Session {
             db, view, migration, ..
         } = self;
         let pages = stream::try_unfold(Some(None::<String>), move |after| async move {
             let Some(after) = after else {
-                return Attempt::Ok(None);
+                return RetryableResult::Ok(None);
             };
             let (rows, last) = view.throttled_rows(db, after.as_deref()).await?;
             Ok(Some((rows, last.map(Some))))

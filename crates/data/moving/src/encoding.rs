@@ -8,22 +8,22 @@ use std::collections::HashMap;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::Attempt;
+use crate::RetryableResult;
 
 /// Caches, for each character, whether the source's encoding has it.
 #[derive(Default)]
-pub(crate) struct Encoding(HashMap<char, bool>);
+pub(crate) struct EncodingSupport(HashMap<char, bool>);
 
 /// The name of the source's encoding, unless that has all characters.
-pub(crate) async fn limited_encoding(db: &Client) -> Attempt<Option<String>> {
+pub(crate) async fn limited_encoding(db: &Client) -> RetryableResult<Option<String>> {
     let name: String = db.query_one("SHOW server_encoding", &[]).await?.get(0);
     Ok((!["UTF8", "SQL_ASCII"].contains(&name.as_str())).then_some(name))
 }
 
-impl Encoding {
+impl EncodingSupport {
     /// Replaces the characters that the encoding lacks with `?`. Probing them causes errors, so the
     /// connection must not be in a transaction.
-    pub(crate) async fn replace_unsupported(&mut self, db: &Client, text: &str) -> Attempt<String> {
+    pub(crate) async fn replace_unsupported(&mut self, db: &Client, text: &str) -> RetryableResult<String> {
         let mut fitting = String::with_capacity(text.len());
         for one in text.chars() {
             fitting.push(if one.is_ascii() || self.supports_char(db, one).await? {
@@ -35,7 +35,7 @@ impl Encoding {
         Ok(fitting)
     }
 
-    async fn supports_char(&mut self, db: &Client, one: char) -> Attempt<bool> {
+    async fn supports_char(&mut self, db: &Client, one: char) -> RetryableResult<bool> {
         if let Some(known) = self.0.get(&one) {
             return Ok(*known);
         }

@@ -6,11 +6,11 @@
 use tokio_postgres::Client;
 
 use crate::state::{self, State};
-use crate::{Attempt, Move, catalog};
+use crate::{RetryableResult, Move, catalog};
 
 impl Move {
     /// A description of the fault, if the fence does not match the phase.
-    pub(crate) async fn fence_fault(&self, db: &Client, state: &State) -> Attempt<Option<String>> {
+    pub(crate) async fn fence_fault(&self, db: &Client, state: &State) -> RetryableResult<Option<String>> {
         let is_up = state.phase.has_fence();
         let tables = catalog::tables_with_wrong_fence(db, &self.settings, is_up)
             .await?
@@ -31,7 +31,7 @@ impl Move {
     }
 
     /// Makes the fence match the phase again. Warns once for each fault.
-    pub(crate) async fn repair_fence(&self, db: &Client, state: &State) -> Attempt<()> {
+    pub(crate) async fn repair_fence(&self, db: &Client, state: &State) -> RetryableResult<()> {
         let Some(fault) = self.fence_fault(db, state).await? else {
             self.warned.lock().take();
             return Ok(());

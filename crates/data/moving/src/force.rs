@@ -9,9 +9,9 @@ use tokio_postgres::Client;
 
 use crate::session::Lock;
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, problems, realm, refusal, timeline, without_retry};
+use crate::{RetryableResult, Move, problems, realm, refusal, timeline, without_retry};
 
-/// The result of a forced return.
+/// The result of `back --force`, a rollback to the source without Holdfast's last changes.
 #[derive(Debug, Serialize)]
 pub struct Forced {
     /// The source has all of Holdfast's changes before this time. `None`: that is not known.
@@ -45,7 +45,8 @@ impl Move {
             };
             db.batch_execute("UPDATE holdfast_move.state SET verified_with = NULL")
                 .await?;
-            // A retry of this command must not keep the source's newer writes from being copied.
+            // Change the queue only on the first attempt, while the source still refuses writes. On
+            // a retry, the queue may hold newer writes of the source, which must be copied.
             if state.phase.has_fence() || timeline::is_new(&db).await? {
                 make_queue_compare_only(&db).await?;
             }
@@ -62,7 +63,7 @@ impl Move {
     }
 
     /// Closes the realm `found`. In a restored cluster, it is open if it was open in the backup.
-    async fn close_realm(&self, db: &Client, state: &State, found: &str) -> Attempt<()> {
+    async fn close_realm(&self, db: &Client, state: &State, found: &str) -> RetryableResult<()> {
         if state.target.is_none() {
             self.require_no_other_realm(state).await?;
         }
@@ -87,8 +88,8 @@ impl Move {
             if is_open {
                 realm::set_restored_target(db, found).await?;
             }
-            // A promoted standby may have missed the copy too. A new copy would undo all later
-            // changes.
+            // A promoted standby may also have missed the end of the initial copy. Mark the copy as
+            // complete, because copying again would undo all later changes.
             if self.was_switched().await? {
                 let sql = "UPDATE holdfast_move.state SET target = $1, is_copied = true
                            WHERE coalesce(target, $1) = $1";
@@ -113,7 +114,7 @@ impl Move {
 
 /// Turns all queued imports and retries into comparisons, so that `verify` reports the newer
 /// accounts.
-async fn make_queue_compare_only(db: &Client) -> Attempt<()> {
+async fn make_queue_compare_only(db: &Client) -> RetryableResult<()> {
     problems::stop_retries(db).await?;
     Ok(db
         .batch_execute("UPDATE holdfast_move.queue SET compare_only = true")
@@ -121,7 +122,7 @@ async fn make_queue_compare_only(db: &Client) -> Attempt<()> {
 }
 
 /// Fails unless `lost` is the ID of the move's cluster. Before the first `run`, any ID is accepted.
-fn require_declared_lost(state: &State, lost: Option<&str>, why: &str) -> Attempt<()> {
+fn require_declared_lost(state: &State, lost: Option<&str>, why: &str) -> RetryableResult<()> {
     let cluster = state.target.as_ref().and_then(|target| target.rsplit(' ').next());
     if lost.is_some() && (cluster.is_none() || lost == cluster) {
         return Ok(());

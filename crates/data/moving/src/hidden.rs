@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::released::Setup;
 use crate::view::{User, Users};
-use crate::{Attempt, message_with_hint, refusal};
+use crate::{RetryableResult, message_with_hint, refusal};
 
 /// How many pages of a table are read at once.
 const PAGES_PER_READ: i32 = 64;
@@ -27,7 +27,7 @@ fn function_error(name: &str, error: tokio_postgres::Error) -> Trouble {
 }
 
 /// The IDs of those users that have a row which the view hides.
-pub(crate) async fn hidden_ids(db: &Client, users: &Users) -> Attempt<BTreeSet<String>> {
+pub(crate) async fn hidden_ids(db: &Client, users: &Users) -> RetryableResult<BTreeSet<String>> {
     let ids: Vec<&String> = users.keys().filter(|id| !users[*id].has_row()).collect();
     if ids.is_empty() || Setup::detect(db).await? == Setup::Release4 {
         return Ok(BTreeSet::new());
@@ -38,8 +38,8 @@ pub(crate) async fn hidden_ids(db: &Client, users: &Users) -> Attempt<BTreeSet<S
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
-/// Makes the hidden users look like soft-deleted ones.
-pub(crate) async fn treat_as_soft_deleted(db: &Client, users: &mut Users) -> Attempt<()> {
+/// Marks the users whose rows the view hides as soft-deleted.
+pub(crate) async fn treat_as_soft_deleted(db: &Client, users: &mut Users) -> RetryableResult<()> {
     for id in hidden_ids(db, users).await? {
         users.insert(id, User::Absent { has_row: true });
     }
@@ -55,7 +55,7 @@ pub(crate) struct PageRange {
 impl PageRange {
     /// The ranges of all tables with triggers. A row that moves to a later page is queued by its
     /// trigger.
-    pub(crate) async fn all(db: &Client) -> Attempt<Vec<Self>> {
+    pub(crate) async fn all(db: &Client) -> RetryableResult<Vec<Self>> {
         let sql = "SELECT tgrelid,
                           generate_series(0, pg_relation_size(tgrelid) / current_setting('block_size')::int - 1, $1::int)
                    FROM pg_trigger WHERE tgname = 'holdfast_queue'";
@@ -68,7 +68,7 @@ impl PageRange {
     }
 
     /// The user IDs in the rows of this page range.
-    pub(crate) async fn ids(&self, db: &Client) -> Attempt<BTreeSet<String>> {
+    pub(crate) async fn ids(&self, db: &Client) -> RetryableResult<BTreeSet<String>> {
         let sql = "SELECT holdfast_move.ids_in($1::oid, $2, $3)";
         let rows = db
             .query(sql, &[&self.table, &self.first_page, &PAGES_PER_READ])

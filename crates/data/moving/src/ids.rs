@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, ColumnReference, Comparison, FromSource, Queries, QueryFacts};
+use self::origins::{Column, ColumnReference, Comparison, FromSource, ViewQueries, QueryFacts};
 use self::tree::Tree;
 use crate::catalog::{self, Schema, TableColumn};
 use crate::settings::Settings;
-use crate::{Attempt, refusal};
+use crate::{RetryableResult, refusal};
 
 /// The messages that result from checking the columns in `[tables]`.
 #[derive(Default)]
@@ -36,7 +36,7 @@ pub(crate) struct IdCheck {
 impl IdCheck {
     /// Checks the ID columns in the settings against the view, whose ID is in the column at
     /// `id_at`.
-    pub(crate) async fn analyze_view(db: &Client, settings: &Settings, id_at: usize) -> Attempt<Self> {
+    pub(crate) async fn analyze_view(db: &Client, settings: &Settings, id_at: usize) -> RetryableResult<Self> {
         let schema = catalog::schema(db, settings, id_at as u32 + 1).await?;
         let views = schema
             .queries
@@ -44,7 +44,7 @@ impl IdCheck {
             .map(|(view, text)| Some((*view, Tree::parse(text)?)));
         let views: Option<BTreeMap<_, _>> = views.collect();
         let views = views.ok_or_else(|| Error::invalid("the stored query of the view cannot be read"))?;
-        let mut queries = Queries::new(&views, &schema.equalities);
+        let mut queries = ViewQueries::new(&views, &schema.equalities);
         let Some(origins) = queries.view_origins(schema.view, id_at as u32 + 1) else {
             let fault = "the view computes its ID, or has a LIMIT, DISTINCT ON or window across users, so the \
                          triggers would queue other IDs; select the column that [tables] names";
@@ -75,7 +75,7 @@ impl IdCheck {
         Ok(id_check)
     }
 
-    pub(crate) fn require_no_fault(&self) -> Attempt<()> {
+    pub(crate) fn require_no_fault(&self) -> RetryableResult<()> {
         if self.faults.is_empty() {
             return Ok(());
         }

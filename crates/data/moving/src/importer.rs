@@ -12,8 +12,8 @@ use holdfast_client::{Import, ImportEvent, ImportOptions, new_request_id, v1};
 use holdfast_sinks::Trouble;
 use tokio::time::Instant;
 
-use crate::view::{PAGE, User};
-use crate::{Attempt, Move};
+use crate::view::{USERS_PER_PAGE, User};
+use crate::{RetryableResult, Move};
 
 /// A stream is replaced at this age, before a node would end it for being idle.
 const STREAM_AGE_MAX: Duration = Duration::from_secs(300);
@@ -28,14 +28,14 @@ pub(crate) struct Importer<'m> {
     opened: Instant,
 }
 
-/// The results for all users whose accounts were not equal, by their IDs.
+/// The import results of the users whose accounts differed from their rows, by user ID.
 pub(crate) type Results = BTreeMap<String, v1::ImportItemResult>;
 
 impl<'m> Importer<'m> {
     /// An importer that connects when the first user is sent.
     pub(crate) fn new(migration: &'m Move, generation: Option<u64>) -> Self {
         let mut options = ImportOptions::new(&migration.realm, new_request_id(), v1::ImportMode::Compare);
-        options.window = PAGE as usize;
+        options.window = USERS_PER_PAGE as usize;
         options.stall_timeout = Duration::from_secs(20);
         if generation.is_some() {
             options.mode = v1::ImportMode::Mirror;
@@ -59,7 +59,7 @@ impl<'m> Importer<'m> {
     pub(crate) async fn send(
         &mut self,
         users: impl IntoIterator<Item = (&String, &User)>,
-    ) -> Attempt<Results> {
+    ) -> RetryableResult<Results> {
         if self.opened.elapsed() > STREAM_AGE_MAX {
             *self = Importer::new(self.migration, self.generation);
         }
@@ -85,7 +85,7 @@ impl<'m> Importer<'m> {
         Ok(results)
     }
 
-    async fn next(&mut self) -> Attempt<v1::ImportItemResult> {
+    async fn next(&mut self) -> RetryableResult<v1::ImportItemResult> {
         loop {
             match self.import.next().await {
                 Some(Ok(ImportEvent::Result(result))) => return Ok(result),

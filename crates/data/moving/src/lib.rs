@@ -82,7 +82,7 @@ pub use self::view::Rows;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of work that may succeed if it is tried again.
-type Attempt<T> = Result<T, Trouble>;
+type RetryableResult<T> = Result<T, Trouble>;
 
 /// A callback that receives the number of processed users, and the estimated total.
 pub type Progress<'p> = &'p dyn Fn(u64, u64);
@@ -124,7 +124,7 @@ impl Move {
 }
 
 /// Runs a command once, and turns a transient failure into an error that suggests a retry.
-async fn without_retry<T>(work: std::pin::Pin<Box<impl Future<Output = Attempt<T>>>>) -> Result<T, Error> {
+async fn without_retry<T>(work: std::pin::Pin<Box<impl Future<Output = RetryableResult<T>>>>) -> Result<T, Error> {
     work.await.map_err(|trouble| match trouble {
         Trouble::Lasting(error) => error,
         Trouble::Passing(why) => Error::new(ErrorKind::Unavailable, why).hint(

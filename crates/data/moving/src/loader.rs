@@ -14,7 +14,7 @@ use tokio_postgres::Client;
 use crate::session::Lock;
 use crate::state::State;
 use crate::view::{Rows, User, View};
-use crate::{Attempt, Move, catalog, queue, realm, refusal, timeline, without_retry};
+use crate::{RetryableResult, Move, catalog, queue, realm, refusal, timeline, without_retry};
 
 /// Comes before the load's ID in the column `reading`.
 const LOAD_ID_PREFIX: &str = "load ";
@@ -66,7 +66,7 @@ impl Move {
 impl Loader<'_> {
     /// Reads the move's state. Fails unless the source has the newest data, and queues all its
     /// changes.
-    async fn state(&self) -> Attempt<State> {
+    async fn state(&self) -> RetryableResult<State> {
         let state = State::read(&self.db).await?;
         if state.phase.has_fence() {
             return Err(refusal(

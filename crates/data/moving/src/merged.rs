@@ -10,17 +10,17 @@ use holdfast_client::v1;
 use holdfast_client::v1::AccountState::{Deleted, Merged};
 use tokio_postgres::Client;
 
-use crate::Attempt;
-use crate::problems::{Cause, Facts, Problem, UNREADABLE};
+use crate::RetryableResult;
+use crate::problems::{Cause, ProblemColumns, Problem, UNREADABLE};
 use crate::session::Session;
 
 const MERGED_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
      merge, or give the survivor the row's bans and delete the row";
 
-/// Withdraws the acceptance of the problems of merged accounts. An import cannot write a merged
-/// account, so undoing the merge later would not restore the row's bans.
-pub(crate) async fn withdraw_acceptance(db: &Client) -> Attempt<()> {
-    let is_merged = Facts::of(db).await?.has(Cause::Merged);
+/// Makes the operator accept the migration problems of merged accounts again. An import cannot
+/// write a merged account, so undoing the merge later would not restore the row's bans.
+pub(crate) async fn withdraw_acceptance(db: &Client) -> RetryableResult<()> {
+    let is_merged = ProblemColumns::of(db).await?.has(Cause::Merged);
     let sql = format!("UPDATE holdfast_move.problems SET accepted = false WHERE {is_merged}");
     Ok(db.batch_execute(&sql).await?)
 }
@@ -34,7 +34,7 @@ fn has_state(change: &v1::AccountChange, state: v1::AccountState) -> bool {
 
 impl Session<'_> {
     /// Gives the problems of merged accounts the cause `merged`.
-    pub(crate) async fn mark_merged(&self, found: &mut [Problem]) -> Attempt<()> {
+    pub(crate) async fn mark_merged(&self, found: &mut [Problem]) -> RetryableResult<()> {
         let unreadable = found.iter().filter(|one| one.kind == UNREADABLE);
         let ids: Vec<String> = unreadable.map(|one| one.user_id.clone()).collect();
         let merged = self.merged_among(&ids).await?;
@@ -45,7 +45,7 @@ impl Session<'_> {
     }
 
     /// The users among `ids` whose accounts are merged into others.
-    pub(crate) async fn merged_among(&self, ids: &[String]) -> Attempt<BTreeSet<String>> {
+    pub(crate) async fn merged_among(&self, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
         let accounts = self.accounts(ids).await?.into_iter();
         Ok(accounts
             .filter(|(_, one)| one.state() == Merged)
@@ -58,11 +58,11 @@ impl Session<'_> {
         &self,
         changes: &mut Vec<v1::AccountChange>,
         withheld: &[v1::AccountChange],
-    ) -> Attempt<()> {
+    ) -> RetryableResult<()> {
         let merges = withheld.iter().filter(|change| has_state(change, Merged));
         let mut ids: BTreeSet<String> = merges.map(|change| self.user_of(change)).collect();
         if changes.iter().any(|change| has_state(change, Deleted)) {
-            let is_merged = Facts::of(self.db).await?.has(Cause::Merged);
+            let is_merged = ProblemColumns::of(self.db).await?.has(Cause::Merged);
             let sql = format!("SELECT user_id FROM holdfast_move.problems WHERE {is_merged}");
             let rows = self.db.query(&sql, &[]).await?;
             ids.extend(rows.iter().map(|row| row.get(0)));
@@ -74,7 +74,7 @@ impl Session<'_> {
     }
 
     /// The change that merged this account, if the last survivor of its merge chain is purged.
-    async fn merge_into_purged(&self, id: &str) -> Attempt<Option<v1::AccountChange>> {
+    async fn merge_into_purged(&self, id: &str) -> RetryableResult<Option<v1::AccountChange>> {
         let line = self
             .merge_chain(format!("{}/accounts/{id}", self.migration.realm))
             .await?;
@@ -88,7 +88,7 @@ impl Session<'_> {
 
     /// Follows the merges that start at the account with this name. An empty name gives an empty
     /// chain.
-    pub(crate) async fn merge_chain(&self, mut name: String) -> Attempt<MergeChain> {
+    pub(crate) async fn merge_chain(&self, mut name: String) -> RetryableResult<MergeChain> {
         let mut line = MergeChain::default();
         while !name.is_empty() {
             let request = v1::GetAccountRequest {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_sinks::{Error, PostgresServer};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use crate::Attempt;
+use crate::RetryableResult;
 
 /// How often the session is probed. In a busy pool, a client may get the same session again by
 /// chance.
@@ -18,7 +18,7 @@ const PROBE_ROUNDS: usize = 5;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails if `db` changes its session, or if another connection gets that session, too.
-pub(crate) async fn require_own_session(db: &Client, server: &PostgresServer) -> Attempt<()> {
+pub(crate) async fn require_own_session(db: &Client, server: &PostgresServer) -> RetryableResult<()> {
     let own = backend_pid(db).await?;
     // A limit may allow no second connection. A pooler that shares sessions would have a free one.
     let mut other = tokio::time::timeout(PROBE_TIMEOUT, server.connect())
@@ -44,7 +44,7 @@ pub(crate) async fn require_own_session(db: &Client, server: &PostgresServer) ->
 }
 
 /// The process ID of the PostgreSQL backend that serves this connection.
-async fn backend_pid(db: &Client) -> Attempt<Option<String>> {
+async fn backend_pid(db: &Client) -> RetryableResult<Option<String>> {
     let messages = db.simple_query("SELECT pg_backend_pid()").await?;
     Ok(messages.iter().find_map(|message| match message {
         SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),

@@ -1,4 +1,5 @@
-//! The users whose accounts are not equal to their rows. A problem ends once they are equal.
+//! A *problem* records a user whose account differs from the source row, or whose row cannot be
+//! migrated. It is removed once account and row are equal.
 
 mod advice;
 mod facts;
@@ -12,10 +13,10 @@ use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio_postgres::{Client, Row};
 
-pub(crate) use self::facts::{Cause, Facts};
+pub(crate) use self::facts::{Cause, ProblemColumns};
 pub(crate) use self::open::OpenProblems;
-use crate::Attempt;
-use crate::encoding::Encoding;
+use crate::RetryableResult;
+use crate::encoding::EncodingSupport;
 use crate::importer::Results;
 use crate::released::{self, Setup};
 use crate::view::{User, Users};
@@ -165,14 +166,14 @@ pub(crate) fn field_of(path: &str) -> &str {
     }
 }
 
-/// Stops the retries of all problems.
-pub(crate) async fn stop_retries(db: &Client) -> Attempt<()> {
-    // For these kinds, a later change of the account may leave the description unchanged. So they
-    // must be accepted again.
+/// Stops the automatic retries of all users in the table `problems`.
+pub(crate) async fn stop_retries(db: &Client) -> RetryableResult<()> {
+    // For these kinds of problem, a later change of the account may not show in the problem's
+    // description. So the operator must accept them again.
     let sql = format!(
         "UPDATE holdfast_move.problems SET try_time = {NO_RETRY},
          accepted = accepted AND kind <> '{DIFFERS}' AND NOT {}",
-        Facts::of(db).await?.is_uncopied()
+        ProblemColumns::of(db).await?.is_uncopied()
     );
     Ok(db.batch_execute(&sql).await?)
 }
@@ -182,12 +183,12 @@ pub(crate) async fn stop_retries(db: &Client) -> Attempt<()> {
 /// A problem that a comparison finds gets [`NO_RETRY`], until an import has written the account
 /// (`is_written`). A collision of identifiers is retried, because it implies that all else is
 /// equal. No other problem replaces [`PURGED`].
-pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_written: bool) -> Attempt<()> {
+pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_written: bool) -> RetryableResult<()> {
     if users.is_empty() {
         return Ok(());
     }
     let (facts, has_columns) = match Setup::detect(db).await? {
-        Setup::Current => (Facts::stored(), true),
+        Setup::Current => (ProblemColumns::stored(), true),
         _ => (released::facts(), false),
     };
     let [columns, values, updates] = match has_columns {
@@ -198,7 +199,7 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
         ],
         false => [""; 3],
     };
-    let (was_uncopied, is_uncopied) = (facts.is_uncopied(), Facts::stored().is_uncopied());
+    let (was_uncopied, is_uncopied) = (facts.is_uncopied(), ProblemColumns::stored().is_uncopied());
     let sql = format!(
         "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2)
                          AND NOT (user_id = ANY ($6) AND (kind = '{PURGED}' OR {was_uncopied} AND NOT $5)))
@@ -213,11 +214,12 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
          WHERE p.kind <> '{PURGED}'"
     );
     let all: Vec<&String> = users.keys().collect();
-    // A soft-deleted row compares equal to any deleted account, so that result solves no problem.
+    // A soft-deleted row compares equal to any deleted account. That proves nothing, so the user's
+    // stored problem is not cleared.
     let marked: Vec<&String> = users.keys().filter(|id| users[*id].is_soft_deleted()).collect();
     let causes: Vec<_> = problems.iter().map(|one| one.cause.map(Cause::name)).collect();
     let paths: Vec<_> = problems.iter().map(|one| &one.paths).collect();
-    let mut encoding = Encoding::default();
+    let mut encoding = EncodingSupport::default();
     let (mut ids, mut kinds, mut details) = (Vec::new(), Vec::new(), Vec::new());
     for one in problems {
         ids.push(&one.user_id);
@@ -247,8 +249,8 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
 }
 
 /// The users among `ids` whose problems say that their rows were never copied.
-pub(crate) async fn uncopied_among(db: &Client, ids: &[String]) -> Attempt<BTreeSet<String>> {
-    let is_uncopied = Facts::of(db).await?.is_uncopied();
+pub(crate) async fn uncopied_among(db: &Client, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
+    let is_uncopied = ProblemColumns::of(db).await?.is_uncopied();
     let sql =
         format!("SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {is_uncopied}");
     let rows = db.query(&sql, &[&ids]).await?;
@@ -256,16 +258,16 @@ pub(crate) async fn uncopied_among(db: &Client, ids: &[String]) -> Attempt<BTree
 }
 
 /// The IDs that have no problem, or only a `stray` one.
-pub(crate) async fn without_problem(db: &Client, ids: &[&String]) -> Attempt<Vec<String>> {
+pub(crate) async fn without_problem(db: &Client, ids: &[&String]) -> RetryableResult<Vec<String>> {
     let sql = "SELECT unnest($1::text[])
                EXCEPT SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind <> $2";
     let rows = db.query(sql, &[&ids, &STRAY]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
-/// Stores that triggers have queued these IDs, which do not fit the view's ID type. Any user's
-/// change may have been lost, so only an operator can end these problems.
-pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
+/// Stores a `stray` problem for each of these queued IDs, which do not fit the view's ID type. The
+/// trigger may have missed any user's change, so only an operator can clear such a problem.
+pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> RetryableResult<()> {
     let sql = "INSERT INTO holdfast_move.problems (user_id, kind, detail) SELECT unnest($1::text[]), $2, $3
                ON CONFLICT DO NOTHING";
     let detail = "a trigger has queued this ID, which the view cannot have, so a change may be lost; check \
@@ -276,7 +278,7 @@ pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
 
 /// Stores that `run` has refused to delete these accounts, because `count` users had vanished.
 /// Returns the detail.
-pub(crate) async fn store_vanished(db: &Client, ids: &[&String], count: usize) -> Attempt<String> {
+pub(crate) async fn store_vanished(db: &Client, ids: &[&String], count: usize) -> RetryableResult<String> {
     let [column, value, update] = match Setup::detect(db).await? {
         Setup::Current => [
             ", vanished".to_owned(),
@@ -295,8 +297,8 @@ pub(crate) async fn store_vanished(db: &Client, ids: &[&String], count: usize) -
 }
 
 /// The highest count that [`store_vanished`] has stored for one of these users, or 0.
-pub(crate) async fn vanished_count(db: &Client, ids: &[&String]) -> Attempt<usize> {
-    let vanished = Facts::of(db).await?.vanished;
+pub(crate) async fn vanished_count(db: &Client, ids: &[&String]) -> RetryableResult<usize> {
+    let vanished = ProblemColumns::of(db).await?.vanished;
     let sql = format!(
         "SELECT coalesce(max({vanished}), 0) FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind = $2"
     );
@@ -307,18 +309,18 @@ pub(crate) async fn vanished_count(db: &Client, ids: &[&String]) -> Attempt<usiz
 /// Queues the collisions and unreadable rows that have waited longest, because a change of another
 /// user or of the realm's rules may have solved them. Other kinds wait for an operator. So do
 /// errors of the view, whose retries would flood PostgreSQL's log.
-pub(crate) async fn retry(db: &Client) -> Attempt<()> {
+pub(crate) async fn retry(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "INSERT INTO holdfast_move.queue (user_id)
          SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
          AND NOT {} AND try_time < {NO_RETRY} ORDER BY try_time LIMIT 50",
-        Facts::of(db).await?.has(Cause::ViewFails)
+        ProblemColumns::of(db).await?.has(Cause::ViewFails)
     );
     Ok(db.batch_execute(&sql).await?)
 }
 
 /// Queues all collisions that are not accepted.
-pub(crate) async fn retry_collisions(db: &Client) -> Attempt<()> {
+pub(crate) async fn retry_collisions(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "INSERT INTO holdfast_move.queue (user_id, compare_only)
          SELECT user_id, try_time = {NO_RETRY} FROM holdfast_move.problems
@@ -327,14 +329,14 @@ pub(crate) async fn retry_collisions(db: &Client) -> Attempt<()> {
     Ok(db.batch_execute(&sql).await?)
 }
 
-/// Accepts the problems of these users, and returns warnings.
-pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<Vec<String>> {
+/// Records that the operator accepts the migration problems of these users. Returns warnings.
+pub(crate) async fn accept(db: &Client, ids: &[String]) -> RetryableResult<Vec<String>> {
     let sql = format!(
         "WITH done AS (UPDATE holdfast_move.problems SET accepted = true WHERE user_id = ANY ($1)
                        RETURNING user_id, {} AND try_time = {NO_RETRY} AS may_be_newer)
          SELECT user_id, may_be_newer IS TRUE FROM unnest($1::text[]) user_id LEFT JOIN done USING (user_id)
          WHERE may_be_newer IS NOT FALSE",
-        Facts::of(db).await?.is_uncopied()
+        ProblemColumns::of(db).await?.is_uncopied()
     );
     let warning = |row: &Row| match (row.get::<_, &str>(0), row.get(1)) {
         (id, true) => format!("warning: --accept names {id:?}: {STALE_ROW_WARNING}"),

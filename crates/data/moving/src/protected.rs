@@ -18,7 +18,7 @@ use crate::released::{self, Setup};
 use crate::session::Session;
 use crate::state::State;
 use crate::view::{User, Users};
-use crate::{Attempt, queue};
+use crate::{RetryableResult, queue};
 
 /// Why a row is protected.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) struct Protection {
 pub(crate) type Protected = BTreeMap<String, Protection>;
 
 /// The entries of these users in the list of protected rows.
-pub(crate) async fn among(db: &Client, ids: &[String]) -> Attempt<Protected> {
+pub(crate) async fn among(db: &Client, ids: &[String]) -> RetryableResult<Protected> {
     let sql =
         "SELECT user_id, reason, settled_revision FROM holdfast_move.protected WHERE user_id = ANY ($1)";
     let listed = |row: &Row| Protection {
@@ -74,7 +74,7 @@ pub(crate) async fn update_entries(
     db: &Client,
     listed: &BTreeMap<String, Reason>,
     others: &[String],
-) -> Attempt<()> {
+) -> RetryableResult<()> {
     let sql = "WITH removed AS (DELETE FROM holdfast_move.protected WHERE user_id = ANY ($3) AND user_id <> ALL ($1))
                INSERT INTO holdfast_move.protected (user_id, reason) SELECT * FROM unnest($1::text[], $2::text[])
                ON CONFLICT (user_id) DO UPDATE SET reason = excluded.reason";
@@ -84,7 +84,7 @@ pub(crate) async fn update_entries(
 
 /// Updates the list with the problems `found` by an import or a comparison of these users. Hidden
 /// users must already be [treated as soft-deleted](hidden::treat_as_soft_deleted).
-pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_switched: bool) -> Attempt<()> {
+pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_switched: bool) -> RetryableResult<()> {
     if users.is_empty() || Setup::detect(db).await? != Setup::Current {
         return Ok(());
     }
@@ -93,8 +93,8 @@ pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_swi
     for (id, user) in users {
         let problem = found.get(id);
         if user.is_soft_deleted() || problem.is_some_and(|one| one.is_uncopied()) {
-            // After the switch, no row is added: `put_back` itself has soft-deleted it or made it
-            // unreadable.
+            // After the switch, no row becomes protected. A row that is soft-deleted or unreadable
+            // then was made so by `put_back` itself.
             let reason = if user.is_soft_deleted() {
                 Reason::SoftDeleted
             } else {
@@ -110,21 +110,21 @@ pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_swi
 
 impl Session<'_> {
     /// Protects the soft-deleted and unreadable rows of a page, unless the epoch has changed.
-    pub(crate) async fn protect_page(&self, db: &Client, page: &Users, epoch: i64) -> Attempt<()> {
+    pub(crate) async fn protect_page(&self, db: &Client, page: &Users, epoch: i64) -> RetryableResult<()> {
         let ids = page.keys().filter(|id| !matches!(page[*id], User::Present(_)));
-        self.protect_rows(db, ids.cloned().collect(), epoch).await
+        self.add_to_protected_list(db, ids.cloned().collect(), epoch).await
     }
 
     /// Protects all rows that the view hides, unless the epoch has changed.
-    pub(crate) async fn protect_hidden(&self, epoch: i64) -> Attempt<()> {
+    pub(crate) async fn protect_hidden(&self, epoch: i64) -> RetryableResult<()> {
         for part in PageRange::all(self.db).await? {
             let without_rows = self.view.without_rows(self.db, part.ids(self.db).await?).await?;
-            self.protect_rows(self.db, without_rows, epoch).await?;
+            self.add_to_protected_list(self.db, without_rows, epoch).await?;
         }
         Ok(())
     }
 
-    async fn protect_rows(&self, db: &Client, ids: BTreeSet<String>, epoch: i64) -> Attempt<()> {
+    async fn add_to_protected_list(&self, db: &Client, ids: BTreeSet<String>, epoch: i64) -> RetryableResult<()> {
         if ids.is_empty() {
             return Ok(());
         }
@@ -132,7 +132,9 @@ impl Session<'_> {
                    SELECT unnest($1::text[]) FROM holdfast_move.state WHERE epoch = $2
                    ON CONFLICT DO NOTHING RETURNING user_id";
         let new = db.query(sql, &[&Vec::from_iter(ids), &epoch]).await?;
-        // `run` may have handled a later change of a row before the row was listed.
+        // A row may have changed before it was added to the list, and `run` may already have
+        // handled that change. So reread the new rows, and queue those that are not soft-deleted
+        // for a comparison.
         let new = new.iter().map(|row| row.get(0)).collect();
         let mut users = Box::pin(self.view.users(db, &new)).await?;
         hidden::treat_as_soft_deleted(db, &mut users).await?;
@@ -140,9 +142,10 @@ impl Session<'_> {
         queue::add(db, &Vec::from_iter(users.into_keys()), true).await
     }
 
-    /// Fills the list if it is incomplete, because a promoted standby has missed the switch, or the
-    /// setup was that of an earlier release. This must happen before any change is put back.
-    pub(crate) async fn complete_list(&self, state: &State) -> Attempt<()> {
+    /// Fills the list of protected rows if it is incomplete, because a promoted standby has missed
+    /// the switch, or the setup was that of an earlier release. This must happen before any change
+    /// is passed to `put_back`.
+    pub(crate) async fn fill_protected_list(&self, state: &State) -> RetryableResult<()> {
         let Session {
             db, migration, view, ..
         } = self;
@@ -164,7 +167,7 @@ impl Session<'_> {
 }
 
 /// Marks the list as complete, unless the epoch has changed. Lifting the fence clears the mark.
-pub(crate) async fn mark_list_complete(db: &Client, state: &State) -> Attempt<()> {
+pub(crate) async fn mark_list_complete(db: &Client, state: &State) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET is_listed = true WHERE epoch = $1";
     Ok(db.execute(sql, &[&state.epoch]).await.map(drop)?)
 }

@@ -8,12 +8,12 @@ use holdfast_client::v1::AccountState::{Deleted, Merged};
 
 use crate::problems::{NO_RETRY, PURGED};
 use crate::session::Session;
-use crate::{Attempt, hidden, queue};
+use crate::{RetryableResult, hidden, queue};
 
 impl Session<'_> {
     /// Stores the problem [`PURGED`] for each row whose account is purged, and removes that problem
     /// from all other users.
-    pub(crate) async fn find_purged(&self) -> Attempt<()> {
+    pub(crate) async fn find_purged(&self) -> RetryableResult<()> {
         let Session {
             db, view, migration, ..
         } = self;
@@ -26,8 +26,8 @@ impl Session<'_> {
                 let is_soft_deleted = users[&id].is_soft_deleted() || hidden.contains(&id);
                 let name = format!("{}/accounts/{id}", migration.realm);
                 let remains = match state {
-                    // A comparison reports the row of a merged account, unless the row is
-                    // soft-deleted.
+                    // Only a soft-deleted row needs this check, because the ordinary comparison
+                    // reports any other row of a merged account.
                     Merged => is_soft_deleted && Box::pin(self.merge_chain(name)).await?.ends_purged,
                     // A hidden row does not count: it may be anonymized, and kept only for foreign
                     // keys.
@@ -46,7 +46,8 @@ impl Session<'_> {
         for id in &found {
             db.execute(&sql, &[id, &PURGED]).await?;
         }
-        // In a restored cluster, the account may exist again, and differ.
+        // Clear the `purged` problem of all other users, and compare them again. In a restored
+        // cluster, their accounts may exist again, and differ from their rows.
         let sql = "WITH ended AS (DELETE FROM holdfast_move.problems
                                   WHERE kind = $1 AND user_id <> ALL ($2) RETURNING user_id)
                    INSERT INTO holdfast_move.queue (user_id, compare_only) SELECT user_id, true FROM ended";

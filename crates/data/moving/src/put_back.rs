@@ -13,11 +13,11 @@ use holdfast_types::Secret;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement};
 
-use crate::encoding::{Encoding, without_nul};
+use crate::encoding::{EncodingSupport, without_nul};
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::view::User;
-use crate::{Attempt, catalog, message_with_hint, redact_error, refusal, restrictions, withheld};
+use crate::{RetryableResult, catalog, message_with_hint, redact_error, refusal, restrictions, withheld};
 
 /// Begins a transaction that bypasses the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
@@ -27,7 +27,7 @@ const TRIAL_ACCOUNTS: usize = 20;
 
 pub(crate) struct PutBack {
     statement: Statement,
-    encoding: Encoding,
+    encoding: EncodingSupport,
 }
 
 /// The arguments for one call of the SQL function `put_back`.
@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
 }
 
 impl PutBack {
-    pub(crate) async fn prepare(db: &Client, settings: &Settings) -> Attempt<Self> {
+    pub(crate) async fn prepare(db: &Client, settings: &Settings) -> RetryableResult<Self> {
         let sql =
             "SELECT format('SELECT %s.%I($1::text::jsonb, $2::text[])', pronamespace::regnamespace, proname)
                    FROM pg_proc WHERE oid = to_regprocedure($1 || '(jsonb, text[])')";
@@ -57,7 +57,7 @@ impl PutBack {
             .ok_or_else(missing)?;
         Ok(PutBack {
             statement: db.prepare(call.get(0)).await?,
-            encoding: Encoding::default(),
+            encoding: EncodingSupport::default(),
         })
     }
 
@@ -66,7 +66,7 @@ impl PutBack {
         &mut self,
         session: &Session<'_>,
         changes: Vec<v1::AccountChange>,
-    ) -> Attempt<Vec<Arguments>> {
+    ) -> RetryableResult<Vec<Arguments>> {
         let ids = changes.iter().map(|change| session.user_of(change)).collect();
         let rows = session.view.users(session.db, &ids).await?;
         let stores_lockouts = session.view.mapping.has_end_of(LOCKED_OUT);
@@ -78,7 +78,9 @@ impl PutBack {
                 .account
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
             restrictions::hide_lockout(&mut account, stores_lockouts);
-            // A needless call could turn another restriction of a locked-out user into a ban.
+            // Skip the call if only a lockout or an expiry has changed, and the row already has the
+            // account's restrictions. A needless call could turn another restriction of a
+            // locked-out user into a ban.
             if is_automatic && !called.contains(&id) && restrictions::are_stored(&account, &rows[&id]) {
                 continue;
             }
@@ -177,7 +179,7 @@ pub(crate) fn all_fields(change: &v1::AccountChange) -> Vec<String> {
 
 impl Session<'_> {
     /// Fails if the function has just rewritten a password that has not changed.
-    async fn require_original_hash(&self, called: &Arguments) -> Attempt<()> {
+    async fn require_original_hash(&self, called: &Arguments) -> RetryableResult<()> {
         let Arguments {
             id, original_hash, ..
         } = called;
@@ -195,7 +197,7 @@ impl Session<'_> {
 
     /// A dry run: calls `put_back` for some accounts, and rolls back. Each call has its own short
     /// transaction, because the application is still writing.
-    pub(crate) async fn try_put_back(&self) -> Attempt<()> {
+    pub(crate) async fn try_put_back(&self) -> RetryableResult<()> {
         let Session { db, migration, .. } = self;
         let mut put_back = PutBack::prepare(db, &migration.settings).await?;
         let mut accounts = migration.watch(Some(&[])).await?;

@@ -10,7 +10,7 @@ use tokio_postgres::Client;
 
 use crate::session::Session;
 use crate::state::State;
-use crate::{Attempt, Move, refusal, timeline};
+use crate::{RetryableResult, Move, refusal, timeline};
 
 /// The consumer's name under which the source appears in erasure receipts.
 const CONSUMER_NAME: &str = "moved-from-postgres";
@@ -39,7 +39,7 @@ pub(crate) fn is_mirror_of(realm: &v1::Realm, state: &State) -> bool {
         .is_some_and(|mirror| mirror.source == state.source_name())
 }
 
-pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> Attempt<()> {
+pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> RetryableResult<()> {
     let grace = realm.config.as_ref().and_then(|config| config.deletion_grace);
     if grace.is_some_and(|grace| grace.seconds >= GRACE_SECONDS_MIN) {
         return Ok(());
@@ -52,7 +52,7 @@ pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> Attempt<()> {
 
 /// Makes a restored cluster the move's target, if its realm was open for writes. Each side may have
 /// changes that the other lacks, so nothing is copied, and `verify` reports the differences.
-pub(crate) async fn set_restored_target(db: &Client, found: &str) -> Attempt<()> {
+pub(crate) async fn set_restored_target(db: &Client, found: &str) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET target = $1, feed_cursor = NULL, verified_with = NULL
                WHERE target <> $1";
     db.execute(sql, &[&found]).await?;
@@ -61,7 +61,7 @@ pub(crate) async fn set_restored_target(db: &Client, found: &str) -> Attempt<()>
 
 impl Session<'_> {
     /// The existing accounts of these users, keyed by the users' IDs in the source.
-    pub(crate) async fn accounts(&self, ids: &[String]) -> Attempt<BTreeMap<String, v1::Account>> {
+    pub(crate) async fn accounts(&self, ids: &[String]) -> RetryableResult<BTreeMap<String, v1::Account>> {
         let Session { migration, view, .. } = self;
         let valid = ids.iter().filter(|id| AccountId::new(id.as_str()).is_ok());
         let names: Vec<String> = valid
@@ -88,7 +88,7 @@ impl Session<'_> {
 }
 
 impl Move {
-    pub(crate) async fn get_realm(&self) -> Attempt<v1::Realm> {
+    pub(crate) async fn get_realm(&self) -> RetryableResult<v1::Realm> {
         let request = v1::GetRealmRequest {
             name: self.realm.clone(),
             consistency: None,
@@ -102,7 +102,7 @@ impl Move {
     }
 
     /// Identifies the realm and its cluster. A restored cluster has another ID.
-    pub(crate) async fn target(&self) -> Attempt<String> {
+    pub(crate) async fn target(&self) -> RetryableResult<String> {
         let cluster = self.client.get_status(&self.call).await?.cluster_id;
         // Pin the client, because the client ports could lead to another cluster than the admin
         // ports.
@@ -122,7 +122,7 @@ impl Move {
         )
     }
 
-    pub(crate) async fn require_target(&self, state: &State) -> Attempt<()> {
+    pub(crate) async fn require_target(&self, state: &State) -> RetryableResult<()> {
         let found = self.target().await?;
         match &state.target {
             Some(target) if *target != found => Err(refusal(
@@ -134,7 +134,7 @@ impl Move {
     }
 
     /// The realm, if it belongs to this move.
-    pub(crate) async fn own_realm(&self, state: &State) -> Attempt<v1::Realm> {
+    pub(crate) async fn own_realm(&self, state: &State) -> RetryableResult<v1::Realm> {
         let realm = self.get_realm().await?;
         if is_mirror_of(&realm, state) {
             return Ok(realm);
@@ -151,7 +151,7 @@ impl Move {
     }
 
     /// Fails if a move to this realm is finished. The source may be a standby that has missed that.
-    pub(crate) async fn require_not_finished(&self, state: &State, realm: &v1::Realm) -> Attempt<()> {
+    pub(crate) async fn require_not_finished(&self, state: &State, realm: &v1::Realm) -> RetryableResult<()> {
         if realm.mirror.is_some() || !self.was_switched().await? {
             return Ok(());
         }
@@ -170,7 +170,7 @@ impl Move {
     }
 
     /// Fails if another realm of the cluster is the mirror of this move.
-    pub(crate) async fn require_no_other_realm(&self, state: &State) -> Attempt<()> {
+    pub(crate) async fn require_no_other_realm(&self, state: &State) -> RetryableResult<()> {
         let mut request = v1::ListRealmsRequest::default();
         loop {
             let page = self.client.list_realms(request.clone(), &self.call).await?;
@@ -190,12 +190,12 @@ impl Move {
 
     /// Whether the source is a promoted standby that may have missed both a switch and the return.
     /// Each of them increments the mirror's generation, but so does each start of `run`.
-    pub(crate) async fn may_have_missed_return(
+    pub(crate) async fn may_have_missed_rollback(
         &self,
         db: &Client,
         state: &State,
         realm: &v1::Realm,
-    ) -> Attempt<bool> {
+    ) -> RetryableResult<bool> {
         let is_behind = state
             .generation
             .is_some_and(|known| generation(realm) >= known + 2);
@@ -206,7 +206,7 @@ impl Move {
     }
 
     /// Whether a move has ever tried to switch to this realm. Only a switch registers the consumer.
-    pub(crate) async fn was_switched(&self) -> Attempt<bool> {
+    pub(crate) async fn was_switched(&self) -> RetryableResult<bool> {
         let request = v1::ListConsumersRequest {
             parent: self.realm.clone(),
             consistency: None,
@@ -227,7 +227,7 @@ impl Move {
         realm: v1::Realm,
         switched: bool,
         confirm: &str,
-    ) -> Attempt<u64> {
+    ) -> RetryableResult<u64> {
         if State::read(db).await?.epoch != state.epoch {
             return Err(Trouble::Passing(
                 "another command has changed the phase".to_owned(),
@@ -272,7 +272,7 @@ impl Move {
 
     /// Streams the changes after a cursor. An empty cursor starts with a snapshot, and `None`
     /// starts now.
-    pub(crate) async fn watch(&self, cursor: Option<&[u8]>) -> Attempt<Watch> {
+    pub(crate) async fn watch(&self, cursor: Option<&[u8]>) -> RetryableResult<Watch> {
         self.watch_from(cursor.map(|cursor| match cursor {
             [] => Start::Snapshot(v1::SnapshotStart {}),
             _ => Start::Cursor(cursor.to_vec().into()),
@@ -280,7 +280,7 @@ impl Move {
         .await
     }
 
-    pub(crate) async fn watch_from(&self, start: Option<Start>) -> Attempt<Watch> {
+    pub(crate) async fn watch_from(&self, start: Option<Start>) -> RetryableResult<Watch> {
         let request = v1::WatchAccountsRequest {
             parent: self.realm.clone(),
             start,
@@ -293,11 +293,11 @@ impl Move {
     }
 
     /// A message whose cursor is after all changes so far.
-    pub(crate) async fn end_of_feed(&self) -> Attempt<v1::WatchAccountsResponse> {
+    pub(crate) async fn end_of_feed(&self) -> RetryableResult<v1::WatchAccountsResponse> {
         Ok(self.watch(None).await?.next().await?)
     }
 
-    pub(crate) async fn register_consumer(&self) -> Attempt<Acknowledger> {
+    pub(crate) async fn register_consumer(&self) -> RetryableResult<Acknowledger> {
         let (realm, name) = (self.realm.clone(), CONSUMER_NAME.to_owned());
         Ok(
             Acknowledger::register(&self.client, realm, name, &self.call, self.notify)

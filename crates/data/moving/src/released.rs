@@ -11,11 +11,11 @@ use holdfast_client::v1::AccountState::{Active, Deleted, PendingDeletion, Suspen
 use holdfast_client::v1::ChangeKind::{Created, DeletionRequested, MergeUndone, Undeleted};
 use tokio_postgres::Client;
 
-use crate::problems::{self, Cause, Facts};
+use crate::problems::{self, Cause, ProblemColumns};
 use crate::session::Session;
 use crate::view::User;
 use crate::withheld::{SOURCE_DELETED, has_restriction};
-use crate::{Attempt, hidden};
+use crate::{RetryableResult, hidden};
 
 pub(crate) const OLD_SETUP_WARNING: &str = "warning: the setup is that of an earlier release, which protects deleted \
      rows only while they are soft-deleted; run the SQL of `holdfast move setup` again, and verify";
@@ -33,7 +33,7 @@ pub(crate) enum Setup {
 }
 
 impl Setup {
-    pub(crate) async fn detect(db: &Client) -> Attempt<Self> {
+    pub(crate) async fn detect(db: &Client) -> RetryableResult<Self> {
         let sql = "SELECT to_regclass('holdfast_move.protected') IS NOT NULL,
                           to_regclass('holdfast_move.inactive') IS NOT NULL";
         let row = db.query_one(sql, &[]).await?;
@@ -47,7 +47,7 @@ impl Setup {
 
 /// Derives the missing columns from `detail`. These phrases must not change while this module
 /// exists.
-pub(crate) fn facts() -> Facts {
+pub(crate) fn facts() -> ProblemColumns {
     let causes = [
         (Cause::ViewFails, "the view fails for this user%"),
         (Cause::Merged, "its account is merged into another%"),
@@ -55,7 +55,7 @@ pub(crate) fn facts() -> Facts {
         (Cause::PasskeyTaken, "%has a passkey with this id%"),
     ];
     let cases = causes.map(|(cause, words)| format!("WHEN detail LIKE '{words}' THEN '{}'", cause.name()));
-    Facts {
+    ProblemColumns {
         cause: format!("CASE {} END", cases.join(" ")),
         paths: "string_to_array(detail, ', ')",
         vanished: "substring(detail FROM '^([0-9]+) users have vanished')::bigint",
@@ -63,8 +63,8 @@ pub(crate) fn facts() -> Facts {
 }
 
 /// Fills the columns of the problems that were stored without them.
-pub(crate) async fn migrate_problems(db: &Client) -> Attempt<()> {
-    let Facts {
+pub(crate) async fn migrate_problems(db: &Client) -> RetryableResult<()> {
+    let ProblemColumns {
         cause,
         paths,
         vanished,
@@ -77,7 +77,7 @@ pub(crate) async fn migrate_problems(db: &Client) -> Attempt<()> {
 }
 
 /// Corrects a newly filled list of protected rows with what the earlier setup had stored.
-pub(crate) async fn correct_protected_list(db: &Client) -> Attempt<()> {
+pub(crate) async fn correct_protected_list(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "-- A person may have cleared the mark of a row whose account is still deleted.
          INSERT INTO holdfast_move.protected (user_id)
@@ -90,7 +90,7 @@ pub(crate) async fn correct_protected_list(db: &Client) -> Attempt<()> {
          INSERT INTO holdfast_move.protected (user_id, reason)
          SELECT user_id, 'unread' FROM holdfast_move.problems WHERE {}
          ON CONFLICT (user_id) DO UPDATE SET reason = excluded.reason",
-        Facts::stored().is_uncopied()
+        ProblemColumns::stored().is_uncopied()
     );
     Ok(db.batch_execute(&sql).await?)
 }
@@ -106,14 +106,15 @@ fn was_absent_before(change: &v1::AccountChange) -> bool {
 
 impl Session<'_> {
     /// The changed users that the list of protected rows would contain, if the setup had one.
-    pub(crate) async fn guess_protected(&self, changes: &[v1::AccountChange]) -> Attempt<BTreeSet<String>> {
+    pub(crate) async fn guess_protected(&self, changes: &[v1::AccountChange]) -> RetryableResult<BTreeSet<String>> {
         let Session { db, view, .. } = self;
         let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
         let users = Box::pin(view.users(db, &ids.iter().cloned().collect())).await?;
         let hidden = hidden::hidden_ids(db, &users).await?;
         let mut marked = BTreeSet::new();
         for (change, id) in changes.iter().zip(&ids) {
-            // A deleted account must reach its row, because a standby may have missed the deletion.
+            // Only a revived account counts here. The change of a deleted account must reach its
+            // row, because a standby may have missed the deletion.
             let is_revived = (change.account.as_ref()).is_some_and(|account| {
                 account.state() == Suspended && has_restriction(account, SOURCE_DELETED)
             });
@@ -160,7 +161,7 @@ impl InactiveUpdate {
 
     /// Updates the table `inactive`. Must run in the transaction that passes the changes to
     /// `put_back`.
-    pub(crate) async fn store(&self, db: &Client) -> Attempt<()> {
+    pub(crate) async fn store(&self, db: &Client) -> RetryableResult<()> {
         let sql = "INSERT INTO holdfast_move.inactive SELECT unnest($1::text[]) ON CONFLICT DO NOTHING";
         db.execute(sql, &[&self.inactive]).await?;
         let sql = "DELETE FROM holdfast_move.inactive WHERE user_id = ANY ($1)";

@@ -13,12 +13,12 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use prost_types::Timestamp;
 
-use crate::Attempt;
+use crate::RetryableResult;
 use crate::importer::{Importer, Results};
-use crate::problems::{self, DIFFERS, Facts};
+use crate::problems::{self, DIFFERS, ProblemColumns};
 use crate::queue;
 use crate::session::Session;
-use crate::view::{PAGE, User, Users};
+use crate::view::{USERS_PER_PAGE, User, Users};
 
 /// The field's name. As a differing path, it means that only the account or only the row has a ban.
 pub(crate) const FIELD: &str = "restrictions";
@@ -135,7 +135,7 @@ impl Session<'_> {
         users: &mut Users,
         results: &mut Results,
         is_switched: bool,
-    ) -> Attempt<()> {
+    ) -> RetryableResult<()> {
         let differs = |result: &v1::ImportItemResult| {
             problems::kind_of(result) == DIFFERS && problems::fields(result).contains(&FIELD.to_owned())
         };
@@ -152,11 +152,13 @@ impl Session<'_> {
                 results.remove(id);
             }
         }
-        // The first result is not enough, because a difference hides a collision.
+        // Compare these users again with the aligned restrictions. The first comparison reported a
+        // difference, which may have hidden a collision of identifiers.
         let again = users.iter().filter(|(id, _)| accounts.contains_key(*id));
         for (id, mut result) in comparer.send(again).await? {
             let (account, user) = (&accounts[&id], &users[&id]);
-            // With equal codes, the cluster's comparison of each pair is exact.
+            // Bans with equal codes were compared exactly by the cluster. Only different codes need
+            // the dry run of `put_back`.
             if let User::Present(row) = user
                 && is_switched
                 && differs(&result)
@@ -174,24 +176,24 @@ impl Session<'_> {
     }
 
     /// The users whose stored problems have one of these paths.
-    async fn differing_in(&self, wanted: &[&str]) -> Attempt<Vec<String>> {
+    async fn users_differing_in(&self, wanted: &[&str]) -> RetryableResult<Vec<String>> {
         let sql = format!(
             "SELECT user_id FROM holdfast_move.problems WHERE kind = '{DIFFERS}' AND {} && $1::text[]",
-            Facts::of(self.db).await?.paths
+            ProblemColumns::of(self.db).await?.paths
         );
         let rows = self.db.query(&sql, &[&wanted]).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
     /// Queues the users whose bans differ. Earlier releases have judged them by other rules.
-    pub(crate) async fn queue_differing_bans(&self) -> Attempt<()> {
-        queue::add(self.db, &self.differing_in(&[FIELD, EXPIRE_TIME]).await?, true).await
+    pub(crate) async fn queue_differing_bans(&self) -> RetryableResult<()> {
+        queue::add(self.db, &self.users_differing_in(&[FIELD, EXPIRE_TIME]).await?, true).await
     }
 
     /// Reports each account whose bans a return replaces. Their terms are stored nowhere else.
-    pub(crate) async fn warn_of_replaced_bans(&self) -> Attempt<()> {
-        let ids = self.differing_in(&[FIELD, CODE, EXPIRE_TIME]).await?;
-        for page in ids.chunks(PAGE as usize) {
+    pub(crate) async fn warn_of_replaced_bans(&self) -> RetryableResult<()> {
+        let ids = self.users_differing_in(&[FIELD, CODE, EXPIRE_TIME]).await?;
+        for page in ids.chunks(USERS_PER_PAGE as usize) {
             let users = self.view.users(self.db, &page.iter().cloned().collect()).await?;
             for (id, account) in self.accounts(page).await? {
                 (self.migration.notify)(&format!(

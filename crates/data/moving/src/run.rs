@@ -19,13 +19,13 @@ use tokio_postgres::Client;
 pub(crate) use self::backward::has_reached;
 use self::forward::RecentDeletions;
 use crate::importer::Importer;
-use crate::queue::Entries;
+use crate::queue::QueueBatch;
 use crate::released::{self, Setup};
 use crate::session::{Lock, PROTECTION_SUFFIX, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
 use crate::{
-    Attempt, Move, hidden, message_with_hint, pooler, problems, protected, realm, timeline, without_retry,
+    RetryableResult, Move, hidden, message_with_hint, pooler, problems, protected, realm, timeline, without_retry,
 };
 
 /// How often `run` checks the realm, the view and the fence.
@@ -53,7 +53,7 @@ impl PeriodicChecks {
 
     /// Repairs the fence. Returns whether the mapping and the realm's rules are unchanged. Fails if
     /// the view or the connection has become unsuitable.
-    async fn run_checks(&mut self, session: &Session<'_>, state: &State) -> Attempt<bool> {
+    async fn run_checks(&mut self, session: &Session<'_>, state: &State) -> RetryableResult<bool> {
         let Session { db, migration, .. } = session;
         if Instant::now() >= self.next_of_pooler {
             Box::pin(pooler::require_own_session(db, &migration.server)).await?;
@@ -77,7 +77,7 @@ impl Move {
         let connect = async || {
             let db = self.connect().await?;
             Lock::Run.take(&db).await?;
-            Attempt::Ok(db)
+            RetryableResult::Ok(db)
         };
         let mut db = without_retry(Box::pin(connect())).await?;
         without_retry(Box::pin(State::read(&db))).await?;
@@ -146,9 +146,9 @@ impl Move {
         db: &Client,
         confirm: &mut &str,
         deletions: &mut RecentDeletions,
-    ) -> Attempt<()> {
+    ) -> RetryableResult<()> {
         let mut state = State::read(db).await?;
-        Box::pin(self.require_no_missed_cluster(db, &state)).await?;
+        Box::pin(self.require_no_switch_to_restored_cluster(db, &state)).await?;
         if !confirm.is_empty() {
             Box::pin(self.accept_restored_cluster(db, &state, confirm)).await?;
             state = State::read(db).await?;
@@ -171,7 +171,7 @@ impl Move {
                 self.restore_fence(db, state, why).await
             }
             Phase::Mirroring | Phase::Fenced | Phase::Forced
-                if Box::pin(self.may_have_missed_return(db, &state, &realm)).await? =>
+                if Box::pin(self.may_have_missed_rollback(db, &state, &realm)).await? =>
             {
                 self.restore_fence(db, state, realm::MISSED_RETURN_MESSAGE).await
             }
@@ -219,8 +219,9 @@ impl Move {
     }
 
     /// Enables the fence again, so that a source that may lack changes does not overwrite accounts.
-    async fn restore_fence(&self, db: &Client, mut state: State, why: &str) -> Attempt<()> {
-        // A forced return leaves a cursor, which is older than the source's own writes.
+    async fn restore_fence(&self, db: &Client, mut state: State, why: &str) -> RetryableResult<()> {
+        // Drop the feed cursor that `back --force` has left. It is older than the writes that the
+        // source has taken since.
         db.execute(
             "UPDATE holdfast_move.state SET feed_cursor = NULL WHERE epoch = $1",
             &[&state.epoch],
@@ -235,7 +236,7 @@ impl Move {
     }
 
     /// Fails if a standby may have missed both the copy to a restored cluster and the switch to it.
-    async fn require_no_missed_cluster(&self, db: &Client, state: &State) -> Attempt<()> {
+    async fn require_no_switch_to_restored_cluster(&self, db: &Client, state: &State) -> RetryableResult<()> {
         let Some(known) = &state.target else { return Ok(()) };
         if !timeline::refuses_writes(db).await? {
             return Ok(());
@@ -255,7 +256,7 @@ impl Move {
     }
 
     /// Accepts a restored cluster as the target, if both sides agree on which one takes the writes.
-    async fn accept_restored_cluster(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
+    async fn accept_restored_cluster(&self, db: &Client, state: &State, confirm: &str) -> RetryableResult<()> {
         let (found, realm) = (self.target().await?, self.get_realm().await?);
         if state.target.as_ref().is_none_or(|known| *known == found) {
             return Ok(());
@@ -278,7 +279,7 @@ impl Move {
     }
 
     /// Makes the realm the mirror of this move, unless it already is. The copy then starts again.
-    async fn adopt_realm(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
+    async fn adopt_realm(&self, db: &Client, state: &State, confirm: &str) -> RetryableResult<()> {
         let (target, realm) = (self.target().await?, self.get_realm().await?);
         let is_own = realm::is_mirror_of(&realm, state);
         if is_own && state.target.as_ref() == Some(&target) {
@@ -291,7 +292,8 @@ impl Move {
                 "use a new realm, or name this one with --confirm",
             ));
         }
-        // A source without a target is older than any switch of this move, and must not undo it.
+        // A source without a stored target cluster is older than any switch of this move. It must
+        // not close the move's realm, because that would undo the switch.
         let closes = !is_own || state.target.is_some();
         // Only the move's own realm can prove that a promoted standby has missed no switch.
         if closes && timeline::is_new(db).await? {
@@ -319,9 +321,9 @@ impl Session<'_> {
     /// The oldest entries of the queue. An ID that fits neither the view's ID type nor an account
     /// becomes a `stray` problem. That blocks the next step, but not the replication of other
     /// users.
-    async fn read_queue(&self) -> Attempt<Entries> {
+    async fn read_queue(&self) -> RetryableResult<QueueBatch> {
         let Session { db, view, .. } = self;
-        let mut entries = Entries::read(db).await?;
+        let mut entries = QueueBatch::read(db).await?;
         let unfit: Vec<&String> = entries
             .changed
             .iter()
@@ -350,7 +352,7 @@ impl Session<'_> {
         comparer: &mut Importer<'_>,
         ids: &BTreeSet<String>,
         state: &State,
-    ) -> Attempt<()> {
+    ) -> RetryableResult<()> {
         let is_switched = matches!(state.phase, Phase::Switched | Phase::Closing);
         let mut users = self.view.users(self.db, ids).await?;
         let mut results = comparer.send(&users).await?;
@@ -363,7 +365,8 @@ impl Session<'_> {
             _ => BTreeSet::new(),
         };
         let mut found = problems::from_results(&users, &results);
-        // An acceptance ends if the description changes, so describe a collision as the copy does.
+        // Describe a collision in the same words as an import does. A changed description would
+        // cancel the operator's acceptance of the problem.
         for problem in &mut found {
             let reason = results.get(&problem.user_id).map(v1::ImportItemResult::reason);
             if let (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) =
@@ -383,7 +386,7 @@ impl Session<'_> {
     }
 
     /// Stores which mapping and rules this process uses. A change invalidates the verification.
-    async fn store_conversion_id(&self) -> Attempt<()> {
+    async fn store_conversion_id(&self) -> RetryableResult<()> {
         let earlier = State::read(self.db).await?.conversion_id;
         // A `run` of an earlier release has stored its problems without the column `cause`.
         if self.setup == Setup::Current

@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 use crate::ids::IdCheck;
 use crate::released::Setup;
 use crate::view::View;
-use crate::{Attempt, Move, catalog, pooler, refusal};
+use crate::{RetryableResult, Move, catalog, pooler, refusal};
 
 /// Row-level security would make a row look deleted, so it raises an error instead. Values get one
 /// text format, whatever the server's defaults are. Keepalives free a dead command's locks within
@@ -45,7 +45,7 @@ pub(crate) struct Session<'m> {
 }
 
 impl Move {
-    pub(crate) async fn connect(&self) -> Attempt<Client> {
+    pub(crate) async fn connect(&self) -> RetryableResult<Client> {
         let db = self.server.connect().await?;
         Box::pin(pooler::require_own_session(&db, &self.server)).await?;
         let is_old = "SELECT current_setting('server_version_num')::int < 140000";
@@ -57,7 +57,7 @@ impl Move {
     }
 
     /// Refuses if the triggers queue other IDs than the view has.
-    pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
+    pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> RetryableResult<Session<'m>> {
         Box::pin(self.checked_session(db, self.unchecked_session(db))).await
     }
 
@@ -65,8 +65,8 @@ impl Move {
     pub(crate) async fn checked_session<'m>(
         &self,
         db: &Client,
-        session: impl Future<Output = Attempt<Session<'m>>>,
-    ) -> Attempt<Session<'m>> {
+        session: impl Future<Output = RetryableResult<Session<'m>>>,
+    ) -> RetryableResult<Session<'m>> {
         let broken = catalog::broken_triggers(db).await?;
         if !broken.is_empty() {
             let hint =
@@ -84,7 +84,7 @@ impl Move {
         Ok(session)
     }
 
-    pub(crate) async fn unchecked_session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
+    pub(crate) async fn unchecked_session<'m>(&'m self, db: &'m Client) -> RetryableResult<Session<'m>> {
         let rules = self.get_realm().await?.config.unwrap_or_default();
         self.session_with_rules(db, &rules).await
     }
@@ -94,7 +94,7 @@ impl Move {
         &'m self,
         db: &'m Client,
         rules: &v1::RealmConfig,
-    ) -> Attempt<Session<'m>> {
+    ) -> RetryableResult<Session<'m>> {
         Ok(Session {
             migration: self,
             db,
@@ -123,7 +123,7 @@ impl Session<'_> {
 
 impl Lock {
     /// Holds the lock until the connection ends. Waits a moment for a command that was just killed.
-    pub(crate) async fn take(self, db: &Client) -> Attempt<()> {
+    pub(crate) async fn take(self, db: &Client) -> RetryableResult<()> {
         match db
             .execute(
                 "SELECT pg_advisory_lock($1, $2)",
@@ -147,7 +147,7 @@ impl Lock {
 }
 
 /// Whether `run` is connected.
-pub(crate) async fn is_running(db: &Client) -> Attempt<bool> {
+pub(crate) async fn is_running(db: &Client) -> RetryableResult<bool> {
     let sql = "SELECT EXISTS (SELECT FROM pg_locks JOIN pg_database d ON d.oid = database
                WHERE locktype = 'advisory' AND granted AND datname = current_database()
                AND classid = $1::int AND objid = $2::int)";
@@ -158,7 +158,7 @@ pub(crate) async fn is_running(db: &Client) -> Attempt<bool> {
 }
 
 /// Waits a few seconds for `run`, which may be starting or connecting again.
-pub(crate) async fn require_run_connected(db: &Client) -> Attempt<()> {
+pub(crate) async fn require_run_connected(db: &Client) -> RetryableResult<()> {
     for _ in 0..200 {
         if is_running(db).await? {
             return Ok(());

@@ -23,7 +23,7 @@ use crate::state::{Phase, State};
 use crate::status::POSITION_LOST_MESSAGE;
 use crate::view::User;
 use crate::withheld::{SOURCE_DELETED, SOURCE_UNREADABLE, has_restriction};
-use crate::{Attempt, Move, protected, queue, refusal, without_retry};
+use crate::{RetryableResult, Move, protected, queue, refusal, without_retry};
 
 /// The side whose profile and identifiers win.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl Move {
         .await
     }
 
-    async fn live_account(&self, name: &str) -> Attempt<v1::Account> {
+    async fn live_account(&self, name: &str) -> RetryableResult<v1::Account> {
         let request = v1::GetAccountRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -116,7 +116,7 @@ impl Move {
     }
 
     /// Gives the account [`SOURCE_UNREADABLE`], and each ban of the row that outlasts its own.
-    async fn copy_bans(&self, account: &v1::Account, row: &v1::ImportItem) -> Attempt<()> {
+    async fn copy_bans(&self, account: &v1::Account, row: &v1::ImportItem) -> RetryableResult<()> {
         let guard = v1::Restriction {
             code: SOURCE_UNREADABLE.into(),
             ..Default::default()
@@ -142,7 +142,7 @@ impl Move {
 
     /// Records each consent withdrawal of the row, unless the account has a later decision. It is
     /// recorded even without a grant, because a merge may add an older grant.
-    async fn copy_withdrawals(&self, name: &str, row: &v1::ImportItem) -> Attempt<()> {
+    async fn copy_withdrawals(&self, name: &str, row: &v1::ImportItem) -> RetryableResult<()> {
         let request = v1::ListConsentsRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -186,7 +186,7 @@ impl Move {
     /// Adds the row's credentials of each kind that the account lacks. The mirror had revoked all,
     /// so any that the account has are newer. An import cannot do this, because it skips revoked
     /// secrets.
-    async fn copy_credentials(&self, name: &str, of_row: Vec<v1::Credential>, keep: Side) -> Attempt<()> {
+    async fn copy_credentials(&self, name: &str, of_row: Vec<v1::Credential>, keep: Side) -> RetryableResult<()> {
         let request = v1::ListCredentialsRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -221,7 +221,7 @@ impl Move {
     }
 
     /// Gives the account the profile and the identifiers of the row.
-    async fn copy_profile(&self, name: &str, mut row: v1::ImportItem) -> Attempt<()> {
+    async fn copy_profile(&self, name: &str, mut row: v1::ImportItem) -> RetryableResult<()> {
         let account = self.live_account(name).await?;
         (row.index, row.etag) = (1, account.etag);
         row.account.get_or_insert_default().restrictions = account.restrictions;
@@ -249,7 +249,7 @@ fn sort_key(time: Timestamp) -> (i64, i32) {
 
 impl Session<'_> {
     /// The row, if it is protected and can be converted completely.
-    async fn row_to_settle(&self, id: &String, state: &State) -> Attempt<(v1::ImportItem, Reason)> {
+    async fn row_to_settle(&self, id: &String, state: &State) -> RetryableResult<(v1::ImportItem, Reason)> {
         let Session { db, view, .. } = self;
         if self.setup != Setup::Current {
             let hint = "run the SQL of `holdfast move setup` again";
@@ -262,7 +262,8 @@ impl Session<'_> {
         if state.cursor.is_none() {
             return Err(refusal(POSITION_LOST_MESSAGE, "nothing was changed"));
         }
-        // `run` would restrict the account again for an undelete that it has not seen yet.
+        // Wait until `run` has caught up. Otherwise it could see an earlier undelete only after
+        // this command, and restrict the account again.
         self.require_same_conversion().await?;
         self.await_replication().await?;
         let Some(listed) = protected::among(db, std::slice::from_ref(id)).await?.remove(id) else {
@@ -299,7 +300,7 @@ impl Session<'_> {
 
     /// Fails if the account of another protected row is merged into this one, because that row's
     /// ban would be lost.
-    async fn require_no_protected_merge(&self, id: &String) -> Attempt<()> {
+    async fn require_no_protected_merge(&self, id: &String) -> RetryableResult<()> {
         let sql = "SELECT user_id FROM holdfast_move.problems JOIN holdfast_move.protected USING (user_id)
                    WHERE user_id <> $1";
         let others: Vec<String> = self

@@ -7,7 +7,7 @@ use tokio_postgres::Client;
 
 use crate::ids::IdCheck;
 use crate::view::{Columns, mapping_error};
-use crate::{Attempt, Move, catalog, message_with_hint, without_retry};
+use crate::{RetryableResult, Move, catalog, message_with_hint, without_retry};
 
 impl Move {
     /// The SQL for queue, triggers and fence. Changes nothing. Refuses triggers that would queue
@@ -45,7 +45,7 @@ impl Move {
     }
 
     /// The position of the view's ID. Without a mapping, it is what `check` would guess.
-    async fn id_column(&self, db: &Client) -> Attempt<usize> {
+    async fn id_column(&self, db: &Client) -> RetryableResult<usize> {
         let columns = Columns::read(db, &self.settings).await?;
         let mapping = match self.settings.mapping.exists() {
             true => Mapping::load(&self.settings.mapping).map_err(mapping_error)?,

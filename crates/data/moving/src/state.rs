@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::encoding::Encoding;
-use crate::{Attempt, refusal};
+use crate::encoding::EncodingSupport;
+use crate::{RetryableResult, refusal};
 
 /// The error for a fence that could not get its table locks. `by` is appended to the message.
 pub(crate) fn fence_lock_timeout(by: &str) -> Trouble {
@@ -77,7 +77,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) async fn read(db: &Client) -> Attempt<Self> {
+    pub(crate) async fn read(db: &Client) -> RetryableResult<Self> {
         let sql =
             "SELECT to_json(s)::text, feed_cursor, (deadline <= now()) IS TRUE FROM holdfast_move.state s";
         let row = db.query_one(sql, &[]).await.map_err(|error| match error.code() {
@@ -104,7 +104,7 @@ impl State {
     /// Enters a phase, and in the same transaction sets the fence and stores this state's note and
     /// cursor. The phase times out after `seconds_max`. Fails with a transient error if another
     /// command has changed the phase since this state was read.
-    pub(crate) async fn enter(&self, db: &Client, phase: Phase, seconds_max: Option<f64>) -> Attempt<()> {
+    pub(crate) async fn enter(&self, db: &Client, phase: Phase, seconds_max: Option<f64>) -> RetryableResult<()> {
         match self.try_enter(db, phase, seconds_max).await? {
             true => Ok(()),
             false => Err(fence_lock_timeout("")),
@@ -117,7 +117,7 @@ impl State {
         db: &Client,
         phase: Phase,
         seconds_max: Option<f64>,
-    ) -> Attempt<bool> {
+    ) -> RetryableResult<bool> {
         // Only `run` moves the cursor, and may have done so since another command read it.
         let sql = "UPDATE holdfast_move.state
                    SET phase = $2, epoch = epoch + 1, deadline = now() + make_interval(secs => $3), note = $4,
@@ -140,7 +140,7 @@ impl State {
     }
 
     /// Aborts a switch or a return. The side that took the writes before takes them again.
-    pub(crate) async fn abort(mut self, db: &Client, why: String) -> Attempt<()> {
+    pub(crate) async fn abort(mut self, db: &Client, why: String) -> RetryableResult<()> {
         self.note = Some(why);
         let phase = match self.phase {
             Phase::Fenced => Phase::Mirroring,
@@ -157,9 +157,9 @@ impl State {
 }
 
 /// Stores the last error, which `status` shows.
-pub(crate) async fn note(db: &Client, text: &str) -> Attempt<()> {
+pub(crate) async fn note(db: &Client, text: &str) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET note = $1 WHERE note IS DISTINCT FROM $1";
-    db.execute(sql, &[&Encoding::default().replace_unsupported(db, text).await?])
+    db.execute(sql, &[&EncodingSupport::default().replace_unsupported(db, text).await?])
         .await?;
     Ok(())
 }

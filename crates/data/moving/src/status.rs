@@ -6,10 +6,10 @@ use holdfast_client::v1;
 use holdfast_sinks::Error;
 use serde::Serialize;
 
-use crate::problems::{Facts, OpenProblems, Problem};
+use crate::problems::{ProblemColumns, OpenProblems, Problem};
 use crate::session::{Session, is_running};
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, catalog, message_with_hint, realm, timeline, without_retry};
+use crate::{RetryableResult, Move, catalog, message_with_hint, realm, timeline, without_retry};
 
 pub(crate) const POSITION_LOST_MESSAGE: &str = "the source has lost its position in Holdfast's change feed; `holdfast \
      move verify` names the users that differ, and with --repair it overwrites their rows; if the rows are newer, \
@@ -81,7 +81,7 @@ impl Move {
             obstacles.splice(..0, fence_fault.clone());
             let awaits_run = timeline::refuses_writes(&db).await?;
             obstacles.extend(awaits_run.then(|| timeline::WRITES_REFUSED_MESSAGE.to_owned()));
-            let is_accepted = Facts::of(&db).await?.is_accepted();
+            let is_accepted = ProblemColumns::of(&db).await?.is_accepted();
             let sql = format!("SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
                               (SELECT count(*) FROM holdfast_move.problems WHERE {is_accepted})
                        FROM holdfast_move.queue");
@@ -115,7 +115,7 @@ impl Move {
 impl Session<'_> {
     /// Hashes of everything that a verification depends on. The keys appear in messages and are
     /// stored, so they must not change.
-    pub(crate) async fn fingerprints(&self) -> Attempt<BTreeMap<String, String>> {
+    pub(crate) async fn fingerprints(&self) -> RetryableResult<BTreeMap<String, String>> {
         let mut all = catalog::fingerprints(self.db, &self.migration.settings).await?;
         all.insert(
             "the mapping or a rule of the realm".to_owned(),
@@ -132,7 +132,7 @@ impl Session<'_> {
     }
 
     /// Why the last verification is no longer valid, or `None` if it is valid.
-    pub(crate) async fn why_unverified(&self, state: &State) -> Attempt<Option<String>> {
+    pub(crate) async fn why_unverified(&self, state: &State) -> RetryableResult<Option<String>> {
         // After the switch, a failover is harmless: a standby that lacks rows also has the earlier
         // cursor.
         let harmless =
@@ -145,7 +145,7 @@ impl Session<'_> {
     }
 
     /// What prevents the next step, apart from the problems of single users.
-    pub(crate) async fn obstacles(&self, state: &State, realm: &v1::Realm) -> Attempt<Vec<String>> {
+    pub(crate) async fn obstacles(&self, state: &State, realm: &v1::Realm) -> RetryableResult<Vec<String>> {
         let mut all = catalog::unlisted_tables(self.db, &self.migration.settings).await?;
         all.extend(catalog::missing_triggers(self.db, &self.migration.settings).await?);
         let obstacle =

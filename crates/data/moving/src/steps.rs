@@ -12,7 +12,7 @@ use crate::session::{Lock, require_run_connected};
 use crate::state::{Phase, State, fence_lock_timeout};
 use crate::status::POSITION_LOST_MESSAGE;
 use crate::{
-    Attempt, Move, POLL_INTERVAL, catalog, merged, problems, realm, refusal, restrictions, timeline,
+    RetryableResult, Move, POLL_INTERVAL, catalog, merged, problems, realm, refusal, restrictions, timeline,
     without_retry,
 };
 
@@ -168,7 +168,7 @@ impl Move {
     }
 
     /// Fails if the realm may have a change that the source lacks, as after a forced return.
-    async fn require_source_current(&self, db: &Client, state: &State) -> Attempt<()> {
+    async fn require_source_current(&self, db: &Client, state: &State) -> RetryableResult<()> {
         if state.target.is_some() && state.verified_with.is_none() && self.was_switched().await? {
             return Err(refusal(NEWER_REALM_MESSAGE, VERIFY_HINT));
         }
@@ -180,7 +180,7 @@ impl Move {
 
     /// Replicates all changes so far to the source, because one may be an erasure. Fails if a
     /// problem stays open.
-    async fn drain_feed(&self, db: &Client, state: &State) -> Attempt<()> {
+    async fn drain_feed(&self, db: &Client, state: &State) -> RetryableResult<()> {
         // The observer needs its own connection, so that it sees only committed work.
         let other = self.connect().await?;
         let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
@@ -212,7 +212,7 @@ impl Move {
         }
     }
 
-    pub(crate) async fn begin_step(&self, accept: &[String]) -> Attempt<(Client, State)> {
+    pub(crate) async fn begin_step(&self, accept: &[String]) -> RetryableResult<(Client, State)> {
         let db = self.connect().await?;
         Lock::Step.take(&db).await?;
         let state = State::read(&db).await?;
@@ -224,7 +224,7 @@ impl Move {
 
     /// Enters a phase. While open transactions block the fence's locks, it retries, and lets other
     /// writers proceed in between. Returns how long the last attempt took.
-    pub(crate) async fn enter(&self, db: &Client, mut state: State, phase: Phase) -> Attempt<Duration> {
+    pub(crate) async fn enter(&self, db: &Client, mut state: State, phase: Phase) -> RetryableResult<Duration> {
         let seconds_max = self.settings.pause_seconds_max();
         let first = Instant::now();
         state.note = None;
@@ -249,7 +249,7 @@ impl Move {
     ///
     /// It lifts a timed-out fence only if this command has enabled it, in the epoch `own`. Any
     /// other fence may be that of a promoted standby which has missed the rest of a switch.
-    async fn wait_for_phase(&self, db: &Client, goal: Phase, own: Option<i64>) -> Attempt<Duration> {
+    async fn wait_for_phase(&self, db: &Client, goal: Phase, own: Option<i64>) -> RetryableResult<Duration> {
         let began = Instant::now();
         loop {
             let state = State::read(db).await?;

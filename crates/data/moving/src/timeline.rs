@@ -6,7 +6,7 @@
 
 use tokio_postgres::Client;
 
-use crate::{Attempt, message_with_hint, refusal};
+use crate::{RetryableResult, message_with_hint, refusal};
 
 pub(crate) const WRITES_REFUSED_MESSAGE: &str =
     "after a failover, the source refuses writes until `holdfast move run` reaches both sides";
@@ -14,7 +14,7 @@ pub(crate) const WRITES_REFUSED_MESSAGE: &str =
 const IS_NEW_SQL: &str = "admitted <> left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
 /// Fails if the functions for the WAL position are unavailable. The triggers would fail each write.
-pub(crate) async fn require_wal_functions(db: &Client) -> Attempt<()> {
+pub(crate) async fn require_wal_functions(db: &Client) -> RetryableResult<()> {
     let sql = "SELECT pg_walfile_name(pg_current_wal_lsn()), pg_current_wal_flush_lsn()";
     db.batch_execute(sql).await.map_err(|error| {
         refusal(
@@ -27,20 +27,21 @@ pub(crate) async fn require_wal_functions(db: &Client) -> Attempt<()> {
     })
 }
 
-/// Allows writes on this timeline whenever the fence is down. The realm must be closed.
-pub(crate) async fn allow_writes(db: &Client) -> Attempt<()> {
+/// Allows writes on the current PostgreSQL timeline whenever the fence is disabled. The realm must
+/// be closed.
+pub(crate) async fn allow_writes(db: &Client) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.timeline SET admitted = DEFAULT";
     Ok(db.batch_execute(sql).await?)
 }
 
 /// Whether a standby has been promoted since the realm was last closed.
-pub(crate) async fn is_new(db: &Client) -> Attempt<bool> {
+pub(crate) async fn is_new(db: &Client) -> RetryableResult<bool> {
     let sql = format!("SELECT {IS_NEW_SQL} FROM holdfast_move.timeline");
     Ok(db.query_one(&sql, &[]).await?.get(0))
 }
 
 /// Whether the source refuses writes although the fence is down.
-pub(crate) async fn refuses_writes(db: &Client) -> Attempt<bool> {
+pub(crate) async fn refuses_writes(db: &Client) -> RetryableResult<bool> {
     let sql = format!(
         "SELECT {IS_NEW_SQL} AND phase IN ('mirroring', 'forced') FROM holdfast_move.timeline, holdfast_move.state"
     );

@@ -17,7 +17,7 @@ use crate::released::Setup;
 use crate::run::has_reached;
 use crate::session::{Session, require_run_connected};
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, POLL_INTERVAL, Progress, queue, refusal, status, without_retry};
+use crate::{RetryableResult, Move, POLL_INTERVAL, Progress, queue, refusal, status, without_retry};
 
 /// How long `run` may take to notice a new mapping.
 const MAPPING_RELOAD_SECONDS: u64 = 10;
@@ -100,7 +100,7 @@ struct ReplicationWait<'s> {
 impl ReplicationWait<'_> {
     /// Sleeps for one polling interval, and fails if `run` has exited. After five seconds, it
     /// prints the last error of `run`.
-    async fn pause(&mut self) -> Attempt<()> {
+    async fn pause(&mut self) -> RetryableResult<()> {
         let Session { db, migration, .. } = self.session;
         if self.began.elapsed().as_secs() >= 5
             && let Some(note) = State::read(db).await?.note
@@ -116,7 +116,7 @@ impl ReplicationWait<'_> {
 
 impl Session<'_> {
     /// Waits until the copy is complete, and no step is under way.
-    async fn wait_for_copy(&self, progress: Progress<'_>) -> Attempt<State> {
+    async fn wait_for_copy(&self, progress: Progress<'_>) -> RetryableResult<State> {
         let users = self.view.estimate_users(self.db).await?;
         loop {
             let state = State::read(self.db).await?;
@@ -130,7 +130,7 @@ impl Session<'_> {
     }
 
     /// Fails if `run` uses another mapping, because it would dismiss the differences found here.
-    pub(crate) async fn require_same_conversion(&self) -> Attempt<()> {
+    pub(crate) async fn require_same_conversion(&self) -> RetryableResult<()> {
         let began = Instant::now();
         while State::read(self.db).await?.conversion_id != Some(self.conversion_id()) {
             if began.elapsed().as_secs() >= MAPPING_RELOAD_SECONDS {
@@ -145,7 +145,7 @@ impl Session<'_> {
     }
 
     /// Waits until `run` has replicated all changes made so far, in either direction.
-    pub(crate) async fn await_replication(&self) -> Attempt<()> {
+    pub(crate) async fn await_replication(&self) -> RetryableResult<()> {
         let mut waiting = ReplicationWait {
             session: self,
             began: Instant::now(),
@@ -181,7 +181,7 @@ impl Session<'_> {
     }
 
     /// The open problems that remain after replication has caught up.
-    pub(crate) async fn persistent_problems(&self, accept: &[String]) -> Attempt<OpenProblems> {
+    pub(crate) async fn persistent_problems(&self, accept: &[String]) -> RetryableResult<OpenProblems> {
         Box::pin(self.find_purged()).await?;
         Box::pin(OpenProblems::persistent(self.db, accept, async || {
             self.await_replication().await
@@ -196,7 +196,7 @@ impl Session<'_> {
         repair: bool,
         listing_epoch: Option<i64>,
         progress: Progress<'_>,
-    ) -> Attempt<(u64, u64)> {
+    ) -> RetryableResult<(u64, u64)> {
         let Session { db, view, .. } = self;
         self.require_plain_ids().await?;
         let estimate = view.estimate_users(db).await?;
@@ -218,7 +218,7 @@ impl Session<'_> {
     }
 
     /// Queues the accounts that have no row, and returns their number.
-    async fn queue_accounts_without_rows(&self, repair: bool) -> Attempt<u64> {
+    async fn queue_accounts_without_rows(&self, repair: bool) -> RetryableResult<u64> {
         let Session { db, view, .. } = self;
         let states = [v1::AccountState::Active, v1::AccountState::Suspended];
         let (mut count, mut next) = (0, Some(String::new()));
@@ -237,7 +237,7 @@ impl Session<'_> {
         &self,
         states: &[v1::AccountState],
         page_token: String,
-    ) -> Attempt<(BTreeMap<String, v1::AccountState>, Option<String>)> {
+    ) -> RetryableResult<(BTreeMap<String, v1::AccountState>, Option<String>)> {
         let Session { view, migration, .. } = self;
         let request = v1::ListAccountsRequest {
             parent: migration.realm.clone(),
@@ -259,7 +259,7 @@ impl Session<'_> {
     }
 
     /// Refuses a view whose IDs are NULL or computed, because the triggers could not queue them.
-    pub(crate) async fn require_plain_ids(&self) -> Attempt<()> {
+    pub(crate) async fn require_plain_ids(&self) -> RetryableResult<()> {
         let (view, id) = (&self.view.name, &self.view.id);
         let nameless = format!("SELECT EXISTS (SELECT FROM {view} WHERE {id} IS NULL)");
         if self.db.query_one(&nameless, &[]).await?.get(0) {

@@ -13,10 +13,10 @@ use tokio_postgres::{Client, Row};
 
 use crate::problems::Cause;
 use crate::settings::Settings;
-use crate::{Attempt, data_error_state, redact_error};
+use crate::{RetryableResult, data_error_state, redact_error};
 
 /// How many users are read at once. The command holds a few such pages.
-pub(crate) const PAGE: u32 = 2_000;
+pub(crate) const USERS_PER_PAGE: u32 = 2_000;
 
 /// The size of the sample that tests the view. If the view fails for every user in it, the view is
 /// at fault, and not the users' data.
@@ -84,14 +84,14 @@ pub(crate) struct Page {
 }
 
 /// Converts rows to users.
-pub(crate) struct Converter {
+pub(crate) struct RowConverter {
     columns: providers::View,
     id_at: usize,
 }
 
 pub(crate) struct View {
     pub(crate) mapping: Mapping,
-    pub(crate) converter: Arc<Converter>,
+    pub(crate) converter: Arc<RowConverter>,
     /// Identifies the mapping and the realm's rules. It changes if a row would be converted
     /// differently.
     pub(crate) conversion_id: String,
@@ -138,7 +138,7 @@ pub(crate) struct Columns {
 }
 
 impl Columns {
-    pub(crate) async fn read(db: &Client, settings: &Settings) -> Attempt<Self> {
+    pub(crate) async fn read(db: &Client, settings: &Settings) -> RetryableResult<Self> {
         let view: String = db
             .query_one("SELECT $1::text::regclass::text", &[&settings.view])
             .await?
@@ -171,7 +171,7 @@ impl Columns {
 }
 
 impl View {
-    pub(crate) async fn open(db: &Client, settings: &Settings, rules: &v1::RealmConfig) -> Attempt<Self> {
+    pub(crate) async fn open(db: &Client, settings: &Settings, rules: &v1::RealmConfig) -> RetryableResult<Self> {
         let columns = Columns::read(db, settings).await?;
         let mapping = Mapping::load(&settings.mapping).map_err(mapping_error)?;
         Self::new(&columns, mapping, settings, rules)
@@ -182,7 +182,7 @@ impl View {
         mapping: Mapping,
         settings: &Settings,
         rules: &v1::RealmConfig,
-    ) -> Attempt<Self> {
+    ) -> RetryableResult<Self> {
         let converter = providers::View::new(&mapping, &columns.names, rules).map_err(mapping_error)?;
         let id_at = converter
             .id_column()
@@ -206,7 +206,7 @@ impl View {
             ),
             select: columns.select(),
             mapping,
-            converter: Arc::new(Converter {
+            converter: Arc::new(RowConverter {
                 columns: converter,
                 id_at,
             }),
@@ -214,7 +214,7 @@ impl View {
             id_at,
             id,
             id_type,
-            page: PAGE.min(rate),
+            page: USERS_PER_PAGE.min(rate),
             users_per_second_max: rate.into(),
         })
     }
@@ -224,7 +224,7 @@ impl View {
         Instant::now() + Duration::from_secs_f64(f64::from(self.page) / self.users_per_second_max)
     }
 
-    pub(crate) async fn page(&self, db: &Client, after: Option<&str>) -> Attempt<Page> {
+    pub(crate) async fn page(&self, db: &Client, after: Option<&str>) -> RetryableResult<Page> {
         let (rows, last) = self.page_rows(db, after).await?;
         Ok(Page {
             last,
@@ -237,7 +237,7 @@ impl View {
         &self,
         db: &Client,
         after: Option<&str>,
-    ) -> Attempt<(Rows, Option<String>)> {
+    ) -> RetryableResult<(Rows, Option<String>)> {
         let last = |rows: &[Row], at| {
             rows.last()
                 .filter(|_| rows.len() >= self.page as usize)
@@ -290,14 +290,14 @@ impl View {
         &self,
         db: &Client,
         after: Option<&str>,
-    ) -> Attempt<(Rows, Option<String>)> {
+    ) -> RetryableResult<(Rows, Option<String>)> {
         let pace = tokio::time::sleep_until(self.next_page_time());
         futures::join!(self.page_rows(db, after), pace).0
     }
 
     /// Reads the current rows of these users. A user whose ID does not fit the column's type counts
     /// as absent.
-    pub(crate) async fn users(&self, db: &Client, ids: &BTreeSet<String>) -> Attempt<Users> {
+    pub(crate) async fn users(&self, db: &Client, ids: &BTreeSet<String>) -> RetryableResult<Users> {
         let mut users = self.convert_rows(self.rows(db, &self.select, ids).await?).await?;
         for id in ids {
             users.entry(id.clone()).or_insert(User::Absent { has_row: false });
@@ -310,7 +310,7 @@ impl View {
         &self,
         db: &Client,
         mut ids: BTreeSet<String>,
-    ) -> Attempt<BTreeSet<String>> {
+    ) -> RetryableResult<BTreeSet<String>> {
         let rows = self.rows(db, &self.select_id(), &ids).await?;
         let read = rows.read.iter().map(|row| row.get(0));
         for id in read.chain(rows.failed.iter().map(|(id, _)| id.as_str())) {
@@ -339,7 +339,7 @@ impl View {
     }
 
     /// Reads these users. If a value causes an error, it bisects the IDs to find the user.
-    async fn rows(&self, db: &Client, select: &str, ids: &BTreeSet<String>) -> Attempt<Rows> {
+    async fn rows(&self, db: &Client, select: &str, ids: &BTreeSet<String>) -> RetryableResult<Rows> {
         let ids: Vec<&String> = ids.iter().filter(|id| self.fits_id_type(id)).collect();
         let sql = format!(
             "{select} WHERE {} = ANY ($1::text[]::{}[])",
@@ -370,7 +370,7 @@ impl View {
 
     /// Whether the query works for at least one of the first users. A view that fails for everyone
     /// must not get all accounts restricted.
-    async fn can_read_any_user(&self, db: &Client, sql: &str) -> Attempt<bool> {
+    async fn can_read_any_user(&self, db: &Client, sql: &str) -> RetryableResult<bool> {
         let ids = db
             .query(
                 &self.page_query(&self.select_id(), SAMPLE_USERS),
@@ -387,14 +387,14 @@ impl View {
     }
 
     /// Converts on a blocking thread, so that this thread can keep sending earlier pages.
-    pub(crate) async fn convert_rows(&self, rows: Rows) -> Attempt<Users> {
+    pub(crate) async fn convert_rows(&self, rows: Rows) -> RetryableResult<Users> {
         let converter = self.converter.clone();
         let users = tokio::task::spawn_blocking(move || converter.users(rows)).await;
         Ok(users.map_err(|why| Error::new(ErrorKind::Internal, why.to_string()))?)
     }
 
     /// The planner's estimate of the number of users. Counting them could take an hour.
-    pub(crate) async fn estimate_users(&self, db: &Client) -> Attempt<u64> {
+    pub(crate) async fn estimate_users(&self, db: &Client) -> RetryableResult<u64> {
         let plan = db
             .query(&format!("EXPLAIN SELECT FROM {}", self.name), &[])
             .await?;
@@ -403,7 +403,7 @@ impl View {
     }
 }
 
-impl Converter {
+impl RowConverter {
     pub(crate) fn users(&self, rows: Rows) -> Users {
         let failed = rows.failed.into_iter().map(|(id, state)| {
             let why = format!(

@@ -10,12 +10,12 @@ use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted,
 use holdfast_sinks::Trouble;
 use tokio_postgres::Client;
 
-use crate::problems::{self, Cause, DIFFERS, Facts, NO_RETRY, Problem, UNREADABLE};
+use crate::problems::{self, Cause, DIFFERS, ProblemColumns, NO_RETRY, Problem, UNREADABLE};
 use crate::protected::{self, Protected, Protection, Reason};
 use crate::released::Setup;
 use crate::session::Session;
 use crate::view::{User, Users};
-use crate::{Attempt, restrictions};
+use crate::{RetryableResult, restrictions};
 
 /// The restriction of an account whose row may have an unknown ban. An operator can lift it.
 pub(crate) const SOURCE_UNREADABLE: &str = "source_unreadable";
@@ -25,17 +25,17 @@ pub(crate) const SOURCE_DELETED: &str = "source_deleted";
 
 const NEVER_COPIED: &str = "the account never got this row";
 
-/// Opens a problem for each user whose change was `withheld`. Also reopens the problems of
-/// `changed` users whose rows have become unreadable, because no comparison can show that the
-/// change arrived.
-pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String]) -> Attempt<()> {
+/// Stores a migration problem for each user whose change was `withheld` from the source. Also
+/// reopens the problems of `changed` users whose rows have become unreadable, because no comparison
+/// can show that the change arrived.
+pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String]) -> RetryableResult<()> {
     let sql = format!(
         "WITH spoiled AS (UPDATE holdfast_move.problems SET accepted = false
                           WHERE user_id = ANY ($1) AND user_id <> ALL ($2) AND {})
          INSERT INTO holdfast_move.problems (user_id, kind, detail, try_time)
          SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {NO_RETRY}
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {NO_RETRY}",
-        Facts::of(db).await?.has(Cause::BecameUnreadable)
+        ProblemColumns::of(db).await?.has(Cause::BecameUnreadable)
     );
     db.execute(&sql, &[&changed, &withheld, &UNREADABLE, &NEVER_COPIED])
         .await?;
@@ -76,7 +76,7 @@ impl Session<'_> {
         users: &Users,
         found: &mut [Problem],
         is_switched: bool,
-    ) -> Attempt<()> {
+    ) -> RetryableResult<()> {
         if found.is_empty() {
             return Ok(());
         }
@@ -115,7 +115,7 @@ impl Session<'_> {
         &self,
         withheld: &[v1::AccountChange],
         protected: &Protected,
-    ) -> Attempt<BTreeMap<String, Reason>> {
+    ) -> RetryableResult<BTreeMap<String, Reason>> {
         let mut reasons = BTreeMap::new();
         for change in withheld {
             let id = self.user_of(change);
@@ -160,7 +160,7 @@ impl Session<'_> {
     }
 
     /// The users of these changes that are protected.
-    pub(crate) async fn protected(&self, changes: &[v1::AccountChange]) -> Attempt<Protected> {
+    pub(crate) async fn protected(&self, changes: &[v1::AccountChange]) -> RetryableResult<Protected> {
         if changes.is_empty() {
             return Ok(Protected::new());
         }
@@ -208,7 +208,8 @@ impl Session<'_> {
             };
             match protected.get(&self.user_of(change)) {
                 Some(one) => !is_settled(account, one.settled),
-                // The survivor of a merge inherits the restriction, and is not listed yet.
+                // The survivor of a merge inherits this restriction, but is not yet in the list of
+                // protected rows.
                 None => has_restriction(account, SOURCE_UNREADABLE),
             }
         });

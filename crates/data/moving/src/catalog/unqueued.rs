@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tokio_postgres::Client;
 
 use super::{first_column_texts, query_relations};
-use crate::Attempt;
+use crate::RetryableResult;
 use crate::settings::Settings;
 
 /// `reached` is every object that the view uses, also through functions. `relations` and
@@ -41,7 +41,7 @@ const DEPENDENCIES_SQL: &str = r#",
     )"#;
 
 /// A message for each table that the view depends on, but whose changes no trigger would queue.
-pub(crate) async fn unlisted_tables(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn unlisted_tables(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let query = "
         SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
         FROM relations WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)
@@ -53,7 +53,7 @@ pub(crate) async fn unlisted_tables(db: &Client, settings: &Settings) -> Attempt
 }
 
 /// A warning for each view or function whose result may change without a write to a table.
-pub(crate) async fn volatility_warnings(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn volatility_warnings(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let query = r"
         SELECT format('%s reads the clock, but no trigger reports what changes with it; for the end of a ban, use '
                       'restriction_ends.CODE', oid::regclass)
@@ -78,7 +78,7 @@ pub(crate) const TIMELINE_FINGERPRINT: &str = "the timeline (after a failover)";
 
 /// Fingerprints of everything that a verification depends on, by their names in messages. An `xmin`
 /// also reveals a change that was reverted, and a file node reveals a rewritten table.
-pub(crate) async fn fingerprints(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
+pub(crate) async fn fingerprints(db: &Client, settings: &Settings) -> RetryableResult<BTreeMap<String, String>> {
     // The names of columns matter only to functions and to a view that takes a whole row.
     let query = format!("{DEPENDENCIES_SQL}, types (id) AS (
             SELECT id FROM reached WHERE class = 'pg_type'::regclass UNION SELECT reltype FROM relations
@@ -111,7 +111,7 @@ pub(crate) async fn fingerprints(db: &Client, settings: &Settings) -> Attempt<BT
 
 /// A fingerprint of each table without triggers. Statistics lag by seconds, so they are used only
 /// if the table is large or unreadable for this user.
-async fn constant_table_fingerprints(db: &Client, settings: &Settings) -> Attempt<Vec<(String, String)>> {
+async fn constant_table_fingerprints(db: &Client, settings: &Settings) -> RetryableResult<Vec<(String, String)>> {
     let query = ", constant (id) AS (
             SELECT oid FROM relations UNION SELECT inhrelid FROM constant JOIN pg_inherits ON inhparent = id
         )

@@ -9,21 +9,21 @@ use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 /// The length of a hash in hexadecimal digits.
 const HASH_DIGITS: usize = 24;
 
-pub(super) struct Collisions {
+pub(super) struct CollisionFinder {
     files: Vec<BufWriter<File>>,
     /// The position of the hash digit that selects the temporary file.
     digit: usize,
     sorted_bytes_max: u64,
 }
 
-impl Collisions {
+impl CollisionFinder {
     pub(super) fn new() -> io::Result<Self> {
         Self::partitioned_by_digit(0, 16 << 20)
     }
 
     fn partitioned_by_digit(digit: usize, sorted_bytes_max: u64) -> io::Result<Self> {
         let files = (0..16).map(|_| tempfile::tempfile().map(BufWriter::new));
-        Ok(Collisions {
+        Ok(CollisionFinder {
             files: files.collect::<Result<_, _>>()?,
             digit,
             sorted_bytes_max,
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn files_that_are_too_large_to_sort_lose_no_collision() {
-        let mut collisions = Collisions::partitioned_by_digit(0, 500).unwrap();
+        let mut collisions = CollisionFinder::partitioned_by_digit(0, 500).unwrap();
         for user in 0..=1_000_u32 {
             collisions
                 .add(&(user % 1_000).to_be_bytes(), &user.to_string())

@@ -23,7 +23,7 @@ pub(super) struct ColumnReference {
 const CONSTANT_COLUMN: Column = (0, 0);
 
 /// The columns whose value an expression returns unchanged. `None` if it computes its value.
-type Origins = Option<BTreeSet<ColumnReference>>;
+type ColumnOrigins = Option<BTreeSet<ColumnReference>>;
 
 /// Two values that a query compares with `=`.
 pub(super) struct Comparison {
@@ -105,7 +105,7 @@ const LEFT_JOIN: u32 = 1;
 const RIGHT_JOIN: u32 = 3;
 
 /// The queries of a view and of all views that it reads.
-pub(super) struct Queries<'s> {
+pub(super) struct ViewQueries<'s> {
     /// The query tree of each view, keyed by the view's OID.
     views: &'s BTreeMap<u32, Tree<'s>>,
     /// The equality operators, keyed by their OIDs.
@@ -116,10 +116,10 @@ pub(super) struct Queries<'s> {
     choices: usize,
 }
 
-impl<'s> Queries<'s> {
+impl<'s> ViewQueries<'s> {
     pub(super) fn new(views: &'s BTreeMap<u32, Tree<'s>>, equalities: &'s BTreeMap<u32, String>) -> Self {
         let open = Vec::new();
-        Queries {
+        ViewQueries {
             views,
             equalities,
             open,
@@ -127,7 +127,7 @@ impl<'s> Queries<'s> {
         }
     }
 
-    pub(super) fn view_origins(&mut self, view: u32, number: u32) -> Origins {
+    pub(super) fn view_origins(&mut self, view: u32, number: u32) -> ColumnOrigins {
         self.output_origins(&[], self.views.get(&view)?.item(1)?, number)
     }
 
@@ -224,7 +224,7 @@ impl<'s> Queries<'s> {
         scope: &Scope<'s>,
         sublink: Option<&'s Tree<'s>>,
         value: &'s Tree<'s>,
-    ) -> Origins {
+    ) -> ColumnOrigins {
         let arguments = || value.list("args");
         let is_cast = value
             .number("funcformat")
@@ -255,7 +255,7 @@ impl<'s> Queries<'s> {
         }
     }
 
-    fn variable_origins(&mut self, scope: &Scope<'s>, variable: &Tree<'_>) -> Origins {
+    fn variable_origins(&mut self, scope: &Scope<'s>, variable: &Tree<'_>) -> ColumnOrigins {
         let scope = outer_scope(scope, variable.number("varlevelsup")?)?;
         let source = scope.last()?.get("rtable")?.item(variable.number("varno")?)?;
         let number = variable.number("varattno")?;
@@ -299,7 +299,7 @@ impl<'s> Queries<'s> {
     }
 
     /// The origins of a column of `query`, which is a part of `scope`.
-    fn output_origins(&mut self, scope: &Scope<'s>, query: &'s Tree<'s>, number: u32) -> Origins {
+    fn output_origins(&mut self, scope: &Scope<'s>, query: &'s Tree<'s>, number: u32) -> ColumnOrigins {
         let mut open = self.open.iter();
         if open.any(|(other, at)| std::ptr::eq(*other, query) && *at == number) {
             return Some(BTreeSet::new());
@@ -358,6 +358,6 @@ fn outer_scope<'a, 's>(scope: &'a Scope<'s>, levels: u32) -> Option<&'a Scope<'s
     scope.get(..scope.len().checked_sub(levels as usize)?)
 }
 
-fn union(mut all: impl Iterator<Item = Origins>) -> Origins {
+fn union(mut all: impl Iterator<Item = ColumnOrigins>) -> ColumnOrigins {
     all.try_fold(BTreeSet::new(), |so_far, more| Some(&so_far | &more?))
 }

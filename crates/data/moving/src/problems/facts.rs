@@ -3,7 +3,7 @@
 use tokio_postgres::Client;
 
 use super::{COLLISION, DIFFERS, UNREADABLE};
-use crate::Attempt;
+use crate::RetryableResult;
 use crate::released::{self, Setup};
 
 /// A cause of a problem that needs special handling.
@@ -41,24 +41,24 @@ impl Cause {
 
 /// SQL expressions for the machine-readable columns of `holdfast_move.problems`, which the setups
 /// of earlier releases lack.
-pub(crate) struct Facts {
+pub(crate) struct ProblemColumns {
     pub(crate) cause: String,
     pub(crate) paths: &'static str,
     pub(crate) vanished: &'static str,
 }
 
-impl Facts {
+impl ProblemColumns {
     pub(crate) fn stored() -> Self {
-        Facts {
+        ProblemColumns {
             cause: "cause".to_owned(),
             paths: "paths",
             vanished: "vanished",
         }
     }
 
-    pub(crate) async fn of(db: &Client) -> Attempt<Self> {
+    pub(crate) async fn of(db: &Client) -> RetryableResult<Self> {
         Ok(match Setup::detect(db).await? {
-            Setup::Current => Facts::stored(),
+            Setup::Current => ProblemColumns::stored(),
             Setup::Release4 | Setup::Release5 => released::facts(),
         })
     }

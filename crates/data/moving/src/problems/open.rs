@@ -1,4 +1,4 @@
-//! The problems that are not accepted. They stop the next step of a move.
+//! The migration problems that the operator has not accepted. They block the next step of a move.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,13 +7,14 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
-use super::{Cause, DIFFERS, Facts, NO_RETRY, Problem, STALE_ROW_WARNING, retry_collisions};
-use crate::{Attempt, POLL_INTERVAL, refusal};
+use super::{Cause, DIFFERS, ProblemColumns, NO_RETRY, Problem, STALE_ROW_WARNING, retry_collisions};
+use crate::{RetryableResult, POLL_INTERVAL, refusal};
 
 /// The most problems that a report lists. The table `holdfast_move.problems` has all of them.
 const SHOWN_PROBLEMS_MAX: i64 = 50;
 
-/// How long a problem may take to end by itself, as the collision in a swap of addresses does.
+/// How long a difference between row and account may take to resolve itself. An example is the
+/// brief collision while two users swap their addresses.
 const TRANSIENT_DURATION_MAX: Duration = Duration::from_secs(2);
 
 /// The problems that are not accepted. In the methods, `accept` lists the field paths that are
@@ -24,34 +25,34 @@ pub(crate) struct OpenProblems {
 }
 
 impl OpenProblems {
-    pub(crate) async fn read(db: &Client, accept: &[String]) -> Attempt<Self> {
-        let condition = format!("NOT {}", Facts::of(db).await?.is_accepted());
+    pub(crate) async fn read(db: &Client, accept: &[String]) -> RetryableResult<Self> {
+        let condition = format!("NOT {}", ProblemColumns::of(db).await?.is_accepted());
         OpenProblems::select(db, &condition, &[&accept]).await
     }
 
     /// The open problems that were first found no later than `time`.
-    async fn found_until(db: &Client, accept: &[String], time: SystemTime) -> Attempt<Self> {
-        let is_accepted = Facts::of(db).await?.is_accepted();
+    async fn found_until(db: &Client, accept: &[String], time: SystemTime) -> RetryableResult<Self> {
+        let is_accepted = ProblemColumns::of(db).await?.is_accepted();
         let condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
         OpenProblems::select(db, &condition, &[&accept, &time]).await
     }
 
     /// The open problem of one user.
-    pub(crate) async fn of_user(db: &Client, accept: &[String], id: &str) -> Attempt<Self> {
-        let condition = format!("NOT {} AND user_id = $2", Facts::of(db).await?.is_accepted());
+    pub(crate) async fn of_user(db: &Client, accept: &[String], id: &str) -> RetryableResult<Self> {
+        let condition = format!("NOT {} AND user_id = $2", ProblemColumns::of(db).await?.is_accepted());
         OpenProblems::select(db, &condition, &[&accept, &id]).await
     }
 
     /// The open problems in which the account may be newer than the row.
-    pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
-        let is_merged = Facts::of(db).await?.has(Cause::Merged);
+    pub(crate) async fn differences(db: &Client) -> RetryableResult<Self> {
+        let is_merged = ProblemColumns::of(db).await?.has(Cause::Merged);
         let condition =
             format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {NO_RETRY} OR {is_merged})");
         OpenProblems::select(db, &condition, &[]).await
     }
 
-    async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {
-        let facts = Facts::of(db).await?;
+    async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> RetryableResult<Self> {
+        let facts = ProblemColumns::of(db).await?;
         let sql = format!(
             "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {NO_RETRY}
                     THEN '; {STALE_ROW_WARNING}' ELSE '' END,
@@ -77,8 +78,8 @@ impl OpenProblems {
     pub(crate) async fn persistent(
         db: &Client,
         accept: &[String],
-        catch_up: impl AsyncFn() -> Attempt<()>,
-    ) -> Attempt<Self> {
+        catch_up: impl AsyncFn() -> RetryableResult<()>,
+    ) -> RetryableResult<Self> {
         catch_up().await?;
         let now = db.query_one("SELECT now()", &[]).await?.get(0);
         let end = Instant::now() + TRANSIENT_DURATION_MAX;
@@ -94,7 +95,7 @@ impl OpenProblems {
         Ok(open)
     }
 
-    pub(crate) fn require_none(&self) -> Attempt<()> {
+    pub(crate) fn require_none(&self) -> RetryableResult<()> {
         let Some(first) = self.first.first() else {
             return Ok(());
         };

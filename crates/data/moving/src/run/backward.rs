@@ -24,7 +24,7 @@ use crate::released::{InactiveUpdate, Setup};
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::view::User;
-use crate::{Attempt, POLL_INTERVAL, message_with_hint, protected, withheld};
+use crate::{RetryableResult, POLL_INTERVAL, message_with_hint, protected, withheld};
 
 /// A batch of the feed is full once it has this many messages, of about 256 KiB at most, and this
 /// many changes. Under steady traffic a message has one change, and a few per commit would lag.
@@ -53,10 +53,10 @@ pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
 }
 
 impl Session<'_> {
-    pub(crate) async fn replicate_to_source(&self, state: &State) -> Attempt<()> {
+    pub(crate) async fn replicate_to_source(&self, state: &State) -> RetryableResult<()> {
         self.store_conversion_id().await?;
         if self.setup == Setup::Current {
-            Box::pin(self.complete_list(state)).await?;
+            Box::pin(self.fill_protected_list(state)).await?;
         }
         if state.phase == Phase::Switched {
             self.queue_differing_bans().await?;
@@ -85,7 +85,7 @@ impl Session<'_> {
         }
     }
 
-    async fn follow_feed(&self, first: &State, acknowledger: &Acknowledger) -> Attempt<()> {
+    async fn follow_feed(&self, first: &State, acknowledger: &Acknowledger) -> RetryableResult<()> {
         let Session { db, migration, .. } = self;
         let mut put_back = PutBack::prepare(db, &migration.settings).await?;
         let mut comparer = Importer::new(migration, None);
@@ -153,7 +153,7 @@ impl Session<'_> {
         state: &State,
         mut message: v1::WatchAccountsResponse,
         acknowledger: &Acknowledger,
-    ) -> Attempt<()> {
+    ) -> RetryableResult<()> {
         let db = self.db;
         let (cursor, time) = (message.cursor.to_vec(), message.complete_time.map(time_text));
         let last = message
@@ -211,7 +211,7 @@ impl Session<'_> {
         &self,
         comparer: &mut Importer<'_>,
         changes: &mut Vec<v1::AccountChange>,
-    ) -> Attempt<()> {
+    ) -> RetryableResult<()> {
         let is_snapshot = |change: &v1::AccountChange| change.kind() == v1::ChangeKind::Snapshot;
         let ids: BTreeSet<String> = changes
             .iter()
@@ -247,7 +247,7 @@ impl Session<'_> {
 
     /// Lifts the fence, or aborts the return. The realm must be closed, and all its changes put
     /// back.
-    async fn complete_return(&self, mut state: State) -> Attempt<()> {
+    async fn complete_return(&self, mut state: State) -> RetryableResult<()> {
         if let Err(trouble) = OpenProblems::read(self.db, &self.migration.settings.accept)
             .await?
             .require_none()
@@ -261,8 +261,9 @@ impl Session<'_> {
         }
         state.note = None;
         state.enter(self.db, Phase::Mirroring, None).await?;
-        // The accepted losses take effect now, and not at some later change of their users. There
-        // may be millions, so this comes after the pause. If it fails, they stay problems.
+        // Import the users with accepted problems again, so that their accounts lose the accepted
+        // data now, and not at some later change. There may be millions, so this comes after the
+        // write pause. If it fails, their problems stay stored.
         queue::add_problems(self.db, false).await?;
         self.warn_of_replaced_bans().await
     }

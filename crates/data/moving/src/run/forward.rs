@@ -21,7 +21,7 @@ use crate::released::Setup;
 use crate::session::Session;
 use crate::state::{self, Phase, State};
 use crate::view::{Page, User, Users};
-use crate::{Attempt, POLL_INTERVAL, catalog, hidden, message_with_hint, protected, realm, refusal};
+use crate::{RetryableResult, POLL_INTERVAL, catalog, hidden, message_with_hint, protected, realm, refusal};
 
 /// The times of the last minute's deletions, for `deletions_per_minute_max`.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Session<'_> {
         &self,
         generation: u64,
         deletions: &mut RecentDeletions,
-    ) -> Attempt<()> {
+    ) -> RetryableResult<()> {
         self.store_conversion_id().await?;
         self.require_no_rewind(&State::read(self.db).await?).await?;
         let mut forward = ForwardReplicator {
@@ -89,7 +89,7 @@ impl Session<'_> {
         &self,
         problem: &mut Problem,
         user: &Converted,
-    ) -> Attempt<Vec<String>> {
+    ) -> RetryableResult<Vec<String>> {
         let identifiers = user.item.account.iter().flat_map(|account| &account.identifiers);
         let identifiers = identifiers.map(|one| v1::IdentifierReference {
             kind: one.kind,
@@ -128,7 +128,7 @@ impl Session<'_> {
 
     /// Queues the deleted accounts that still hold this user's passkeys. Copying them frees the
     /// passkeys.
-    async fn free_passkeys(&self, item: &v1::ImportItem) -> Attempt<()> {
+    async fn queue_passkey_holders(&self, item: &v1::ImportItem) -> RetryableResult<()> {
         let Session {
             db, view, migration, ..
         } = self;
@@ -160,7 +160,7 @@ impl Session<'_> {
 impl ForwardReplicator<'_> {
     /// Handles one batch of the queue and one page of the copy. Returns whether more work is
     /// waiting.
-    async fn import_next_batch(&mut self, state: &State) -> Attempt<bool> {
+    async fn import_next_batch(&mut self, state: &State) -> RetryableResult<bool> {
         let Session {
             db, view, migration, ..
         } = self.session;
@@ -202,9 +202,9 @@ impl ForwardReplicator<'_> {
     }
 
     /// Makes the accounts equal to these users, or stores why that is not possible.
-    async fn import_users(&mut self, state: &State, users: &Users) -> Attempt<()> {
-        // This check is skipped while the stream is active, because a node throttles imports while
-        // it serves reads.
+    async fn import_users(&mut self, state: &State, users: &Users) -> RetryableResult<()> {
+        // Check for a rewound cluster only after the import stream was idle. The check is a read,
+        // and a node throttles imports while it serves reads.
         if !users.is_empty()
             && self
                 .last_response
@@ -257,7 +257,7 @@ impl ForwardReplicator<'_> {
         self.writer.send(&to_restrict).await?;
         for (id, result) in &results {
             if let (v1::Reason::CredentialExists, User::Present(user)) = (result.reason(), &users[id]) {
-                Box::pin(self.session.free_passkeys(&user.item)).await?;
+                Box::pin(self.session.queue_passkey_holders(&user.item)).await?;
             }
         }
         // Reads would slow the initial copy down. The verification after it finds merged accounts.
@@ -269,7 +269,7 @@ impl ForwardReplicator<'_> {
     }
 
     /// Stops before too many accounts are deleted. Absent users without an account do not count.
-    async fn limit_deletions(&mut self, users: &Users) -> Attempt<()> {
+    async fn limit_deletions(&mut self, users: &Users) -> RetryableResult<()> {
         let absent = users
             .iter()
             .filter(|(_, user)| matches!(user, User::Absent { .. }));
@@ -295,7 +295,7 @@ impl ForwardReplicator<'_> {
 
     /// Drains the queue, and then enters the phase that opens the realm, or aborts the switch. The
     /// fence must be enabled.
-    async fn complete_switch(&mut self, mut state: State) -> Attempt<()> {
+    async fn complete_switch(&mut self, mut state: State) -> RetryableResult<()> {
         let Session { db, migration, .. } = self.session;
         let fence: String = db
             .query_one("SELECT pg_current_wal_flush_lsn()::text", &[])

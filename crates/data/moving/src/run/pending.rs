@@ -1,4 +1,4 @@
-//! Keeps replication lag from looking like a problem.
+//! Keeps replication lag from being reported as a difference between row and account.
 //!
 //! After the switch, a row is compared with the account as it is now. A user who keeps changing is
 //! always ahead of the row. So a field does not count while it has a *pending* change: one that
@@ -13,9 +13,9 @@ use holdfast_formats::json;
 use holdfast_sinks::Error;
 use prost_types::Timestamp;
 
-use crate::Attempt;
+use crate::RetryableResult;
 use crate::importer::Results;
-use crate::problems::{self, DIFFERS, Facts};
+use crate::problems::{self, DIFFERS, ProblemColumns};
 use crate::session::Session;
 use crate::view::Users;
 
@@ -46,7 +46,7 @@ impl Session<'_> {
         users: &mut Users,
         results: &mut Results,
         complete_time: &str,
-    ) -> Attempt<BTreeSet<String>> {
+    ) -> RetryableResult<BTreeSet<String>> {
         let complete_time = json::time(complete_time).map_err(Error::invalid)?;
         let mut differing: BTreeMap<String, Vec<String>> = (results.iter())
             .filter(|(_, result)| problems::kind_of(result) == DIFFERS)
@@ -92,8 +92,8 @@ impl Session<'_> {
     /// The problems of these users that a partial comparison must not replace, because they are
     /// accepted or their rows were never copied. For each, returns whether the row was never
     /// copied, and the differing paths.
-    async fn problems_to_keep(&self, ids: &[&String]) -> Attempt<BTreeMap<String, (bool, Vec<String>)>> {
-        let facts = Facts::of(self.db).await?;
+    async fn problems_to_keep(&self, ids: &[&String]) -> RetryableResult<BTreeMap<String, (bool, Vec<String>)>> {
+        let facts = ProblemColumns::of(self.db).await?;
         let (is_uncopied, paths) = (facts.is_uncopied(), facts.paths);
         let sql = format!(
             "SELECT user_id, {is_uncopied}, coalesce({paths}, '{{}}') FROM holdfast_move.problems
@@ -106,7 +106,7 @@ impl Session<'_> {
             .collect())
     }
 
-    async fn pending_changes(&self, id: &str, complete_time: Timestamp) -> Attempt<PendingChanges> {
+    async fn pending_changes(&self, id: &str, complete_time: Timestamp) -> RetryableResult<PendingChanges> {
         let migration = self.migration;
         let mut request = v1::ListAccountChangesRequest {
             name: format!("{}/accounts/{id}", migration.realm),

@@ -12,7 +12,7 @@ use holdfast_sinks::{Error, ErrorKind, Trouble};
 use prost_types::Timestamp;
 
 use super::has_reached;
-use crate::Attempt;
+use crate::RetryableResult;
 use crate::session::Session;
 use crate::state::State;
 
@@ -63,7 +63,7 @@ impl LastChange {
 }
 
 impl Session<'_> {
-    pub(super) async fn store_last_change(&self, state: &State, last: Option<LastChange>) -> Attempt<()> {
+    pub(super) async fn store_last_change(&self, state: &State, last: Option<LastChange>) -> RetryableResult<()> {
         if let Some(LastChange { name, revision, time }) = last.filter(|_| state.witness.is_some()) {
             let sql = "UPDATE holdfast_move.state SET witness = $1 || target";
             self.db
@@ -74,7 +74,7 @@ impl Session<'_> {
     }
 
     /// Fails with a transient error if the cluster has been rewound.
-    pub(crate) async fn require_no_rewind(&self, state: &State) -> Attempt<()> {
+    pub(crate) async fn require_no_rewind(&self, state: &State) -> RetryableResult<()> {
         let is_there = match LastChange::stored(state) {
             Some(witness) => Box::pin(self.cluster_has_change(&witness)).await?,
             None => true,
@@ -86,7 +86,7 @@ impl Session<'_> {
     }
 
     /// Invalidates the verification and the cursor, and fails with a transient error.
-    pub(super) async fn report_rewind(&self) -> Attempt<()> {
+    pub(super) async fn report_rewind(&self) -> RetryableResult<()> {
         let clear = State::read(self.db)
             .await?
             .witness
@@ -105,7 +105,7 @@ impl Session<'_> {
     }
 
     /// Whether the cluster has this change. Also `true` if its history no longer reaches that far.
-    async fn cluster_has_change(&self, witness: &LastChange) -> Attempt<bool> {
+    async fn cluster_has_change(&self, witness: &LastChange) -> RetryableResult<bool> {
         let (migration, name) = (self.migration, &witness.name);
         let request = v1::GetAccountRequest {
             name: name.clone(),
@@ -146,7 +146,7 @@ impl Session<'_> {
     }
 
     /// Whether resuming from the cursor would skip a change that is later than `complete_time`.
-    async fn cursor_skips_change(&self, state: &State) -> Attempt<bool> {
+    async fn cursor_skips_change(&self, state: &State) -> RetryableResult<bool> {
         let (Some(cursor @ [_, ..]), Some(time)) = (state.cursor.as_deref(), &state.complete_time) else {
             return Ok(false);
         };
@@ -165,7 +165,7 @@ impl Session<'_> {
     }
 
     /// The first change of a stream that is later than `time`, if there is one yet.
-    async fn first_change_after(&self, start: Start, time: Timestamp) -> Attempt<Option<LastChange>> {
+    async fn first_change_after(&self, start: Start, time: Timestamp) -> RetryableResult<Option<LastChange>> {
         let end = self.migration.end_of_feed().await?.cursor;
         let mut watch = self.migration.watch_from(Some(start)).await?;
         let is_later = |at: Timestamp| (at.seconds, at.nanos) > (time.seconds, time.nanos);
