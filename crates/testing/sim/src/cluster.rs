@@ -40,7 +40,7 @@ pub use clock::SkewedClock;
 use machine::{Machine, MachineState, ProcessContext};
 use membership::MembershipChanges;
 use processes::supervise;
-pub(crate) use regions::{ZONES, machine_of, region_name, zone_of};
+pub(crate) use regions::{ZONES, machine_id_of_member, region_name, zone_of};
 pub(crate) use settings::OPERATOR_CALLER;
 use settings::{
     ADMIN_PORT, CLIENT_PORT, OTHER_CLUSTER_ID, OTHER_PEER_PORT, PEER_PORT, address, client_config,
@@ -49,7 +49,7 @@ use settings::{
 pub use settings::{admin_address, ip, member_addresses};
 use succession::LifeSettings;
 
-/// The node id of the other cluster's only machine.
+/// The node id of the only node of a second, unrelated cluster, which a fault starts by mistake.
 const FOREIGN_NODE_ID: NodeId = 99;
 /// The size of a simulated disk, in bytes.
 const DISK_BYTES: u64 = 1 << 30;
@@ -76,7 +76,7 @@ pub struct Cluster {
     succession: Option<LifeSettings>,
     /// The first node of each cluster that was restored or recovered.
     restored_nodes: Mutex<Vec<NodeId>>,
-    /// The machines in far regions, each with the number of its region.
+    /// The machines in remote (high-latency) regions, each with the number of its region.
     far: Mutex<BTreeMap<madsim::task::NodeId, usize>>,
     machines: Mutex<BTreeMap<NodeId, Arc<Machine>>>,
     outsiders: Mutex<Vec<MachineHandle>>,
@@ -108,8 +108,8 @@ impl Cluster {
             healthy: configuration.disk.clone(),
             upgrade_final_after_s: configuration.upgrade_final_after_s,
             has_root_key: configuration.root_key,
-            // The number of initial members, or one more if it is even, because the setting must be
-            // odd.
+            // The number of voters to keep is that of the initial members, rounded up to an odd
+            // number.
             voters_kept: if has_spares { configuration.nodes | 1 } else { 0 },
             rebuilds_empty: faults()
                 .any(|fault| matches!(fault, Fault::EmptyDisk { .. } | Fault::EmptyMajority { .. })),
@@ -252,7 +252,7 @@ impl Cluster {
     }
 
     /// Adds a machine for a node that will join later, under the next unused id. Returns the id.
-    pub fn add_joiner(&self) -> NodeId {
+    pub fn add_machine_for_joining(&self) -> NodeId {
         let id = self.next_id();
         self.add_machine(node_config(id, Vec::new()));
         id
@@ -280,12 +280,12 @@ impl Cluster {
         &self.operators_machine
     }
 
-    /// Which links are cut.
+    /// The network links that faults have cut.
     pub(crate) fn links(&self) -> &Links {
         &self.links
     }
 
-    /// How slow and lossy all links are.
+    /// The latency and message loss that apply to all network links.
     pub(crate) fn slowdowns(&self) -> &Slowdowns {
         &self.slowdowns
     }
@@ -330,13 +330,14 @@ impl Cluster {
         self.machine(id).inside.state().running.clone()
     }
 
-    /// How often a node was started. The number identifies the current process, which may have
-    /// forgotten what earlier ones knew.
+    /// How often a node was started. The number identifies the node's current process, which may
+    /// have lost the in-memory state of earlier processes.
     pub fn incarnation(&self, id: NodeId) -> u64 {
         self.machine(id).inside.state().incarnation
     }
 
-    /// Why the node ended by itself: incarnations and reasons, oldest first.
+    /// The fatal errors with which the node's processes exited, oldest first. Each comes with the
+    /// incarnation (start count) of its process.
     pub fn fatal_errors(&self, id: NodeId) -> Vec<(u64, String)> {
         self.machine(id).inside.state().fatal.clone()
     }
@@ -435,7 +436,7 @@ impl Cluster {
         let machines = lock(&self.machines);
         Arc::clone(
             machines
-                .get(&machine_of(id))
+                .get(&machine_id_of_member(id))
                 .expect("only ids of machines that were added are used"),
         )
     }

@@ -11,16 +11,16 @@ use tracing::Level;
 use crate::runner::campaign::Campaign;
 use crate::runner::child::{self, RunOptions, RunSource};
 use crate::runner::regressions::{self, StoredRun};
-use crate::runner::{Failure, Totals, coverage, pairs, planted, shrink, swarm};
+use crate::runner::{ErrorMessage, Totals, coverage, pairs, planted, shrink, swarm};
 use crate::{config, draw, faults, one_run};
 
-/// The minimum number of operations per simulated second in the safety phases of a swarm. With
-/// fewer operations, the runs test hardly anything.
+/// The minimum number of operations per simulated second while faults are injected, averaged over a
+/// swarm (a batch of random runs). With fewer operations, the runs test hardly anything.
 const OPERATION_RATE_MIN: f64 = 30.0;
-/// The maximum fraction of the judges' checks that may stay undecided in a swarm. A usual swarm
-/// reaches a 200th of this limit.
+/// The maximum fraction of correctness checks that may reach their search limit without a result,
+/// in a swarm (a batch of random runs). The usual fraction is 200 times smaller.
 const UNDECIDED_FRACTION_MAX: f64 = 0.001;
-/// The rate of operations is checked only if a swarm has at least this many runs. In a single run,
+/// The rate of operations is checked only if at least this many seeds were run. In a single run,
 /// all clients may be waiting most of the time.
 const RATE_CHECK_RUNS_MIN: u64 = 20;
 
@@ -142,7 +142,7 @@ struct Options {
 impl Options {
     /// The configuration that the options name. It is read in its own thread, so that a panic while
     /// reading becomes an error message.
-    fn load_configuration(&self) -> Result<config::Configuration, Failure> {
+    fn load_configuration(&self) -> Result<config::Configuration, ErrorMessage> {
         std::thread::scope(|scope| {
             let reading = scope.spawn(|| self.read_configuration());
             reading
@@ -151,7 +151,7 @@ impl Options {
         })
     }
 
-    fn read_configuration(&self) -> Result<config::Configuration, Failure> {
+    fn read_configuration(&self) -> Result<config::Configuration, ErrorMessage> {
         let mut configuration = match (&self.configuration, self.seed) {
             (Some(path), seed) => {
                 let stored = StoredRun::read(path)?.configuration;
@@ -170,7 +170,7 @@ impl Options {
     }
 }
 
-fn run(options: &Options) -> Result<bool, Failure> {
+fn run(options: &Options) -> Result<bool, ErrorMessage> {
     create_report_dir(options.reports.as_deref())?;
     let configuration = options.load_configuration()?;
     let what = match (&options.configuration, options.seed) {
@@ -189,14 +189,14 @@ fn run(options: &Options) -> Result<bool, Failure> {
 }
 
 /// Creates the directory for reports before a run needs it.
-fn create_report_dir(reports: Option<&Path>) -> Result<(), Failure> {
+fn create_report_dir(reports: Option<&Path>) -> Result<(), ErrorMessage> {
     reports.map_or(Ok(()), |directory| {
         std::fs::create_dir_all(directory)
             .map_err(|why| format!("cannot create {}: {why}", directory.display()))
     })
 }
 
-fn show_configuration(options: &Options) -> Result<bool, Failure> {
+fn show_configuration(options: &Options) -> Result<bool, ErrorMessage> {
     let stored = StoredRun {
         story: "Not described yet.".to_owned(),
         configuration: options.load_configuration()?,
@@ -208,16 +208,16 @@ fn show_configuration(options: &Options) -> Result<bool, Failure> {
     Ok(true)
 }
 
-fn run_swarm(options: &Options) -> Result<bool, Failure> {
+fn run_swarm(options: &Options) -> Result<bool, ErrorMessage> {
     let ledger = match (&options.ledger, &options.commit) {
         (Some(path), Some(commit)) => Some((path, Campaign::open(path, commit, options.first.unwrap_or(1))?)),
         (Some(_), None) => return Err("a ledger belongs to one commit; pass it with --commit".to_owned()),
         (None, _) => None,
     };
     create_report_dir(options.reports.as_deref())?;
-    let defaults = swarm::Plan::default();
+    let defaults = swarm::SwarmPlan::default();
     let first = ledger.as_ref().map(|(_, ledger)| ledger.next_seed);
-    let plan = swarm::Plan {
+    let plan = swarm::SwarmPlan {
         first: first.or(options.first).unwrap_or(1),
         done: ledger
             .as_ref()
@@ -255,7 +255,8 @@ fn run_swarm(options: &Options) -> Result<bool, Failure> {
     for run in &swarm.failures {
         swarm::print_failure(run);
     }
-    // A long life has no safety phase, so its rate of operations is not checked.
+    // The rate of operations is measured in the safety phase (clients work under faults). Long-life
+    // runs have no such phase, so their rate is not checked.
     let too_few = !options.lives && swarm.totals.operations_per_second() < OPERATION_RATE_MIN;
     let busy = !(too_few && swarm.totals.runs >= RATE_CHECK_RUNS_MIN);
     if !busy {
@@ -271,7 +272,7 @@ fn run_swarm(options: &Options) -> Result<bool, Failure> {
     Ok(swarm.failures.is_empty() && busy && decided)
 }
 
-fn run_shrink(options: &Options) -> Result<bool, Failure> {
+fn run_shrink(options: &Options) -> Result<bool, ErrorMessage> {
     let out = options
         .out
         .clone()
@@ -281,7 +282,7 @@ fn run_shrink(options: &Options) -> Result<bool, Failure> {
     Ok(true)
 }
 
-fn run_planted(options: &Options) -> Result<bool, Failure> {
+fn run_planted(options: &Options) -> Result<bool, ErrorMessage> {
     if cfg!(not(feature = "planted")) {
         return Err("this build contains no planted bugs: use `cargo xtask sim --planted`".to_owned());
     }
@@ -293,22 +294,22 @@ fn run_planted(options: &Options) -> Result<bool, Failure> {
     Ok(catches.iter().all(|catch| catch.seeds.is_some()))
 }
 
-fn run_pairs(options: &Options) -> Result<bool, Failure> {
+fn run_pairs(options: &Options) -> Result<bool, ErrorMessage> {
     let first = options.first.unwrap_or(1);
     let count = options.count.unwrap_or(2);
     let seeds: Vec<u64> = (first..first.saturating_add(count)).collect();
-    on_all_cores(&seeds, |seed| pairs::check(*seed))?;
+    map_on_all_cores(&seeds, |seed| pairs::check(*seed))?;
     println!("{count} seeds, each run twice, with identical output");
     Ok(true)
 }
 
-fn run_regressions(options: &Options) -> Result<bool, Failure> {
+fn run_regressions(options: &Options) -> Result<bool, ErrorMessage> {
     create_report_dir(options.reports.as_deref())?;
     let how = RunOptions {
         reports: options.reports.as_deref(),
         ..RunOptions::default()
     };
-    let passed = on_all_cores(&regressions::all()?, |path| {
+    let passed = map_on_all_cores(&regressions::all()?, |path| {
         let summary = child::run(&RunSource::Stored(path), &how)?;
         println!("{}: {summary}", regressions::name_of(path).unwrap_or_default());
         if !summary.violations.is_empty() {
@@ -320,17 +321,17 @@ fn run_regressions(options: &Options) -> Result<bool, Failure> {
 }
 
 /// Calls `run` for each item, on one thread per core. The results are in no particular order.
-fn on_all_cores<I: Sync, T: Send>(
+fn map_on_all_cores<I: Sync, T: Send>(
     items: &[I],
-    run: impl Fn(&I) -> Result<T, Failure> + Sync,
-) -> Result<Vec<T>, Failure> {
+    run: impl Fn(&I) -> Result<T, ErrorMessage> + Sync,
+) -> Result<Vec<T>, ErrorMessage> {
     let next = AtomicUsize::new(0);
     let work = || -> Vec<_> {
         let taken = std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed)));
         taken.map(&run).collect()
     };
     std::thread::scope(|scope| {
-        let cores = swarm::Plan::default().jobs;
+        let cores = swarm::SwarmPlan::default().jobs;
         let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
         let panicked = |_| vec![Err("a thread has panicked".to_owned())];
         let results = threads
@@ -340,7 +341,7 @@ fn on_all_cores<I: Sync, T: Send>(
     })
 }
 
-fn show_ledger(options: &Options) -> Result<bool, Failure> {
+fn show_ledger(options: &Options) -> Result<bool, ErrorMessage> {
     let path = options
         .words
         .first()

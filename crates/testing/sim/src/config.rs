@@ -60,8 +60,9 @@ pub struct Configuration {
     pub faults: Vec<Scheduled>,
     /// The fault that stays in effect after all other faults have ended.
     pub ending: Ending,
-    /// A long life, which replaces the phases and their faults. It uses only the workload's
-    /// `clients`, `pause_ms`, `deadline_ms` and `sessions`, and the realm's grace period.
+    /// If set, the run is a long life: its cluster is repeatedly lost and restored. That replaces
+    /// the usual phases and their faults. It uses only the workload's `clients`, `pause_ms`,
+    /// `deadline_ms` and `sessions`, and the realm's grace period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<Life>,
     /// A bug to plant in this run, if the program was built with planted bugs.
@@ -166,7 +167,7 @@ pub struct Workload {
     /// answers, additional clients read accounts. `None` means no minimum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calls_per_second_min: Option<u32>,
-    /// The clients stop after this many calls, even if the safety phase is longer. `None` means no
+    /// The clients stop after this many calls, even before `safety_ms` has passed. `None` means no
     /// maximum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calls_max: Option<u64>,
@@ -234,7 +235,7 @@ pub enum Action {
     GetWithToken,
     /// Read the list of accounts page by page, while others write.
     List,
-    /// Import a stream of items, which is interrupted and resumed.
+    /// Import a stream of accounts. The import is interrupted and resumed.
     Import,
     /// Send the same request many times at once.
     RetryStorm,
@@ -258,7 +259,7 @@ pub struct FoundingCrash {
 /// A fault and when it happens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Scheduled {
-    /// Simulated milliseconds since the start of the safety phase.
+    /// When the fault begins, in simulated milliseconds since the clients started.
     pub at_ms: u64,
     /// How long the fault lasts, in milliseconds. Then it is undone, for example by restarting the
     /// node.

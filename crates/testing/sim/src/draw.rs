@@ -8,7 +8,7 @@ use holdfast_types::SplitMix64;
 use crate::config::{Configuration, Disk, Life, Network};
 use crate::{faults, life, workload};
 
-/// The configuration of a seed.
+/// Generates the random configuration of the run with this seed.
 pub fn draw(seed: u64) -> Configuration {
     let run = draw_phases(seed);
     if Life::is_drawn_by(seed) {
@@ -18,7 +18,7 @@ pub fn draw(seed: u64) -> Configuration {
     }
 }
 
-/// Draws an ordinary run with phases, never a long life.
+/// Generates the configuration of an ordinary run, never that of a long life (a run with restores).
 pub fn draw_phases(seed: u64) -> Configuration {
     // The simulator and the disks also draw from the seed. A different number is used here, so that
     // their random choices do not repeat these.

@@ -68,8 +68,8 @@ pub fn read(
             .map(|family| Ok((family.name().to_owned(), family_checksum(view, family)?)))
             .collect::<Result<_, EngineError>>()?,
     };
-    // Accounts with their own judge are compared between the replicas, but do not occur in the
-    // history's operations.
+    // The accounts of the login, item and privacy workloads do not occur in the history's
+    // operations, so they are dropped here. They are still compared between the replicas.
     end.accounts.retain(|row| !has_own_judge(&row.account));
     end.claims.retain(|claim| !has_own_judge(&claim.owner));
     Ok(end)
@@ -163,7 +163,7 @@ fn account_view(account: Account) -> AccountView {
 fn change_kind(kind: StoredKind) -> ChangeKind {
     match kind {
         StoredKind::Created => ChangeKind::Created,
-        // Only accounts with their own judge have items.
+        // The accounts that the general judges check never have items.
         StoredKind::Updated | StoredKind::ItemsChanged => ChangeKind::Updated,
         StoredKind::IdentifiersChanged => ChangeKind::IdentifiersChanged,
         StoredKind::DeletionRequested => ChangeKind::DeletionRequested,

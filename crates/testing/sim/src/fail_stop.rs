@@ -25,9 +25,9 @@ use crate::trace;
 
 /// Messages that were already being sent when the disk failed may still reach the network within
 /// this time.
-const SENDING_TIME_MAX: Duration = Duration::from_millis(1);
+const SEND_AFTER_FAILURE_MAX: Duration = Duration::from_millis(1);
 /// A process must end within this time after the error of its disk. Pauses do not count.
-const RUN_TIME_MAX: Duration = Duration::from_secs(2);
+const RUN_AFTER_FAILURE_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of violations that are kept.
 const VIOLATIONS_MAX: usize = 5;
 /// The services in which every answer is an acknowledgement, a vote or a result. A node with a
@@ -118,7 +118,8 @@ impl FailStop {
 
     /// Checks a message on the network.
     pub fn check_message(&self, cluster: &Cluster, overheard: &SentMessage) {
-        // Refusals with these codes count as answers, because they reveal the stored state.
+        // A node with a failed disk must not send these error codes either, because they reveal the
+        // stored state.
         let binds = match overheard.said {
             MessageKind::Answers => true,
             MessageKind::Refuses(code) => {
@@ -153,7 +154,7 @@ impl FailStop {
             return;
         };
         failed.update_run_time();
-        if failed.incarnation != incarnation || failed.ran_for < SENDING_TIME_MAX || failed.reported {
+        if failed.incarnation != incarnation || failed.ran_for < SEND_AFTER_FAILURE_MAX || failed.reported {
             return;
         }
         failed.reported = true;
@@ -175,7 +176,7 @@ impl FailStop {
                 return true;
             }
             failed.update_run_time();
-            if failed.ran_for > RUN_TIME_MAX && !failed.reported {
+            if failed.ran_for > RUN_AFTER_FAILURE_MAX && !failed.reported {
                 failed.reported = true;
                 wrong.push(format!(
                     "node {node} still runs {} ms after its disk failed: {}",

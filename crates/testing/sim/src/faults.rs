@@ -142,8 +142,9 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Allo
                 cluster
                     .links()
                     .cut(cluster.machine_id(one), cluster.machine_id(other));
-                // If one of the two is the leader, the other may be unable to follow it. No other
-                // node has a reason to take over, so either of the two may stay behind.
+                // If one end of the cut link is the leader, the other end may be unable to follow
+                // it. No third node has a reason to start an election, so either end may stay
+                // behind.
                 vec![BTreeSet::from([one]), BTreeSet::from([other])]
             }
             _ => Vec::new(),
@@ -152,7 +153,8 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Allo
     AllowedLaggards { behind }
 }
 
-/// The members that may still lag after [`heal`], because of the run's ending.
+/// The members that may still lag after [`heal`], because one fault (the run's `Ending`) stays in
+/// effect.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct AllowedLaggards {
     /// Sets of members. The members in one of these sets may stay behind until everything is
@@ -160,7 +162,8 @@ pub struct AllowedLaggards {
     pub behind: Vec<BTreeSet<NodeId>>,
 }
 
-/// Undoes the run's ending too, so that all members can answer the final reads.
+/// Also undoes the fault that [`heal`] left in effect, so that all members can answer the final
+/// reads.
 pub fn heal_fully(cluster: &Arc<Cluster>) {
     cluster.links().uncut_all();
     for id in cluster.ids() {

@@ -35,14 +35,14 @@ pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
     CREDIT_MIN, Collection, ITEM_ACCOUNT_PREFIX, ItemAnswer, ItemCall, ItemEvent, ItemView, NO_ACCOUNT,
-    Place, Precondition, Side, Writes,
+    ItemAddress, Precondition, AccountIndex, ConditionalWrites,
 };
 pub use self::lifecycle::{LifecycleChange, SUPPORT_CODE};
 pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEnds};
 pub use self::outcome::{
     AccountView, ImportAction, Outcome, Output, RESTRICTING_SUFFIX, Reason, State, restricts,
 };
-pub use self::sessions::{DeviceFact, EndScope, SessionEvent, SessionFact, Ticket};
+pub use self::sessions::{DeviceFact, EndScope, SessionEvent, SessionFact, SessionOrStamp};
 
 /// All operations of a run, in any order, and the changes that consumers received.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,8 @@ pub struct History {
 /// The id prefix of the accounts whose erasure is judged.
 pub const PERSON_ID_PREFIX: &str = "person.";
 
-/// Whether an account is checked only by the judge of logins, of items or of erasures.
+/// Whether an account belongs to the login, item or privacy workload. Only that workload's judge
+/// checks it.
 pub fn has_own_judge(account: &str) -> bool {
     [LOGIN_ACCOUNT_PREFIX, ITEM_ACCOUNT_PREFIX, PERSON_ID_PREFIX, "-"]
         .iter()
@@ -80,9 +81,9 @@ impl History {
         Ok(lines)
     }
 
-    /// The same history for a network that may deliver a request twice. If the server refused one
-    /// copy, the other one may still have been executed. So the outcome is unknown, unless the
-    /// refusal was recorded under the request id.
+    /// Returns a copy of the history that allows for requests being delivered twice. If the server
+    /// refused one delivery, the other may still have been executed. So a refusal becomes an
+    /// unknown outcome, unless it was recorded under the request id.
     pub fn allow_duplicates(mut self) -> Self {
         for operation in &mut self.operations {
             if let Outcome::DefinitelyNot(reason) = &operation.outcome

@@ -63,7 +63,7 @@ use crate::{faults, trace};
 const RNG_STREAM: u64 = 500;
 /// The pause between two polls of the cluster, and before a retry.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// How long clients send requests in a chapter that waits for no other event.
+/// How long clients send requests in a step of the run (a chapter) that waits for no other event.
 const WORK_DURATION: Duration = Duration::from_secs(3);
 
 /// A result, or the violation that ends the run.
@@ -103,7 +103,8 @@ struct LifeContext<'w> {
     results: RefCell<LifeResults>,
 }
 
-/// Runs a life on a cluster whose nodes have just started.
+/// Runs a long life (a run through several restored clusters) on a cluster whose nodes have just
+/// started.
 pub(crate) async fn run(
     cluster: &Arc<Cluster>,
     configuration: &Configuration,
@@ -147,7 +148,7 @@ impl LifeContext<'_> {
     async fn run_chapters(&self, life: &Life) -> JudgeResult {
         self.run_clients_for(WORK_DURATION).await?;
         for chapter in &life.chapters {
-            self.mail_a_code().await?;
+            self.create_unused_login_code().await?;
             self.await_convergence().await?;
             self.record_checkpoint().await?;
             trace::event("chapter", &format!("{chapter:?}"));
@@ -191,7 +192,7 @@ impl LifeContext<'_> {
                 for_ms,
                 restarts,
             } => Box::pin(self.skew_all_clocks(*by_ms, *for_ms, *restarts)).await,
-            Chapter::Sliding => Box::pin(self.slide_without_faults()).await,
+            Chapter::Sliding => Box::pin(self.run_sliding_chapter()).await,
             Chapter::Restore { back } => self.restore(*back).await,
             Chapter::Mirror { fault, for_ms } => self.mirror_during_fault(fault, *for_ms).await,
             Chapter::Repair { fault, for_ms } => Box::pin(self.repair_during_fault(fault, *for_ms)).await,

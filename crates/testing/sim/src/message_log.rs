@@ -1,5 +1,5 @@
-//! Listens to the messages between machines. It passes each one to the judges of failed nodes
-//! and of suspects, and keeps the latest ones for reports.
+//! Listens to the messages between machines. It passes each one to the judges in `fail_stop` and
+//! `suspects`, and keeps the latest ones for reports.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;

@@ -20,7 +20,7 @@ use holdfast_types::Family;
 use parking_lot::{Mutex, MutexGuard};
 
 use self::stored::{
-    EntryId, decode_vote, durably_applied, durably_purged, has_durable_entry, read_log_entries,
+    EntryId, decode_vote, durably_applied_index, durably_purged_index, has_durable_entry, read_log_entries,
 };
 use crate::cluster::Cluster;
 use crate::config::Node;
@@ -202,12 +202,12 @@ impl MonitorState {
             return;
         }
         self.check_queues(id, &status);
-        self.check_voters(cluster, id, &status);
+        self.check_no_replica_votes(cluster, id, &status);
         let (applied, state) = node.group().applied();
         let seen_applied = self.nodes.get(&id).map_or(0, |seen| seen.applied);
         let durable = cluster.disk(id).durable();
         let promised = node.group().promised_term();
-        self.check_monotonic(id, incarnation, &status, promised, applied);
+        self.check_term_and_index_monotonic(id, incarnation, &status, promised, applied);
         self.check_log_purge(id, &*durable);
         // The term in Raft's status may lag slightly behind the applied entries, so the term of the
         // node's vote counts, too.
@@ -234,11 +234,11 @@ impl MonitorState {
             last.min(applied + COMPARED_ENTRIES_MAX),
             &*written,
         );
-        self.check_quorum(cluster, id, &status, applied);
+        self.check_durable_on_quorum(cluster, id, &status, applied);
     }
 
     /// A read replica is never among the voters.
-    fn check_voters(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus) {
+    fn check_no_replica_votes(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus) {
         let mut voters = status.voter_sets.iter().flatten();
         if let Some(replica) = voters.find(|voter| cluster.is_replica(**voter)) {
             self.report_violation(
@@ -265,7 +265,7 @@ impl MonitorState {
     /// A term that a node has reported as durable survives every restart. The term and the applied
     /// index never decrease while a process runs. (What openraft calls committed may decrease: a
     /// new leader starts with what it can confirm itself.)
-    fn check_monotonic(
+    fn check_term_and_index_monotonic(
         &mut self,
         id: Node,
         incarnation: u64,
@@ -310,7 +310,7 @@ impl MonitorState {
 
     /// After a power cut, the state must include everything that is purged from the log.
     fn check_log_purge(&mut self, id: Node, durable: &dyn View) {
-        let (purged, applied) = (durably_purged(durable), durably_applied(durable));
+        let (purged, applied) = (durably_purged_index(durable), durably_applied_index(durable));
         if purged > applied && !stored::is_installing_snapshot(durable) {
             let message = format!(
                 "node {id}: the log is durably purged up to {purged}, but the durable state ends with entry {applied}"
@@ -407,7 +407,7 @@ impl MonitorState {
     /// membership change, a majority of the new voters is needed. A majority of the old voters is
     /// needed, too, as long as the leader uses both sets. A leader that has written the final entry
     /// of the change asks only the new voters, even for earlier entries.
-    fn check_quorum(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus, applied: u64) {
+    fn check_durable_on_quorum(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus, applied: u64) {
         let Some(last) = status.applied.filter(|last| last.index == applied) else {
             return;
         };
@@ -415,8 +415,8 @@ impl MonitorState {
             return;
         }
         self.commit = applied;
-        // The entry of the current membership and all later ones need a majority of it. Older
-        // entries are not checked, because it is no longer known which majority they needed.
+        // The current membership's log entry and all later entries need a majority of its voters.
+        // Older entries are not checked, because it is no longer known which majority they needed.
         let since = status
             .membership_id
             .split_once('-')

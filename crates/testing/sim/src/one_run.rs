@@ -37,7 +37,7 @@ use crate::judges::{self, Verdict, Violation};
 use crate::monitor::{Monitor, MonitorResults};
 use crate::privacy::PrivacyWorkload;
 use crate::run_end::{self, RunReporter};
-use crate::runner::Failure;
+use crate::runner::ErrorMessage;
 use crate::runner::child::{self, RUN_TIMEOUT};
 use crate::summary::Summary;
 use crate::workload::{self, Recorder};
@@ -71,7 +71,7 @@ pub fn main(
     logs: Level,
     quiet: bool,
     reports: Option<&Path>,
-) -> Result<bool, Failure> {
+) -> Result<bool, ErrorMessage> {
     plant_bug(configuration.planted.as_deref())?;
     install_unlucky_hook(&configuration);
     trace::capture_logs(logs);
@@ -127,15 +127,15 @@ fn install_unlucky_hook(configuration: &Configuration) {
     holdfast_markers::simulated::set_luck_hook(Box::new(move |name| match name {
         BOOTSTRAP_AT_LEVEL_1 => is_level_1,
         BOOTSTRAP_AT_LAST_RELEASE => is_upgraded,
-        // Never interrupt backups in a long life: it waits for each cluster's first backup, and a
-        // retry would come only a minute later.
+        // Never interrupt backups in a long life (a run with restores). Such a run waits for each
+        // cluster's first backup, and a retry would come only a minute later.
         "backup.interrupted" if is_life => false,
         _ => has_bad_luck && choices.below(4) == 0,
     }));
 }
 
 #[cfg(feature = "planted")]
-fn plant_bug(bug: Option<&str>) -> Result<(), Failure> {
+fn plant_bug(bug: Option<&str>) -> Result<(), ErrorMessage> {
     if let Some(bug) = bug {
         holdfast_markers::simulated::plant(bug);
     }
@@ -143,7 +143,7 @@ fn plant_bug(bug: Option<&str>) -> Result<(), Failure> {
 }
 
 #[cfg(not(feature = "planted"))]
-fn plant_bug(bug: Option<&str>) -> Result<(), Failure> {
+fn plant_bug(bug: Option<&str>) -> Result<(), ErrorMessage> {
     match bug {
         Some(bug) => Err(format!(
             "this build has no bug `{bug}` to plant: use `cargo xtask sim --planted`"

@@ -32,7 +32,8 @@ use crate::judges::person::{Effect, ErasureStage, FIRST, Person};
 use crate::trace;
 use crate::workload::convert::duration;
 
-/// The prefix of all markers, by which an account's data is found on a disk.
+/// The prefix of all markers. A marker is a unique string in an account's values, by which its data
+/// is found on a disk.
 pub(crate) const MARKER_PREFIX: &str = "zq9:";
 pub(crate) const REALM: &str = "realms/people";
 pub(crate) const PURPOSE: &str = "ads";
@@ -56,21 +57,23 @@ struct ErasureProgress {
 #[derive(Debug, Clone)]
 struct DataSubject {
     person: Person,
-    /// A withdrawal or a purge of the first account that has had no answer.
+    /// A withdrawal of consent, or a purge, that was requested for the first account and has had no
+    /// answer.
     pending: Option<Effect>,
-    /// The progress of each fully created account, indexed by side. Only those accounts are judged.
+    /// The progress of each fully created account, first account first. Only those accounts are
+    /// judged.
     progress: Vec<ErasureProgress>,
 }
 
 impl DataSubject {
-    /// The fully created accounts, each as this subject and a side.
+    /// The fully created accounts, each as this subject and the account's index (0 or 1).
     fn accounts(&self) -> impl Iterator<Item = (&Self, usize)> {
         (0..self.progress.len()).map(move |side| (self, side))
     }
 
     /// Whether a purge that covers this account has had no answer.
     fn is_purge_unanswered(&self, side: usize) -> bool {
-        self.pending == Some(Effect::Purged) && self.person.effective_side(side) == FIRST
+        self.pending == Some(Effect::Purged) && self.person.side_after_merge(side) == FIRST
     }
 
     /// Checks an account's erasure. Accepts the state before the unanswered request, or the state
@@ -166,7 +169,7 @@ impl PrivacyWorkload {
             .map_err(|error| error.to_string())
     }
 
-    /// Runs the stories, key rotations and status checks during the safety phase.
+    /// Runs the erasure scenarios, key rotations and status checks while faults are injected.
     pub(crate) async fn run(&self) {
         if !self.configuration.workload.privacy {
             return;

@@ -14,7 +14,7 @@ use crate::config::Configuration;
 use crate::history::History;
 use crate::judges::Violation;
 use crate::report;
-use crate::runner::Failure;
+use crate::runner::ErrorMessage;
 use crate::stopwatch::Stopwatch;
 use crate::summary::Summary;
 use crate::workload::Recorder;
@@ -38,7 +38,7 @@ impl RunReporter {
     ///
     /// # Errors
     /// If the report cannot be written.
-    pub(crate) fn report(&self, summary: &Summary, history: &History) -> Result<bool, Failure> {
+    pub(crate) fn report(&self, summary: &Summary, history: &History) -> Result<bool, ErrorMessage> {
         self.report_with_backtrace(summary, history, None)
     }
 
@@ -47,7 +47,7 @@ impl RunReporter {
         summary: &Summary,
         history: &History,
         panicked: Option<&Backtrace>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, ErrorMessage> {
         let lines = trace::take();
         if !self.quiet {
             let configuration = toml::to_string(&self.configuration);
@@ -157,7 +157,7 @@ impl RunReporter {
     }
 }
 
-/// How often each mark in production code was passed.
+/// How often each coverage mark (such as `reached!`) in production code was passed.
 pub(crate) fn mark_counts() -> std::collections::BTreeMap<String, u64> {
     holdfast_markers::simulated::counts()
         .into_iter()

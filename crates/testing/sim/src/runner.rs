@@ -16,4 +16,4 @@ mod totals;
 pub use totals::Totals;
 
 /// The message to show to the user when something fails.
-pub type Failure = String;
+pub type ErrorMessage = String;

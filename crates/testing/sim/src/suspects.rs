@@ -16,10 +16,11 @@ use crate::config::Node;
 use crate::judges::Violation;
 use crate::trace;
 
-/// Within this time, a new suspect has stored its suspicion, and its last answers and requests for
-/// votes are on the network.
+/// A suspect is a node that knows that its state differs from another node's. Within this time, a
+/// new suspect has stored that fact, and has sent its last answers and requests for votes.
 const SUSPECT_GRACE_PERIOD: Duration = Duration::from_millis(200);
-/// The services that a suspect does not serve.
+/// The services that a node must not serve while it knows that its state differs from another
+/// node's.
 const FORBIDDEN_SERVICES: [&str; 7] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ChangeService/",
@@ -29,7 +30,8 @@ const FORBIDDEN_SERVICES: [&str; 7] = [
     "/holdfast.v1.LifecycleService/",
     "/holdfast.v1.PrivacyService/",
 ];
-/// A part of the message with which an outvoted node stops.
+/// A part of the error message with which a node stops when its state differs from that of a
+/// majority.
 const OUTVOTED_MESSAGE: &str = "differs from that of a majority";
 
 /// What is known about damaged nodes and suspects.

@@ -115,8 +115,8 @@ impl ProcessContext {
             match (state.misnamed, others.clone().find(|other| *other != self.id)) {
                 (Some(IdentityPart::Cluster), _) => config.cluster.id = OTHER_CLUSTER_ID,
                 (Some(IdentityPart::Node), Some(another)) => config.node.id = another,
-                // A node that joined later keeps its ID, because its configuration lists no initial
-                // member whose ID it could take.
+                // A node that joined later cannot be given a wrong node ID. The wrong ID would be
+                // that of another initial member, and this node's configuration lists none.
                 (Some(IdentityPart::Node), None) | (None, _) => {}
             }
             (config, state.incarnation)
@@ -153,8 +153,8 @@ impl ProcessContext {
         let _ = self.ended.send(id);
     }
 
-    /// Ends a process with a fatal error, but only after a grace period. An answer that it gives in
-    /// that time is a violation that would otherwise stay hidden.
+    /// Ends a process that has had a fatal error, after a grace period. The delay exposes a node
+    /// that wrongly keeps answering after the error.
     async fn exit_after_grace(&self, incarnation: u64, message: String) {
         self.record_exit(incarnation, "fatal", message);
         self.state().running = None;
@@ -169,8 +169,8 @@ impl ProcessContext {
     }
 }
 
-/// Whether restarting the node cannot help. If only reads from the disk failed, they may succeed
-/// the next time.
+/// Whether the error would recur after a restart. A failed read from the disk does not count,
+/// because the read may succeed the next time.
 fn is_permanent_error(error: &StartError, rebuilds_empty: bool) -> bool {
     use holdfast_consensus::StartError as Consensus;
     match error {

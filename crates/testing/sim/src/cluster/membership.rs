@@ -7,7 +7,7 @@ use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use parking_lot::MutexGuard;
 
-use super::{Cluster, lock, machine_of};
+use super::{Cluster, lock, machine_id_of_member};
 
 /// The membership changes that operators have begun, and the nodes that are lost or retired.
 #[derive(Debug, Default)]
@@ -29,21 +29,21 @@ pub(crate) struct MembershipChanges {
 
 impl MembershipChanges {
     /// The voters that are not being removed, and how many of them are lost.
-    fn staying_voters(&self, voters: &[NodeId]) -> (Vec<NodeId>, usize) {
+    fn count_staying_and_lost_voters(&self, voters: &[NodeId]) -> (Vec<NodeId>, usize) {
         let stays = |voter: &&NodeId| !self.leaving.contains(voter);
         let staying: Vec<_> = voters.iter().filter(stays).copied().collect();
-        let lost = self.lost_among(&staying);
+        let lost = self.count_lost_among(&staying);
         (staying, lost)
     }
 
-    fn lost_among(&self, voters: &[NodeId]) -> usize {
+    fn count_lost_among(&self, voters: &[NodeId]) -> usize {
         voters.iter().filter(|voter| self.lost.contains(voter)).count()
     }
 }
 
 impl Cluster {
     /// The membership changes in progress.
-    pub(crate) fn member_changes(&self) -> MutexGuard<'_, MembershipChanges> {
+    pub(crate) fn membership_changes(&self) -> MutexGuard<'_, MembershipChanges> {
         lock(&self.change)
     }
 
@@ -57,13 +57,13 @@ impl Cluster {
             return false;
         }
         let voters = self.voters();
-        let mut change = self.member_changes();
+        let mut change = self.membership_changes();
         // A member that is being removed votes until the removal is complete.
-        let (staying, lost) = change.staying_voters(&voters);
+        let (staying, lost) = change.count_staying_and_lost_voters(&voters);
         let bears = |voters: usize, lost: usize| lost < (voters - 1) / 2;
         let may = staying.contains(&id)
             && bears(staying.len(), lost)
-            && bears(voters.len(), change.lost_among(&voters));
+            && bears(voters.len(), change.count_lost_among(&voters));
         may && change.lost.insert(id)
     }
 
@@ -71,11 +71,11 @@ impl Cluster {
     /// voters would remain, or if more than a minority of those are lost.
     pub(crate) fn try_mark_leaving(&self, id: NodeId, voters_min: usize) -> bool {
         let voters = self.voters();
-        let mut change = self.member_changes();
+        let mut change = self.membership_changes();
         if !voters.contains(&id) || !change.leaving.insert(id) {
             return false;
         }
-        let (staying, lost) = change.staying_voters(&voters);
+        let (staying, lost) = change.count_staying_and_lost_voters(&voters);
         let may = staying.len() >= voters_min && lost <= (staying.len() - 1) / 2;
         if !may {
             change.leaving.remove(&id);
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Whether a machine was switched off permanently.
     pub fn is_retired(&self, id: NodeId) -> bool {
-        self.member_changes().gone.contains(&id)
+        self.membership_changes().gone.contains(&id)
     }
 
     /// The current leader according to the nodes: the one that considers itself leader in the
@@ -118,7 +118,7 @@ impl Cluster {
     /// The voters in the newest membership that a running node knows.
     pub fn voters(&self) -> Vec<NodeId> {
         self.newest_status()
-            .map(|status| voters_in(&status))
+            .map(|status| voter_machines(&status))
             .unwrap_or_default()
     }
 
@@ -131,12 +131,12 @@ impl Cluster {
 }
 
 /// The machines of the members with a vote.
-fn voters_in(status: &GroupStatus) -> Vec<NodeId> {
+fn voter_machines(status: &GroupStatus) -> Vec<NodeId> {
     let voters = status
         .members
         .iter()
         .filter(|member| member.role == MemberRole::Voter);
-    voters.map(|member| machine_of(member.id)).collect()
+    voters.map(|member| machine_id_of_member(member.id)).collect()
 }
 
 /// The log index of the entry that contains the membership.

@@ -52,7 +52,7 @@ impl Cluster {
     /// Switches a machine off permanently.
     pub(crate) fn retire_machine(&self, id: NodeId) {
         trace::event("retire", &format!("node={id}"));
-        self.member_changes().gone.insert(id);
+        self.membership_changes().gone.insert(id);
         self.hold_down(id);
         self.machine(id).kill_process(&self.handle);
     }
@@ -121,8 +121,8 @@ impl Cluster {
         self.machine(id).inside.state().pauses > 0
     }
 
-    /// Ends all holds and pauses of a node, and starts the node unless it was switched off
-    /// permanently. It starts even if its last error ruled out a restart.
+    /// Undoes every `hold_down` and `pause` of a node, and starts the node unless it was switched
+    /// off permanently. It starts even if its last error ruled out a restart.
     pub(crate) fn clear_process_faults(&self, id: NodeId) {
         if self.is_retired(id) {
             return;

@@ -15,13 +15,13 @@ use super::{Cluster, lock};
 pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
 
 /// The machine id of a member, which stays the same when the node returns under a new id.
-pub(crate) fn machine_of(id: NodeId) -> NodeId {
+pub(crate) fn machine_id_of_member(id: NodeId) -> NodeId {
     id % REBUILD_STEP
 }
 
 /// The zone of a node that is not a read replica.
 pub(crate) fn zone_of(id: NodeId) -> &'static str {
-    ZONES[(machine_of(id) as usize - 1) % ZONES.len()]
+    ZONES[(machine_id_of_member(id) as usize - 1) % ZONES.len()]
 }
 
 /// The name of the far region with this number.

@@ -1,5 +1,5 @@
-//! The successive clusters of a long life, a run in which clusters are lost and restored. Each has
-//! new machines and its own ID, and all share one backup location.
+//! The successive clusters of a long life (a run in which clusters are lost and restored). Each
+//! cluster has new machines and its own ID, and all share one backup location.
 
 use holdfast_consensus::{NewCluster, PeerAddresses};
 use holdfast_node::Config;

@@ -278,15 +278,15 @@ pub enum Fault {
     /// Operator: a node of another cluster is started with members of this cluster among its
     /// initial members.
     Stranger,
-    /// Story: a node's state is damaged, with valid checksums, while a minority of the voters is
-    /// down. Those voters return when the fault ends.
+    /// Multi-step fault: a node's state is damaged, with valid checksums, while a minority of the
+    /// voters is down. Those voters return when the fault ends.
     WrongState {
         /// The damaged node.
         target: Target,
         /// Whether the running nodes lose power in between, so that there is no leader.
         restart: bool,
     },
-    /// Story: the link to a new node pauses while it receives a snapshot.
+    /// Multi-step fault: the link to a new node pauses while that node receives a snapshot.
     SnapshotPause,
     /// Regions: a read replica starts, and joins by itself.
     AddReplica {
@@ -310,9 +310,9 @@ pub enum Fault {
         /// The number of the region, from 0.
         region: usize,
     },
-    /// Story: the leader is killed, and must be replaced before the election timeout.
+    /// Multi-step fault: the leader is killed, and must be replaced before the election timeout.
     Failover,
-    /// Story: a node loses its disk, and must return by itself under a new id.
+    /// Multi-step fault: a node loses its disk, and must rejoin automatically under a new id.
     EmptyDisk {
         /// The node that the fault affects.
         target: Target,
@@ -321,7 +321,8 @@ pub enum Fault {
         /// How many times in a row the node loses its disk.
         times: u64,
     },
-    /// Story: a majority of the voters lose their disks, and get them back when the fault ends.
+    /// Multi-step fault: a majority of the voters lose their disks, and get them back when the
+    /// fault ends.
     EmptyMajority {
         /// Whether the emptied voters can reach the other nodes at their start.
         told: bool,
@@ -391,8 +392,8 @@ impl Fault {
 }
 
 impl Fault {
-    /// The kind, with details that matter, such as the crash point. Reports count faults by this
-    /// name.
+    /// The name of the fault's kind, plus details such as the crash point. Reports count faults by
+    /// this name.
     pub fn variety(&self) -> String {
         let kind = self.kind();
         match self {

@@ -10,7 +10,8 @@ use super::Fault;
 /// runs have both odd and even seeds.
 const LONG_LIFE_SEED_INTERVAL: u64 = 11;
 
-/// A run in which the same people use a cluster, and then the clusters that are restored from it.
+/// A long life: a run in which the same simulated users work on a cluster, and then on the clusters
+/// that are restored from it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Life {
     /// Whether nodes bootstrap a cluster only on an operator's command. Otherwise they have the
@@ -20,7 +21,7 @@ pub struct Life {
     /// The nodes' `history.log_entries`. It decides whether a member that is behind gets entries or
     /// a snapshot.
     pub log_entries: u64,
-    /// The chapters, in the order in which they run.
+    /// The steps (chapters) of the run, in order.
     pub chapters: Vec<Chapter>,
 }
 
@@ -31,7 +32,8 @@ impl Life {
     }
 }
 
-/// A part of a long life. The cluster is healthy before and after each chapter.
+/// One step of a long life (a run with restores), such as a fault or a restore. The cluster is
+/// healthy before and after each chapter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 pub enum Chapter {
@@ -73,7 +75,8 @@ pub enum Chapter {
         /// Whether all nodes are powered off when the clocks jump, so that no node sees the jump.
         restarts: bool,
     },
-    /// People only use their sessions, while a dry run of retention lists the inactive accounts.
+    /// Users only use their sessions, which extends (slides) their expiry. Meanwhile, a dry run of
+    /// the retention rules lists the inactive accounts.
     Sliding,
     /// A read replica must get 3 MB over a slow link.
     SlowLink {
@@ -88,7 +91,8 @@ pub enum Chapter {
         /// How many chapters the restore goes back. That chapter may belong to an earlier cluster.
         back: usize,
     },
-    /// A restore replaces the cluster while it serves. Then the fence is lifted.
+    /// A restore replaces the cluster while it serves, and fences it against writes. Then the fence
+    /// is lifted.
     Fence,
     /// The nodes shut down cleanly, and a restore replaces the cluster. Then the fence is lifted.
     Stop,

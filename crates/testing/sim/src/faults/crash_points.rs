@@ -80,7 +80,7 @@ pub(super) const POWER_CUT_POINTS: &[&str] = &[
 ];
 
 /// The crash points where a disk failure can have an effect, and what fails there.
-pub(super) const DISK_POINTS: &[(&str, DiskFailure)] = &[
+pub(super) const DISK_FAILURE_POINTS: &[(&str, DiskFailure)] = &[
     ("install.cleared", DiskFailure::Sync),
     ("install.ingested", DiskFailure::Reads),
     ("install.mark-not-synced", DiskFailure::Sync),
@@ -105,7 +105,7 @@ pub(super) const BOOTSTRAP_POINTS: &[&str] = &[
 
 /// Crash points in the middle of a stream (a snapshot being sent or received, an import, an
 /// export), where all connections of the node break.
-pub(super) const RESET_POINTS: &[&str] = &[
+pub(super) const CONNECTION_RESET_POINTS: &[&str] = &[
     "export.begun",
     "import.settled-not-reported",
     "snapshot.chunk-staged",
@@ -154,8 +154,8 @@ pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
             return false;
         }
         if let CrashEffect::Disk(how) = armed.what {
-            // The disk fails only if the fault is still waiting, because otherwise nothing would
-            // repair the disk.
+            // Fail the disk only if the task that armed the fault is still waiting, because that
+            // task repairs the disk afterwards.
             if armed.tell.send(id).is_ok() {
                 trace::event("disk_fails", &format!("node={id} point={point} how={how:?}"));
                 cluster.disk(id).configure(|faults| match how {
@@ -165,8 +165,8 @@ pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
             }
             return false;
         }
-        // The waiting fault releases the node later. If the fault no longer waits, the node is
-        // released immediately and keeps its power.
+        // The task that armed the fault restarts the node later. If that task no longer waits, the
+        // node is released immediately and keeps its power.
         cluster.hold_down(id);
         if armed.tell.send(id).is_err() {
             cluster.release(id);

@@ -176,7 +176,7 @@ const KINDS: &[FaultKind] = &[
     kind(|_, _| Fault::Stranger, (4_000, 8_000), 2),
 ];
 
-/// The stories: faults that take several steps, and exclude most other faults.
+/// Faults that take several steps (stories). A run with one of them omits most other faults.
 const MULTI_STEP_FAULTS: &[FaultKind] = &[
     kind(
         |c, n| Fault::WrongState {
@@ -189,7 +189,8 @@ const MULTI_STEP_FAULTS: &[FaultKind] = &[
     kind(|_, _| Fault::SnapshotPause, (2_500, 4_500), 1),
 ];
 
-/// Every kind of fault that can be drawn, with every variety that has its own name.
+/// The names under which reports count faults (see `Fault::variety`), for every fault that can be
+/// drawn.
 pub fn varieties() -> BTreeSet<String> {
     let points = super::crash_points::POWER_CUT_POINTS
         .iter()
@@ -197,14 +198,14 @@ pub fn varieties() -> BTreeSet<String> {
             point: (*point).to_owned(),
             passes: 0,
         });
-    let disk_points = super::crash_points::DISK_POINTS
+    let disk_points = super::crash_points::DISK_FAILURE_POINTS
         .iter()
         .map(|(point, how)| Fault::DiskFailsAt {
             point: (*point).to_owned(),
             passes: 0,
             how: *how,
         });
-    let resets = super::crash_points::RESET_POINTS
+    let resets = super::crash_points::CONNECTION_RESET_POINTS
         .iter()
         .map(|point| Fault::ResetAt {
             point: (*point).to_owned(),
@@ -350,7 +351,7 @@ fn target(choices: &mut SplitMix64, nodes: u64) -> Target {
 
 fn draw_partition(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::Partition {
-        side: draw_side(choices, nodes),
+        side: draw_partition_side(choices, nodes),
         one_way: choices.below(3) == 0,
     }
 }
@@ -367,12 +368,12 @@ fn draw_isolation(choices: &mut SplitMix64, nodes: u64) -> Fault {
 fn draw_bridge(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::Bridge {
         over: 1 + choices.below(nodes),
-        side: draw_side(choices, nodes),
+        side: draw_partition_side(choices, nodes),
     }
 }
 
 /// Draws one side of a partition: some of the nodes, but not all.
-fn draw_side(choices: &mut SplitMix64, nodes: u64) -> Vec<Node> {
+fn draw_partition_side(choices: &mut SplitMix64, nodes: u64) -> Vec<Node> {
     let size = 1 + choices.below(nodes - 1);
     let mut left: Vec<Node> = (1..=nodes).collect();
     let mut side: Vec<Node> = (0..size)
@@ -419,7 +420,7 @@ fn draw_poor_link(choices: &mut SplitMix64, nodes: u64) -> Fault {
 }
 
 fn draw_reset_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
-    let points = super::crash_points::RESET_POINTS;
+    let points = super::crash_points::CONNECTION_RESET_POINTS;
     Fault::ResetAt {
         point: points[choices.below(points.len() as u64) as usize].to_owned(),
         passes: choices.below(4),
@@ -427,7 +428,7 @@ fn draw_reset_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
 }
 
 fn draw_disk_failure_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
-    let points = super::crash_points::DISK_POINTS;
+    let points = super::crash_points::DISK_FAILURE_POINTS;
     let (point, how) = points[choices.below(points.len() as u64) as usize];
     Fault::DiskFailsAt {
         point: point.to_owned(),

@@ -14,9 +14,9 @@ use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::membership::{add_and_promote, add_spare, fetch_members, replace_member, update_addresses};
+use self::membership::{add_and_promote, ensure_learner, fetch_members, replace_member, update_addresses};
 use super::FaultContext;
-use crate::cluster::{Cluster, admin_address, machine_of, member_addresses};
+use crate::cluster::{Cluster, admin_address, machine_id_of_member, member_addresses};
 use crate::config::Target;
 use crate::trace;
 use crate::workload::REALM;
@@ -38,17 +38,17 @@ pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
         return false;
     }
     let until = Instant::now() + duration;
-    let id = run.cluster.add_joiner();
-    run.cluster.member_changes().joining.insert(id);
+    let id = run.cluster.add_machine_for_joining();
+    run.cluster.membership_changes().joining.insert(id);
     let cluster = run.cluster.clone();
     on_operators_machine(run, async move { add_and_promote(&cluster, id, until).await }).await;
     sleep_until(until).await;
-    !run.cluster.member_changes().joining.contains(&id)
+    !run.cluster.membership_changes().joining.contains(&id)
 }
 
 /// Like [`add_node`], but returns as soon as the node votes.
 pub(crate) async fn add_voter(cluster: &Cluster) -> bool {
-    let id = cluster.add_joiner();
+    let id = cluster.add_machine_for_joining();
     Box::pin(add_and_promote(cluster, id, Instant::now() + HEAL_TIMEOUT)).await;
     cluster.voters().contains(&id)
 }
@@ -56,9 +56,9 @@ pub(crate) async fn add_voter(cluster: &Cluster) -> bool {
 /// A new node joins as a learner. [`heal`] makes it a voter.
 pub(super) async fn add_learner(run: &FaultContext, id: NodeId, duration: Duration) {
     let until = Instant::now() + duration;
-    run.cluster.member_changes().joining.insert(id);
+    run.cluster.membership_changes().joining.insert(id);
     let cluster = run.cluster.clone();
-    on_operators_machine(run, async move { add_spare(&cluster, id, until).await }).await;
+    on_operators_machine(run, async move { ensure_learner(&cluster, id, until).await }).await;
     sleep_until(until).await;
 }
 
@@ -155,14 +155,14 @@ pub(super) async fn replace_node(run: &FaultContext, target: Target, duration: D
         return false;
     }
     replace_by_new_node(run, id, duration).await;
-    !run.cluster.member_changes().replacing.contains_key(&id)
+    !run.cluster.membership_changes().replacing.contains_key(&id)
 }
 
 /// Adds a new machine and replaces a member by it.
 pub(super) async fn replace_by_new_node(run: &FaultContext, old: NodeId, duration: Duration) {
     let until = Instant::now() + duration;
-    let new = run.cluster.add_joiner();
-    run.cluster.member_changes().replacing.insert(old, new);
+    let new = run.cluster.add_machine_for_joining();
+    run.cluster.membership_changes().replacing.insert(old, new);
     let cluster = run.cluster.clone();
     on_operators_machine(
         run,
@@ -183,13 +183,13 @@ pub(super) async fn move_node(run: &FaultContext, target: Target, duration: Dura
     }
     let until = Instant::now() + duration;
     let addresses = run.cluster.change_peer_address(id);
-    run.cluster.member_changes().moving.insert(id, addresses);
+    run.cluster.membership_changes().moving.insert(id, addresses);
     run.cluster.kill(id);
     run.cluster.restart(id);
     let cluster = run.cluster.clone();
     on_operators_machine(run, async move { update_addresses(&cluster, id, until).await }).await;
     sleep_until(until).await;
-    !run.cluster.member_changes().moving.contains_key(&id)
+    !run.cluster.membership_changes().moving.contains_key(&id)
 }
 
 /// A voter stays down while there is a standby. Returns whether the standby has taken over its
@@ -202,9 +202,9 @@ pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, dur
         return false;
     }
     let until = Instant::now() + duration;
-    let spare = run.cluster.add_joiner();
+    let spare = run.cluster.add_machine_for_joining();
     let cluster = run.cluster.clone();
-    on_operators_machine(run, async move { add_spare(&cluster, spare, until).await }).await;
+    on_operators_machine(run, async move { ensure_learner(&cluster, spare, until).await }).await;
     run.cluster.hold_down(id);
     run.cluster.kill(id);
     sleep_until(until).await;
@@ -214,12 +214,12 @@ pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, dur
     })
     .await;
     let is_replaced = members.is_some_and(|members| members.iter().all(|member| member.node_id != id));
-    run.cluster.member_changes().lost.remove(&id);
+    run.cluster.membership_changes().lost.remove(&id);
     if is_replaced {
         run.cluster.retire_machine(id);
     } else {
         // After all faults, `heal` makes the standby a voter.
-        run.cluster.member_changes().joining.insert(spare);
+        run.cluster.membership_changes().joining.insert(spare);
         run.cluster.release(id);
     }
     is_replaced
@@ -396,19 +396,19 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
                     undo: true,
                     ..v1::DrainRequest::default()
                 };
-                // A node that is down or permanently failed is not draining either.
+                // Ignore errors: a node that is down or has failed permanently is not draining.
                 let _ = node.drain(undo, &CallOptions::deadline(RETRY_DELAY * 4)).await;
             }
         }
-        let moving = cluster.member_changes().moving.clone();
+        let moving = cluster.membership_changes().moving.clone();
         for id in moving.into_keys() {
             update_addresses(&cluster, id, until).await;
         }
-        let replacing = cluster.member_changes().replacing.clone();
+        let replacing = cluster.membership_changes().replacing.clone();
         for (old, new) in replacing {
             replace_member(&cluster, old, new, until).await;
         }
-        let joining = cluster.member_changes().joining.clone();
+        let joining = cluster.membership_changes().joining.clone();
         for id in joining {
             add_and_promote(&cluster, id, until).await;
         }
@@ -420,7 +420,7 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
         // longer needed. It will never become a member. Only a read replica still joins by itself.
         if let Some(members) = fetch_members(&cluster, until).await {
             for id in cluster.ids() {
-                let is_member = members.iter().any(|member| machine_of(member.node_id) == id);
+                let is_member = members.iter().any(|member| machine_id_of_member(member.node_id) == id);
                 if !is_member && !cluster.is_retired(id) && !cluster.is_replica(id) {
                     cluster.retire_machine(id);
                 }

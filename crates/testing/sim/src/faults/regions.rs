@@ -7,7 +7,7 @@ use holdfast_types::{NodeId, REBUILD_STEP};
 use tokio::time::{Instant, sleep};
 
 use super::{FaultContext, network, process};
-use crate::cluster::{Cluster, machine_of, zone_of};
+use crate::cluster::{Cluster, machine_id_of_member, zone_of};
 use crate::config::Target;
 use crate::trace;
 
@@ -15,8 +15,8 @@ use crate::trace;
 const FAILOVER_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a node that lost its disk may take to rejoin in its old role.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a node that lost its disk stays isolated if `told` is false. The node stops asking the
-/// others about its id before this time is over.
+/// How long a node that lost its disk stays isolated, if it must not learn that its id is already
+/// in use. The node stops asking the others about its id before this time is over.
 const ISOLATION_DURATION: Duration = Duration::from_secs(7);
 /// How often a multi-step fault polls the condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -90,7 +90,7 @@ pub(super) async fn wipe_and_rejoin(run: &FaultContext, target: Target, told: bo
         .into_iter()
         .flat_map(|status| status.members);
     let Some((id_now, role)) = members
-        .find(|one| machine_of(one.id) == id)
+        .find(|one| machine_id_of_member(one.id) == id)
         .map(|one| (one.id, one.role))
     else {
         return false;

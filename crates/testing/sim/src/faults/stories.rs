@@ -17,7 +17,7 @@ use crate::{run_end, trace};
 
 /// How long a minority of the voters is down before a node's state is damaged. The time is short,
 /// so that the log still has the entries that those voters miss.
-const DAMAGE_DELAY: Duration = Duration::from_millis(150);
+const DOWNTIME_BEFORE_DAMAGE: Duration = Duration::from_millis(150);
 /// How long the voters may take to stop a damaged node, once all of them run.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a multi-step fault polls the condition that it waits for.
@@ -48,7 +48,7 @@ pub(super) async fn corrupt_state(
         cluster.hold_down(*id);
         cluster.kill(*id);
     }
-    sleep(DAMAGE_DELAY).await;
+    sleep(DOWNTIME_BEFORE_DAMAGE).await;
     cluster.hold_down(damaged);
     cluster.kill(damaged);
     trace::event("wrong_state", &format!("node={damaged} absent={absent:?}"));
@@ -100,7 +100,7 @@ pub(super) async fn pause_snapshot_transfer(run: &FaultContext, duration: Durati
     }
     let failures = || run_end::mark_counts().get("snapshot.send-failed").copied();
     let cluster = &run.cluster;
-    let receiver = cluster.add_joiner();
+    let receiver = cluster.add_machine_for_joining();
     let pause = async {
         let to = cluster.machine_id(receiver);
         let sender = crash_points::cut_link_at(run, "snapshot.sending", to, MEMBERSHIP_TIMEOUT).await?;

@@ -161,7 +161,7 @@ impl Input {
         }
     }
 
-    /// The display name that the request writes, which identifies the request.
+    /// The display name that the request writes. It is unique, so it identifies the request.
     pub fn fingerprint(&self) -> Option<&str> {
         match self {
             Input::ImportItem {

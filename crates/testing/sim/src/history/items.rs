@@ -12,16 +12,17 @@ pub const ITEM_ACCOUNT_PREFIX: &str = "items-";
 /// The lowest credit that a transfer may leave its sender with. Both accounts begin with 0.
 pub const CREDIT_MIN: i64 = -100;
 
-/// One of the accounts of a pair: 0 for the survivor of merges, 1 for the other.
-pub type Side = usize;
+/// Selects one of the two accounts that item clients work on together: 0 for the survivor of
+/// merges, 1 for the other.
+pub type AccountIndex = usize;
 
-/// The [`Side`] of a pair's items that belong to the realm, not to an account.
-pub const NO_ACCOUNT: Side = 2;
+/// The [`AccountIndex`] of items that belong to the realm, not to an account.
+pub const NO_ACCOUNT: AccountIndex = 2;
 
 /// The collections, in the order of their names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Collection {
-    /// A collection whose items a merge sets aside.
+    /// A collection whose items an account merge does not move to the survivor, but sets aside.
     Aside,
     /// A collection with a default expiry, whose items a merge deletes.
     Brief,
@@ -46,14 +47,15 @@ impl Collection {
     }
 }
 
-/// The address of an item of a pair: its account, its collection, and the number of its key.
+/// The address of an item within a pair of test accounts: its account, its collection, and the
+/// number of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Place(pub Side, pub Collection, pub usize);
+pub struct ItemAddress(pub AccountIndex, pub Collection, pub usize);
 
-impl Place {
+impl ItemAddress {
     /// The item with the same key in the other account.
-    pub fn in_other_account(self) -> Place {
-        Place(self.0 ^ 1, self.1, self.2)
+    pub fn in_other_account(self) -> ItemAddress {
+        ItemAddress(self.0 ^ 1, self.1, self.2)
     }
 }
 
@@ -73,7 +75,7 @@ pub struct ItemView {
 pub struct ItemEvent {
     /// The realm's name.
     pub realm: String,
-    /// The number of the pair.
+    /// The number of the pair of accounts that the request is about.
     pub pair: u64,
     /// When the request was first sent, in nanoseconds since the Unix epoch.
     pub invoked: u64,
@@ -85,41 +87,41 @@ pub struct ItemEvent {
     pub answer: Option<ItemAnswer>,
 }
 
-/// A request about the items of a pair.
+/// A request about the items of a pair of test accounts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemCall {
     /// A get or a page of a list for one account, a batch get for any account, or a lookup by key.
     /// The vector has the items that the read covers.
-    Read(Option<Side>, Vec<Place>),
+    Read(Option<AccountIndex>, Vec<ItemAddress>),
     /// PutItem.
-    Put(Writes),
+    Put(ConditionalWrites),
     /// DeleteItem.
-    Delete(Writes),
+    Delete(ConditionalWrites),
     /// Transact, alone or in a batch. It puts at least one item.
-    Transact(Writes),
+    Transact(ConditionalWrites),
     /// DeleteCollection.
-    Clear(Side, Collection),
+    Clear(AccountIndex, Collection),
     /// TakeItem.
-    Take(Place),
+    Take(ItemAddress),
     /// IncrementItem, with its delta and the lifetime of a new counter in milliseconds.
-    Increment(Place, i64, Option<u64>),
+    Increment(ItemAddress, i64, Option<u64>),
     /// UpdateItem, with the new value and the new lifetime in milliseconds. Without both, it
     /// removes the expiry.
-    Update(Place, Option<String>, Option<u64>),
-    /// A take, an update or an increment by a unique key. The side in the inner call's [`Place`] is
-    /// ignored.
+    Update(ItemAddress, Option<String>, Option<u64>),
+    /// A take, an update or an increment by a unique key. The account in the inner call's
+    /// [`ItemAddress`] is ignored.
     ByKey(Box<ItemCall>),
     /// Transact with two parts. The given side sends the given amount of credit to the other side.
     /// The writes are of both accounts, and the answer has the sender's counter first.
-    Transfer(Side, i64, Vec<(Place, Option<String>)>),
+    Transfer(AccountIndex, i64, Vec<(ItemAddress, Option<String>)>),
     /// Transact with two parts. One part takes the realm's item, which must have the expected value
     /// if one is given. The other part puts an item of an active account. The answer has only the
     /// value that was taken.
-    Redeem(Place, Option<String>, (Place, String)),
+    Redeem(ItemAddress, Option<String>, (ItemAddress, String)),
     /// Places a legal hold, or lifts it.
-    Hold(Side, bool),
+    Hold(AccountIndex, bool),
     /// PurgeAccount.
-    Purge(Side),
+    Purge(AccountIndex),
     /// MergeAccounts.
     Merge,
     /// UndoMerge.
@@ -127,8 +129,9 @@ pub enum ItemCall {
 }
 
 impl ItemCall {
-    /// The items that the call may take. A take by key has one candidate in each account.
-    pub fn takeable_items(&self) -> Vec<Place> {
+    /// The items that the call may take (read and delete). A TakeItem by unique key has one
+    /// candidate in each account.
+    pub fn takeable_items(&self) -> Vec<ItemAddress> {
         match self {
             ItemCall::Take(place) => vec![*place],
             ItemCall::ByKey(call) => call
@@ -140,7 +143,8 @@ impl ItemCall {
         }
     }
 
-    /// Whether this is what the retry of a take gets after a purge has deleted the taken value.
+    /// Whether the answer is the one that a retried TakeItem gets after an account purge has
+    /// deleted the taken value.
     pub fn is_purged_take_retry(&self, answer: &ItemAnswer) -> bool {
         matches!(answer, ItemAnswer::Refused(reason) if reason == "REQUEST_ID_EXPIRED")
             && !self.takeable_items().is_empty()
@@ -149,11 +153,11 @@ impl ItemCall {
 
 /// Conditions and writes of one account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Writes {
+pub struct ConditionalWrites {
     /// The preconditions. At most one of them has an etag.
-    pub conditions: Vec<(Place, Precondition)>,
+    pub conditions: Vec<(ItemAddress, Precondition)>,
     /// The values to write, at least one. `None` deletes the item.
-    pub values: Vec<(Place, Option<String>)>,
+    pub values: Vec<(ItemAddress, Option<String>)>,
     /// The lifetime of the items in milliseconds, whether the request or the collection sets it.
     pub ttl_ms: Option<u64>,
 }
@@ -171,7 +175,7 @@ pub enum Precondition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemAnswer {
     /// The items that were read or taken, or a counter after its change. Empty for other calls.
-    Items(Vec<(Place, ItemView)>),
+    Items(Vec<(ItemAddress, ItemView)>),
     /// The etag and the expiry of the items that were put.
     Written(u64, Option<u64>),
     /// The reason of a refusal.

@@ -106,13 +106,13 @@ pub struct AccountView {
     pub held: bool,
 }
 
-/// Whether the request with this fingerprint restricts the account. An update with any other
-/// fingerprint lifts the restriction.
+/// Whether the request that writes this fingerprint (its unique display name) also restricts the
+/// account. An update with any other fingerprint lifts the restriction.
 pub fn restricts(fingerprint: &str) -> bool {
     fingerprint.ends_with(RESTRICTING_SUFFIX)
 }
 
-/// The suffix of the fingerprints of requests that restrict the account.
+/// The suffix of the display names that are written by requests that also restrict the account.
 pub const RESTRICTING_SUFFIX: &str = "-r";
 
 /// The state of an account.

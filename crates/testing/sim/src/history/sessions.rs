@@ -4,11 +4,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A *ticket*: a session or a session stamp. It is valid until the sessions of its account end. It
-/// never becomes valid again.
+/// A session or a session stamp, together called a *ticket*. It is valid until the sessions of its
+/// account end. It never becomes valid again.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ticket {
+pub enum SessionOrStamp {
     /// A session stamp.
     Stamp(String),
     /// A session, by its key. No key is used twice. Only the sessions of [`DeviceFact`]s expire
@@ -33,24 +33,24 @@ pub struct SessionEvent {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionFact {
-    /// A read has returned the ticket, or a write that needs it has succeeded.
-    Valid(Ticket),
-    /// A read has not found the ticket, or a write was refused because it has ended.
-    Invalid(Ticket),
+    /// A read has returned the session or stamp, or a write that needs it has succeeded.
+    Valid(SessionOrStamp),
+    /// A read has not found the session or stamp, or a write was refused because it has ended.
+    Invalid(SessionOrStamp),
     /// A session was created.
     Created {
         /// The new session.
-        session: Ticket,
+        session: SessionOrStamp,
         /// The stamp of the write, or the session that it has rotated.
-        from: Ticket,
+        from: SessionOrStamp,
     },
-    /// An event has ended tickets, such as a ban or a logout.
+    /// An event such as a ban or a logout has ended sessions or stamps.
     Ended {
         /// The kind of event, for reports.
         cause: String,
-        /// The tickets that the event ends.
+        /// The sessions and stamps that the event ends.
         ends: EndScope,
-        /// False: the client cannot know whether the event has ended the tickets.
+        /// False if the client cannot know whether the event has ended any sessions or stamps.
         is_certain: bool,
     },
     /// A fact about a device's session, which expires, slides and is evicted.
@@ -84,21 +84,21 @@ pub enum DeviceFact {
         check_ms: u64,
     },
     /// A check has not found the session under this key.
-    Missed(Ticket),
+    Missed(SessionOrStamp),
     /// The session was ended by its ID. The event's `returned` says whether that is certain.
     Ended,
     /// A list of the account's sessions had this many entries.
     Listed(usize),
 }
 
-/// The tickets that an event ends.
+/// The sessions and session stamps that an event ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EndScope {
-    /// All tickets of the event's account or realm.
+    /// All sessions and stamps of the event's account or realm.
     All,
-    /// All tickets except this session.
-    AllBut(Ticket),
+    /// All sessions and stamps except this session.
+    AllBut(SessionOrStamp),
     /// Only this session.
-    Only(Ticket),
+    Only(SessionOrStamp),
 }

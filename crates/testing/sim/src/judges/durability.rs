@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use super::evidence::{AccountHistory, Evidence, NEVER, Observed, RequestOutcome};
+use super::evidence::{AccountHistory, Evidence, NEVER, ObservedState, RequestOutcome};
 use crate::history::{AccountView, EndState, History, State};
 
 const JUDGE: &str = "durability";
@@ -82,11 +82,11 @@ fn check_no_rollback(
         }
         verdict.checked += 1;
         let wrong = match read.seen {
-            Observed::View(view) if view.revision < highest.0 => "is at an earlier revision again",
-            Observed::View(_) if track.purged_since < read.by.invoked => "exists again after its purge",
-            Observed::NotFound if highest.0 > 0 => "is missing",
-            Observed::Gone if highest.0 > 0 && !purgeable => "is missing",
-            Observed::Purged if !purgeable => "was purged although no request deleted it",
+            ObservedState::View(view) if view.revision < highest.0 => "is at an earlier revision again",
+            ObservedState::View(_) if track.purged_since < read.by.invoked => "exists again after its purge",
+            ObservedState::NotFound if highest.0 > 0 => "is missing",
+            ObservedState::Gone if highest.0 > 0 && !purgeable => "is missing",
+            ObservedState::Purged if !purgeable => "was purged although no request deleted it",
             _ => continue,
         };
         let message = format!(

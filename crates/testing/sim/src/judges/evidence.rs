@@ -18,7 +18,7 @@ pub(crate) const NEVER: u64 = u64::MAX;
 
 /// What an answer shows about one account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Observed<'h> {
+pub(crate) enum ObservedState<'h> {
     View(&'h AccountView),
     NotFound,
     Purged,
@@ -26,14 +26,14 @@ pub(crate) enum Observed<'h> {
     Gone,
 }
 
-impl Observed<'_> {
+impl ObservedState<'_> {
     /// The minimum revision that the account has reached.
     pub(crate) fn min_revision(&self) -> u64 {
         match self {
-            Observed::View(view) => view.revision,
+            ObservedState::View(view) => view.revision,
             // Creating an account makes revision 1, and purging it makes at least revision 2.
-            Observed::Purged => 2,
-            Observed::NotFound | Observed::Gone => 0,
+            ObservedState::Purged => 2,
+            ObservedState::NotFound | ObservedState::Gone => 0,
         }
     }
 }
@@ -53,7 +53,7 @@ pub(crate) enum Freshness {
 pub(crate) struct Observation<'h> {
     pub(crate) by: &'h Operation,
     pub(crate) account: &'h str,
-    pub(crate) seen: Observed<'h>,
+    pub(crate) seen: ObservedState<'h>,
     pub(crate) freshness: Freshness,
 }
 
@@ -156,14 +156,14 @@ impl<'h> Evidence<'h> {
                 track.observations.push(Observation {
                     by: operation,
                     account,
-                    seen: Observed::Gone,
+                    seen: ObservedState::Gone,
                     freshness: freshness(*consistency),
                 });
             }
         }
         for track in tracks.values_mut() {
             track.purged_since = NEVER;
-            collect_views(track);
+            collect_account_views(track);
             attribute_revisions(track, &requests);
             derive_time_bounds(track, &requests);
         }
@@ -232,7 +232,7 @@ fn observations_in<'h>(
         seen,
         freshness,
     };
-    let view = |view: &'h AccountView| observed(&view.account, Observed::View(view));
+    let view = |view: &'h AccountView| observed(&view.account, ObservedState::View(view));
     match (output, &operation.input) {
         (Output::Account(found) | Output::Changed { account: found, .. }, _) => vec![view(found)],
         (
@@ -241,12 +241,12 @@ fn observations_in<'h>(
             },
             _,
         ) => {
-            let gone = not_found.iter().map(|account| observed(account, Observed::Gone));
+            let gone = not_found.iter().map(|account| observed(account, ObservedState::Gone));
             accounts.iter().map(view).chain(gone).collect()
         }
         (Output::Page { accounts, .. }, _) => accounts.iter().map(view).collect(),
-        (Output::NotFound, Input::Get { account, .. }) => vec![observed(account, Observed::NotFound)],
-        (Output::Purged, Input::Get { account, .. }) => vec![observed(account, Observed::Purged)],
+        (Output::NotFound, Input::Get { account, .. }) => vec![observed(account, ObservedState::NotFound)],
+        (Output::Purged, Input::Get { account, .. }) => vec![observed(account, ObservedState::Purged)],
         (Output::NotFound | Output::Purged | Output::Imported { .. } | Output::Touched { .. }, _) => {
             Vec::new()
         }
@@ -255,10 +255,10 @@ fn observations_in<'h>(
 
 /// Collects the records of the account that answers showed. Reports two records that differ
 /// although they have the same revision.
-fn collect_views(track: &mut AccountHistory<'_>) {
+fn collect_account_views(track: &mut AccountHistory<'_>) {
     for observed in &track.observations {
         match observed.seen {
-            Observed::View(view) => {
+            ObservedState::View(view) => {
                 // The answer to a retry may contain a tombstone.
                 if view.state == State::Deleted {
                     track.purged_since = track.purged_since.min(observed.returned());
@@ -274,8 +274,8 @@ fn collect_views(track: &mut AccountHistory<'_>) {
                         .push((message, vec![known.1, observed.by.id]));
                 }
             }
-            Observed::Purged => track.purged_since = track.purged_since.min(observed.returned()),
-            Observed::NotFound | Observed::Gone => {}
+            ObservedState::Purged => track.purged_since = track.purged_since.min(observed.returned()),
+            ObservedState::NotFound | ObservedState::Gone => {}
         }
     }
 }
@@ -350,11 +350,11 @@ fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>])
 /// a purge was due. `now` is the account at that revision, if an answer shows it.
 fn may_be_automatic_change(before: &Account, now: Option<&Account>) -> bool {
     let ended = model::after_restriction_end(before);
-    let may_have_ended = ended.is_some_and(|ended| now.is_none_or(|now| ended == *now));
+    let may_have_lost_identifier = ended.is_some_and(|ended| now.is_none_or(|now| ended == *now));
     // A purge creates the last revision. So a revision that no answer shows, but that others
     // follow, is not a purge.
     let may_be_purge = now.is_some_and(|now| model::after_purge(before).as_ref() == Some(now));
-    may_have_ended || may_be_purge
+    may_have_lost_identifier || may_be_purge
 }
 
 fn derive_time_bounds(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) {
@@ -371,8 +371,8 @@ fn derive_time_bounds(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) 
     for observed in &track.observations {
         since(observed.seen.min_revision(), observed.returned(), observed.by.id);
         match observed.seen {
-            Observed::View(view) if observed.is_linearizable() => until(view.revision, observed.by.invoked),
-            Observed::NotFound if observed.is_linearizable() => until(0, observed.by.invoked),
+            ObservedState::View(view) if observed.is_linearizable() => until(view.revision, observed.by.invoked),
+            ObservedState::NotFound if observed.is_linearizable() => until(0, observed.by.invoked),
             _ => {}
         }
     }

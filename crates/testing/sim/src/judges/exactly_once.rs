@@ -30,14 +30,14 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
         verdict.checked += 1;
         check_answers_agree(request, &mut verdict);
         if matches!(request.fate, RequestOutcome::Refused(_) | RequestOutcome::Nothing) {
-            check_no_effect(request, &evidence, &mut verdict);
+            check_refused_without_effect(request, &evidence, &mut verdict);
         }
     }
     for track in evidence.tracks.values() {
-        check_written_once(track, &mut verdict);
+        check_names_written_once(track, &mut verdict);
     }
     for end in ends {
-        check_logged_once(&evidence, end, &mut verdict);
+        check_requests_logged_once(&evidence, end, &mut verdict);
     }
     verdict
 }
@@ -126,7 +126,7 @@ fn answers_match(one: &RequestAnswer<'_>, other: &RequestAnswer<'_>) -> bool {
 }
 
 /// A refused request must leave no trace.
-fn check_no_effect(request: &Request<'_>, evidence: &Evidence<'_>, verdict: &mut Verdict) {
+fn check_refused_without_effect(request: &Request<'_>, evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let Some(track) = evidence.tracks.get(request.account) else {
         return;
     };
@@ -168,7 +168,7 @@ fn check_no_effect(request: &Request<'_>, evidence: &Evidence<'_>, verdict: &mut
 }
 
 /// Each display name must appear at consecutive revisions only.
-fn check_written_once(track: &AccountHistory<'_>, verdict: &mut Verdict) {
+fn check_names_written_once(track: &AccountHistory<'_>, verdict: &mut Verdict) {
     let mut ended: BTreeMap<&str, u64> = BTreeMap::new();
     let mut now: Option<(&str, u64)> = None;
     for (view, seen_by) in track.views.values() {
@@ -193,7 +193,7 @@ fn check_written_once(track: &AccountHistory<'_>, verdict: &mut Verdict) {
 
 /// The change log must contain each request at most once, and refused requests not at all. The
 /// revision of a successful request must be the one in its answer.
-fn check_logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
+fn check_requests_logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
     let mut named: BTreeMap<(&str, &str), Vec<&Change>> = BTreeMap::new();
     for change in &end.changes {
         if let Some(id) = &change.request_id {

@@ -160,7 +160,7 @@ fn replay_messages<'h>(path: &[&'h FeedMessage], log: &ChangeLog<'h>) -> Result<
         for change in &message.changes {
             let known = copy.insert(change.image.account.as_str(), change);
             check_next_revision(change, known, from_snapshot)?;
-            if let Some(position) = position_after(newest, change, log)? {
+            if let Some(position) = checked_log_position(newest, change, log)? {
                 newest = Some(position);
                 delivered = delivered.min(position);
             }
@@ -209,7 +209,7 @@ fn check_next_revision(
 
 /// The position of a change in the log, which must be after `newest`. `None` for an account of a
 /// snapshot, and for a change that is no longer kept.
-fn position_after(
+fn checked_log_position(
     newest: Option<usize>,
     change: &FeedChange,
     log: &ChangeLog<'_>,

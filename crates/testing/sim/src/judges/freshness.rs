@@ -13,7 +13,7 @@
 //! go back in time by reading from another node. Stale reads allow that, so it is not a violation.
 
 use super::Verdict;
-use super::evidence::{AccountHistory, Evidence, NEVER, Observation, Observed, RequestOutcome};
+use super::evidence::{AccountHistory, Evidence, NEVER, Observation, ObservedState, RequestOutcome};
 use crate::history::{Consistency, History, Outcome};
 
 const JUDGE: &str = "freshness";
@@ -60,7 +60,7 @@ fn check_not_from_future(
     evidence: &Evidence<'_>,
     verdict: &mut Verdict,
 ) {
-    let Observed::View(view) = observed.seen else {
+    let ObservedState::View(view) = observed.seen else {
         return;
     };
     verdict.checked += 1;
@@ -84,15 +84,15 @@ fn check_staleness(
 ) {
     verdict.checked += 1;
     let replaced = match observed.seen {
-        Observed::View(view) => track.reached_since(view.revision + 1),
-        Observed::NotFound => track.reached_since(1),
+        ObservedState::View(view) => track.reached_since(view.revision + 1),
+        ObservedState::NotFound => track.reached_since(1),
         // An account stays purged, so an answer that says so is never too old. `Gone` may mean
         // purged.
-        Observed::Purged => None,
-        Observed::Gone if track.purged_since < NEVER => None,
-        Observed::Gone => track.reached_since(1),
+        ObservedState::Purged => None,
+        ObservedState::Gone if track.purged_since < NEVER => None,
+        ObservedState::Gone => track.reached_since(1),
     };
-    let purged = matches!(observed.seen, Observed::View(_)) && track.purged_since < oldest;
+    let purged = matches!(observed.seen, ObservedState::View(_)) && track.purged_since < oldest;
     let since = replaced.filter(|(since, _)| *since < oldest);
     if since.is_some() || purged {
         let message = format!(
@@ -124,11 +124,11 @@ fn check_token_covered(
 ) {
     verdict.checked += 1;
     let shown = match observed.seen {
-        Observed::View(view) => view.revision,
-        Observed::NotFound => 0,
-        Observed::Purged => return,
-        Observed::Gone if track.may_be_purged(&evidence.requests) => return,
-        Observed::Gone => 0,
+        ObservedState::View(view) => view.revision,
+        ObservedState::NotFound => 0,
+        ObservedState::Purged => return,
+        ObservedState::Gone if track.may_be_purged(&evidence.requests) => return,
+        ObservedState::Gone => 0,
     };
     let in_answer = track
         .observations

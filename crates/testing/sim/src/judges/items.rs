@@ -15,17 +15,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Verdict;
 use super::search::{Model, SearchResult, TimedCall, search};
 use crate::history::{
-    CREDIT_MIN, Collection, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Precondition, Side, Writes,
+    CREDIT_MIN, Collection, ItemAnswer, ItemCall, ItemEvent, ItemView, ItemAddress, Precondition, AccountIndex, ConditionalWrites,
 };
 
 const JUDGE: &str = "items";
-/// The maximum number of steps of the search for one pair.
+/// The maximum number of steps of the linearizability search for one pair of accounts.
 const SEARCH_STEPS_MAX: u64 = 200_000;
 const NS_PER_MS: u64 = 1_000_000;
 const PURGED_REASON: &str = "ACCOUNT_PURGED";
 const MERGED_REASON: &str = "STATE_FORBIDS";
 
-/// Judges each pair. No node's clock was ever wrong by more than `clock_error_ms`.
+/// Checks the item calls of each pair of accounts. No node's clock was ever wrong by more than
+/// `clock_error_ms`.
 pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
     let mut verdict = Verdict::default();
     let mut pairs: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -34,7 +35,7 @@ pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
             .entry((&event.realm, event.pair))
             .or_default()
             .push((id, event));
-        if let Some(wrong) = broken_invariant(event) {
+        if let Some(wrong) = find_broken_invariant(event) {
             verdict.violation(JUDGE, format!("{wrong}: {event:?}"), []);
         }
         if !has_requested_expiry(event, clock_error_ms) {
@@ -44,7 +45,7 @@ pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
     for ((realm, pair), own) in pairs {
         match search(
             &&ItemsModel,
-            &timed_steps(&own, events, clock_error_ms),
+            &calls_and_expiries(&own, events, clock_error_ms),
             SEARCH_STEPS_MAX,
         ) {
             SearchResult::Linearizable => verdict.checked += 1,
@@ -59,7 +60,7 @@ pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
     verdict
 }
 
-fn broken_invariant(event: &ItemEvent) -> Option<&'static str> {
+fn find_broken_invariant(event: &ItemEvent) -> Option<&'static str> {
     let Some(ItemAnswer::Items(found)) = &event.answer else {
         return None;
     };
@@ -79,7 +80,7 @@ fn has_requested_expiry(event: &ItemEvent, error_ms: u64) -> bool {
         call => call,
     };
     let (
-        ItemCall::Put(Writes { ttl_ms, .. }) | ItemCall::Update(_, _, ttl_ms @ Some(_)),
+        ItemCall::Put(ConditionalWrites { ttl_ms, .. }) | ItemCall::Update(_, _, ttl_ms @ Some(_)),
         Some(ItemAnswer::Written(_, expire_ms)),
     ) = (call, &event.answer)
     else {
@@ -92,14 +93,15 @@ fn has_requested_expiry(event: &ItemEvent, error_ms: u64) -> bool {
     }
 }
 
-/// The calls of a pair and its expiries.
-fn timed_steps<'e>(
+/// The input of the linearizability search for one pair of accounts: its calls, and the expiries of
+/// its items.
+fn calls_and_expiries<'e>(
     own: &[(u64, &'e ItemEvent)],
     all: &[ItemEvent],
     error_ms: u64,
 ) -> Vec<TimedCall<ModelStep<'e>>> {
-    // A client gives up only at the end of its work on a pair. Calls that return after such a call
-    // began cannot be judged, but may have taken effect before it.
+    // A client leaves an outcome unknown only at the end of its work on a pair of accounts. Calls
+    // that return after such a call began cannot be judged, but may have taken effect before it.
     let unknown = own.iter().filter(|(_, event)| event.answer.is_none());
     let end = unknown.map(|(_, event)| event.invoked).min().unwrap_or(u64::MAX);
     let timed = |id, invoked, returned: Option<u64>, call| TimedCall {
@@ -153,18 +155,18 @@ enum ModelStep<'e> {
         from: u64,
         to: u64,
     },
-    /// A take whose answer was lost. A purge has deleted the taken value, so no retry gets it.
-    LostTake(Place),
+    /// A TakeItem whose answer was lost. A purge has deleted the taken value, so no retry gets it.
+    LostTake(ItemAddress),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct AccountPairState {
-    items: BTreeMap<Place, ItemView>,
+    items: BTreeMap<ItemAddress, ItemView>,
     /// The survivor's items that go back if the merge is undone.
-    moved: BTreeSet<Place>,
+    moved: BTreeSet<ItemAddress>,
     /// Why the items of each account cannot be used.
     closed: [Option<&'static str>; 3],
-    /// The last etag that each side has assigned. Etags only grow.
+    /// The last etag that each account, and the realm, has assigned. Etags only grow.
     etags: [u64; 3],
     /// Whether the survivor got a unique key of an item that the merge set aside. That is only
     /// possible once the merge can no longer be undone.
@@ -234,7 +236,7 @@ impl AccountPairState {
     /// The reason for which a call must be refused, if any. `guess` answers what the model cannot
     /// know: whether a moved item has the expected etag, and whether a merge is final.
     fn expected_refusal(&self, call: &ItemCall, guess: bool) -> Option<&'static str> {
-        let unmet = |(place, expected): &(Place, Precondition)| match (*expected, self.items.get(place)) {
+        let unmet = |(place, expected): &(ItemAddress, Precondition)| match (*expected, self.items.get(place)) {
             (Precondition::Exists(false), Some(_)) => Some("ITEM_EXISTS"),
             (Precondition::Exists(true) | Precondition::Etag(_), None) => Some("ITEM_NOT_FOUND"),
             (Precondition::Etag(etag), Some(item)) if !item.etag.map_or(guess, |own| own == etag) => {
@@ -242,7 +244,7 @@ impl AccountPairState {
             }
             _ => None,
         };
-        let taken = |place: Place| {
+        let taken = |place: ItemAddress| {
             let keeps_it =
                 || self.closed[place.in_other_account().0].is_none_or(|why| why == MERGED_REASON && !guess);
             (place.1.is_unique() && keeps_it() && self.items.contains_key(&place.in_other_account()))
@@ -267,7 +269,7 @@ impl AccountPairState {
                     .map(|_| "ITEM_VALUE_MISMATCH"),
             }),
             ItemCall::Transfer(from, amount, _) => {
-                let lacks = self.counter(Place(*from, Collection::Credit, 0)) < Some(CREDIT_MIN + amount);
+                let lacks = self.counter(ItemAddress(*from, Collection::Credit, 0)) < Some(CREDIT_MIN + amount);
                 self.closed[*from]
                     .or(self.closed[1 - from])
                     .or(lacks.then_some("COUNTER_OUT_OF_BOUNDS"))
@@ -293,12 +295,12 @@ impl AccountPairState {
         else {
             return None;
         };
-        let is_found = |place: &Place| self.closed[place.0].is_none() && self.items.contains_key(place);
+        let is_found = |place: &ItemAddress| self.closed[place.0].is_none() && self.items.contains_key(place);
         *place = [*place, place.in_other_account()].into_iter().find(is_found)?;
         Some(call)
     }
 
-    fn increment(&mut self, place: Place, delta: i64, ttl_ms: Option<u64>, new: &ItemView) -> Option<()> {
+    fn increment(&mut self, place: ItemAddress, delta: i64, ttl_ms: Option<u64>, new: &ItemView) -> Option<()> {
         require(new.value.parse() == Ok(self.counter(place)? + delta))?;
         self.advance_etag(place.0, new.etag?)?;
         require(match self.insert(place, new.clone()) {
@@ -307,7 +309,7 @@ impl AccountPairState {
         })
     }
 
-    fn insert(&mut self, place: Place, item: ItemView) -> Option<ItemView> {
+    fn insert(&mut self, place: ItemAddress, item: ItemView) -> Option<ItemView> {
         if place.1.is_unique()
             && self.closed[1] == Some(MERGED_REASON)
             && self.items.contains_key(&place.in_other_account())
@@ -318,7 +320,7 @@ impl AccountPairState {
         self.items.insert(place, item)
     }
 
-    fn counter(&self, place: Place) -> Option<i64> {
+    fn counter(&self, place: ItemAddress) -> Option<i64> {
         self.items
             .get(&place)
             .map_or(Some(0), |item| item.value.parse().ok())
@@ -380,21 +382,21 @@ impl AccountPairState {
     }
 
     /// Whether a read of `places` finds exactly these items, in this order.
-    fn check_read(&self, places: &[Place], found: &[(Place, ItemView)]) -> Option<()> {
+    fn check_read(&self, places: &[ItemAddress], found: &[(ItemAddress, ItemView)]) -> Option<()> {
         let open = places.iter().filter(|place| self.closed[place.0].is_none());
         let own: Vec<_> = open.filter_map(|place| self.items.get_key_value(place)).collect();
-        let is_same = |((place, item), (at, seen)): (&(&Place, &ItemView), &(Place, ItemView))| {
+        let is_same = |((place, item), (at, seen)): (&(&ItemAddress, &ItemView), &(ItemAddress, ItemView))| {
             (*place, &item.value, item.expire_ms) == (at, &seen.value, seen.expire_ms)
                 && item.etag.zip(seen.etag).is_none_or(|(own, seen)| own == seen)
         };
         require(own.len() == found.len() && own.iter().zip(found).all(is_same))
     }
 
-    fn advance_etag(&mut self, side: Side, etag: u64) -> Option<()> {
+    fn advance_etag(&mut self, side: AccountIndex, etag: u64) -> Option<()> {
         require(std::mem::replace(&mut self.etags[side], etag) < etag)
     }
 
-    fn write_items(&mut self, values: &[(Place, Option<String>)], etag: Option<u64>, expire_ms: Option<u64>) {
+    fn write_items(&mut self, values: &[(ItemAddress, Option<String>)], etag: Option<u64>, expire_ms: Option<u64>) {
         for (place, value) in values {
             match value.clone() {
                 Some(value) => self.insert(
@@ -414,7 +416,7 @@ impl AccountPairState {
         self.closed[1] = Some(MERGED_REASON);
         self.items
             .retain(|place, _| (place.0, place.1) != (1, Collection::Brief));
-        let moves = |place: &Place| matches!(place, Place(1, Collection::Moved | Collection::Unique, _));
+        let moves = |place: &ItemAddress| matches!(place, ItemAddress(1, Collection::Moved | Collection::Unique, _));
         for place in self.items.keys().copied().filter(moves).collect::<Vec<_>>() {
             let arrived = self.move_item(place);
             self.moved.extend(arrived);
@@ -423,7 +425,7 @@ impl AccountPairState {
 
     /// Moves an item to the other account, unless that has one with its key. Returns the item's new
     /// address.
-    fn move_item(&mut self, from: Place) -> Option<Place> {
+    fn move_item(&mut self, from: ItemAddress) -> Option<ItemAddress> {
         let to = from.in_other_account();
         require(!self.items.contains_key(&to))?;
         let item = self.items.remove(&from)?;
@@ -437,8 +439,8 @@ mod tests {
     use super::*;
 
     type AnsweredCall = (ItemCall, ItemAnswer);
-    const SURVIVOR_ITEM: Place = Place(0, Collection::Moved, 0);
-    const MERGED_ITEM: Place = Place(1, Collection::Moved, 0);
+    const SURVIVOR_ITEM: ItemAddress = ItemAddress(0, Collection::Moved, 0);
+    const MERGED_ITEM: ItemAddress = ItemAddress(1, Collection::Moved, 0);
 
     /// Whether the judge accepts these calls. They begin at 0, 100, 200 ms and so on.
     fn judge_accepts(calls: &[AnsweredCall]) -> bool {
@@ -455,8 +457,8 @@ mod tests {
     }
 
     /// A put that expires only if it is the first call.
-    fn put(place: Place, etag: u64, ttl_ms: Option<u64>) -> AnsweredCall {
-        let writes = Writes {
+    fn put(place: ItemAddress, etag: u64, ttl_ms: Option<u64>) -> AnsweredCall {
+        let writes = ConditionalWrites {
             conditions: Vec::new(),
             values: vec![(place, Some("v".into()))],
             ttl_ms,
@@ -464,7 +466,7 @@ mod tests {
         (ItemCall::Put(writes), ItemAnswer::Written(etag, ttl_ms))
     }
 
-    fn item_answer(place: Place, expire_ms: Option<u64>) -> ItemAnswer {
+    fn item_answer(place: ItemAddress, expire_ms: Option<u64>) -> ItemAnswer {
         ItemAnswer::Items(vec![(
             place,
             ItemView {
@@ -475,7 +477,7 @@ mod tests {
         )])
     }
 
-    fn read(place: Place, answer: ItemAnswer) -> AnsweredCall {
+    fn read(place: ItemAddress, answer: ItemAnswer) -> AnsweredCall {
         (ItemCall::Read(None, vec![place]), answer)
     }
 

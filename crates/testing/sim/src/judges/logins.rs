@@ -65,14 +65,14 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
 }
 
 /// A description of the violation, and the other event that conflicts with this one.
-type Conflict<'e> = Option<(&'static str, &'e LoginEvent)>;
+type ViolationWithCause<'e> = Option<(&'static str, &'e LoginEvent)>;
 
 /// Checks the use of a secret against its other uses, and adds it to `others`.
 fn check_reuse<'e>(
     event: &'e LoginEvent,
     mark: u64,
     others: &mut Vec<(&'e LoginEvent, u64)>,
-) -> Conflict<'e> {
+) -> ViolationWithCause<'e> {
     let excludes = |(other, other_mark): &&(&LoginEvent, u64)| match other_mark.cmp(&mark) {
         std::cmp::Ordering::Equal => true,
         std::cmp::Ordering::Greater => other.returned < event.invoked,
@@ -89,7 +89,7 @@ fn check_code_ended<'e>(
     code: &str,
     purpose: &str,
     others: &[&'e LoginEvent],
-) -> Conflict<'e> {
+) -> ViolationWithCause<'e> {
     let creates = |fact: &LoginFact| matches!(fact, LoginFact::CodeCreated { code: made } if made == code);
     let created = others.iter().find(|other| creates(&other.fact))?;
     let ends = |fact: &LoginFact| match fact {
@@ -112,7 +112,7 @@ fn check_restrictions_kept<'e>(
     event: &LoginEvent,
     seen: &RestrictionEnds,
     others: &[&'e LoginEvent],
-) -> Conflict<'e> {
+) -> ViolationWithCause<'e> {
     let is_longer = |fact: &LoginFact| match fact {
         LoginFact::Restricted(set) => set.iter().any(|(code, end)| seen.get(code) < Some(end)),
         _ => false,

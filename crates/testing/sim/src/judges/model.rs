@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::evidence::{Observed, RequestOutcome};
+use super::evidence::{ObservedState, RequestOutcome};
 use crate::history::{
     AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, restricts,
 };
@@ -85,12 +85,12 @@ impl Account {
     }
 
     /// Whether a read of this state may return this answer.
-    pub(crate) fn may_read_as(&self, seen: &Observed<'_>) -> bool {
+    pub(crate) fn allows_read_result(&self, seen: &ObservedState<'_>) -> bool {
         match (self, seen) {
-            (Account::Present(present), Observed::View(view)) => present.matches_view(view),
-            (Account::Absent, Observed::NotFound | Observed::Gone) => true,
-            (Account::Purged, Observed::Purged | Observed::Gone) => true,
-            (Account::Purged, Observed::View(view)) => view.state == State::Deleted,
+            (Account::Present(present), ObservedState::View(view)) => present.matches_view(view),
+            (Account::Absent, ObservedState::NotFound | ObservedState::Gone) => true,
+            (Account::Purged, ObservedState::Purged | ObservedState::Gone) => true,
+            (Account::Purged, ObservedState::View(view)) => view.state == State::Deleted,
             _ => false,
         }
     }
@@ -302,7 +302,7 @@ pub(crate) fn state_after(state: &Account, input: &Input, fate: &RequestOutcome<
                 Evaluation::No(_) => return None,
             };
             let told = action.is_none_or(|action| action == done);
-            let shown = view.is_none_or(|view| next.may_read_as(&Observed::View(view)));
+            let shown = view.is_none_or(|view| next.allows_read_result(&ObservedState::View(view)));
             // The revision of a tombstone is unknown.
             let reached = next.revision().is_none_or(|reached| reached == *revision);
             (told && shown && reached).then_some(next)
@@ -350,7 +350,8 @@ pub(crate) fn may_refuse(state: &Account, input: &Input, verdict: &Evaluation, r
             let remove = match input {
                 Input::ChangeIdentifiers { remove, .. } => remove,
                 Input::Lose { identifier, .. } => return !state.has_identifier(identifier),
-                // The identifier was not in quarantine.
+                // Releasing an identifier fails if it is not in quarantine. The model does not
+                // track quarantines, so it allows this refusal.
                 Input::Touch { .. } => return true,
                 _ => return false,
             };

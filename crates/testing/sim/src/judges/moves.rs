@@ -8,7 +8,7 @@ use crate::history::{AccountView, History, Input, Output};
 
 /// Account `a` has an identifier, and loses it to account `b` because of this change. Then `a` is
 /// read.
-fn history_with_loss(lose: Input, seen: Output) -> History {
+fn history_with_lost_identifier(lose: Input, seen: Output) -> History {
     let mut history = History::default();
     let before = with_update_time(view("a", 1, "f1", &["x"]), 1_000);
     history.ok_at((0, 10), 5, create("a", "f1", &["x"]), changed(before));
@@ -31,12 +31,12 @@ fn history_with_move(seen: AccountView) -> History {
         account: "a".into(),
         identifier: "x".into(),
     };
-    history_with_loss(lose, Output::Account(seen))
+    history_with_lost_identifier(lose, Output::Account(seen))
 }
 
 fn history_with_merge(seen: Output) -> History {
     let vanish = Input::Vanish { account: "a".into() };
-    history_with_loss(vanish, seen)
+    history_with_lost_identifier(vanish, seen)
 }
 
 fn with_update_time(view: AccountView, update_time_ms: u64) -> AccountView {

@@ -25,13 +25,13 @@ mod owners;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
-use super::evidence::{Evidence, NEVER, Observation, Observed, RequestOutcome};
+use super::evidence::{Evidence, NEVER, Observation, ObservedState, RequestOutcome};
 use super::model::{self, Account, Present};
 use crate::history::{Consistency, History, Input, Operation, Outcome};
 
 const JUDGE: &str = "order";
 
-/// Checks all positions.
+/// Checks the log positions in all answers.
 pub fn judge(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
@@ -78,7 +78,7 @@ fn check_import_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     }
 }
 
-/// Positions must grow with time.
+/// The log positions in answers must agree with the real-time order of the operations.
 fn check_real_time(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let operations = &evidence.history.operations;
     let mut answers: Vec<(u64, u64, u64)> = operations
@@ -133,8 +133,8 @@ enum ReplayStep<'h> {
 fn replay(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let mut steps: Vec<(u64, u64, ReplayStep<'_>)> = Vec::new();
     for (account, track) in &evidence.tracks {
-        // A change comes at the position of the account's next change at the latest. One entry may
-        // have both.
+        // The log position of a change is at most that of the account's next change. The two may be
+        // equal, because one log entry can contain both.
         let mut latest = NEVER;
         for (revision, at) in track.makers.iter().rev() {
             let told = match evidence.requests[*at].fate {
@@ -215,7 +215,7 @@ impl<'h> ReplayState<'_, 'h> {
         }
     }
 
-    fn calls_that_created(&self, account: &str, revision: u64) -> Vec<u64> {
+    fn calls_that_created_revision(&self, account: &str, revision: u64) -> Vec<u64> {
         let at = self
             .evidence
             .tracks
@@ -270,7 +270,7 @@ impl<'h> ReplayState<'_, 'h> {
 
     fn check_observation(&mut self, observed: &Observation<'h>, position: u64) {
         let account = observed.account;
-        if let Observed::View(view) = observed.seen {
+        if let ObservedState::View(view) = observed.seen {
             let behind = self
                 .account(account)
                 .revision()
@@ -279,7 +279,7 @@ impl<'h> ReplayState<'_, 'h> {
                 self.replay_to_revision(account, view.revision, position);
             }
         }
-        if let Observed::View(view) = observed.seen
+        if let ObservedState::View(view) = observed.seen
             && self.account(account).revision() == Some(view.revision)
             && self.uncertain.remove(account)
             && let Some(present) = Present::of(view)
@@ -288,7 +288,7 @@ impl<'h> ReplayState<'_, 'h> {
         }
         let now = self.account(account);
         let pending = matches!(&now, Account::Present(present) if present.pending);
-        if matches!(observed.seen, Observed::Gone | Observed::Purged) && !now.may_read_as(&observed.seen) {
+        if matches!(observed.seen, ObservedState::Gone | ObservedState::Purged) && !now.allows_read_result(&observed.seen) {
             let deletes = |at: &usize| {
                 let request = &self.evidence.requests[*at];
                 request.input.deletes() && request.may_have_effect() && request.invoked < observed.returned()
@@ -299,10 +299,10 @@ impl<'h> ReplayState<'_, 'h> {
                 return;
             }
         }
-        if !now.may_read_as(&observed.seen) {
+        if !now.allows_read_result(&observed.seen) {
             let by = now
                 .revision()
-                .map(|revision| self.calls_that_created(account, revision))
+                .map(|revision| self.calls_that_created_revision(account, revision))
                 .unwrap_or_default();
             let message = format!(
                 "at position {position}, account {account} is {now:?}, but an answer from that position shows {:?}",
@@ -495,7 +495,7 @@ mod tests {
                 };
                 let own = matches!(&proof.outcome, Outcome::Ok { output, .. } if is_own(output));
                 let known = since < last.by.invoked && log_position(proof).is_some() && own;
-                let shown = known && matches!(last.seen, Observed::View(_));
+                let shown = known && matches!(last.seen, ObservedState::View(_));
                 let get = matches!(last.by.input, Input::Get { .. });
                 (shown && get).then_some((account.to_string(), last.by.id, first))
             });

@@ -94,10 +94,11 @@ pub struct Person {
     due_ms: [u64; 2],
     has_withdrawn: bool,
     destroyed_keys: BTreeSet<Possession>,
-    /// Keys that a merge may have destroyed, so that a restore need not bring them back.
+    /// Purpose keys that an account merge may have destroyed, so that a restore need not bring them
+    /// back.
     doubted_keys: BTreeSet<Possession>,
-    /// After a restore, it is unknown whether a merge or a hold is in effect. The next read
-    /// decides.
+    /// Whether a restore has left it unknown if the accounts are merged. The next read decides.
+    /// `is_hold_open` says the same about each legal hold.
     is_merge_open: bool,
     is_hold_open: [bool; 2],
     /// How many restores went back to a time before a merge, or before a merge was undone.
@@ -120,21 +121,21 @@ impl Person {
         }
     }
 
-    /// The side of the survivor if the accounts are merged, and otherwise `side`.
-    pub fn effective_side(&self, side: usize) -> usize {
+    /// The index of the surviving account if the accounts are merged, and otherwise `side`.
+    pub fn side_after_merge(&self, side: usize) -> usize {
         if self.is_merged { FIRST } else { side }
     }
 
-    /// The stage of an account, or of its survivor.
+    /// The erasure stage of an account, or that of the survivor if the account is merged.
     pub fn stage(&self, side: usize) -> ErasureStage {
-        self.accounts[self.effective_side(side)].stage
+        self.accounts[self.side_after_merge(side)].stage
     }
 
     /// The possessions of an account, including those of an account that was merged into it.
     pub fn possessions(&self, side: usize) -> BTreeSet<Possession> {
         let parts = [FIRST, SECOND]
             .into_iter()
-            .filter(|part| self.effective_side(*part) == side);
+            .filter(|part| self.side_after_merge(*part) == side);
         parts
             .flat_map(|part| self.accounts[part].things.clone())
             .collect()
@@ -142,7 +143,7 @@ impl Person {
 
     /// Whether the cluster still has to purge one of the accounts by itself.
     pub fn awaits_purge(&self) -> bool {
-        let holders = [FIRST, SECOND].map(|side| &self.accounts[self.effective_side(side)]);
+        let holders = [FIRST, SECOND].map(|side| &self.accounts[self.side_after_merge(side)]);
         holders
             .iter()
             .any(|one| one.stage == ErasureStage::Pending && !one.is_held)
@@ -186,7 +187,8 @@ impl Person {
         }
     }
 
-    /// In a merge, a withdrawal of one account may also end the key of the other.
+    /// If consent was withdrawn, stops expecting any purpose key: while the accounts are merged, a
+    /// withdrawal for one account may also destroy the key of the other.
     fn mark_keys_uncertain(&mut self) {
         if self.has_withdrawn {
             let all = self.accounts.iter().flat_map(|account| &account.things);
@@ -209,8 +211,8 @@ impl Person {
         self.must_be_separate = was_separated && !self.is_second_open;
         for side in [FIRST, SECOND] {
             let (earlier, later) = (
-                &then.accounts[then.effective_side(side)],
-                &end.accounts[end.effective_side(side)],
+                &then.accounts[then.side_after_merge(side)],
+                &end.accounts[end.side_after_merge(side)],
             );
             self.accounts[side] = Account {
                 stage: if earlier.stage == ErasureStage::Gone {
@@ -221,10 +223,11 @@ impl Person {
                 is_held: later.is_held,
                 things: &then.accounts[side].things - &(&end.destroyed_keys | &end.doubted_keys),
             };
-            self.due_ms[side] = end.due_ms[end.effective_side(side)];
+            self.due_ms[side] = end.due_ms[end.side_after_merge(side)];
             self.is_hold_open[side] = self.is_second_open || (self.is_merge_open && !later.is_held);
         }
-        // A withdrawal also covers an account that only another cluster has merged in.
+        // A withdrawal of consent also covers the second account if the merge happened only in
+        // another cluster.
         if then.is_merged || self.is_second_open {
             self.mark_keys_uncertain();
         }
@@ -250,14 +253,14 @@ impl Person {
         }
         // After a restore, each account must be at its own expected stage, whether it is merged or
         // not.
-        let expected = [FIRST, SECOND].map(|side| if is_open { side } else { self.effective_side(side) });
+        let expected = [FIRST, SECOND].map(|side| if is_open { side } else { self.side_after_merge(side) });
         self.is_merged = is_merged;
         if std::mem::take(&mut self.is_second_open) && self.accounts[SECOND].stage != ErasureStage::Gone {
-            self.accounts[SECOND].stage = read[self.effective_side(SECOND)].stage;
+            self.accounts[SECOND].stage = read[self.side_after_merge(SECOND)].stage;
             self.due_ms[SECOND] = 0;
         }
         for side in [FIRST, SECOND] {
-            let found = &read[self.effective_side(side)];
+            let found = &read[self.side_after_merge(side)];
             let judged = self.judge_stage(expected[side], found, now_ms);
             self.accounts[side].stage = found.stage;
             let judged = judged.and_then(|()| self.judge_possessions(side, &read[side]));

@@ -29,7 +29,7 @@ mod cycles;
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use super::evidence::{AccountHistory, Evidence, NEVER, Observed};
+use super::evidence::{AccountHistory, Evidence, NEVER, ObservedState};
 use crate::history::{Consistency, History, Input, Outcome, Output};
 
 const JUDGE: &str = "serializability";
@@ -45,7 +45,7 @@ pub fn judge(history: &History) -> Verdict {
         checked: graph.nodes.len() as u64,
         ..Verdict::default()
     };
-    for component in graph.strong_components() {
+    for component in graph.strongly_connected_components() {
         let cycle = graph.shortest_cycle(&component);
         let steps: Vec<String> = cycle
             .iter()
@@ -156,12 +156,12 @@ impl Graph {
                     continue;
                 };
                 let seen = match observed.seen {
-                    Observed::View(view) => view.revision,
-                    Observed::NotFound => 0,
-                    Observed::Gone if !purgeable => 0,
-                    Observed::Gone => continue,
+                    ObservedState::View(view) => view.revision,
+                    ObservedState::NotFound => 0,
+                    ObservedState::Gone if !purgeable => 0,
+                    ObservedState::Gone => continue,
                     // A purge comes after every change.
-                    Observed::Purged => NEVER,
+                    ObservedState::Purged => NEVER,
                 };
                 let next = makers.partition_point(|(revision, _)| *revision <= seen);
                 if let Some((revision, maker)) = next.checked_sub(1).map(|at| makers[at]) {

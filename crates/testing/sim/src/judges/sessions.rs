@@ -22,7 +22,7 @@ pub(crate) mod devices;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
-use crate::history::{EndScope, SessionEvent, SessionFact, Ticket};
+use crate::history::{EndScope, SessionEvent, SessionFact, SessionOrStamp};
 
 const JUDGE: &str = "sessions";
 
@@ -88,9 +88,9 @@ pub fn rewind_events(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
     }));
 }
 
-/// The events that show the ticket as valid.
+/// The events that show the session or stamp as valid.
 fn valid_observations<'e>(
-    ticket: &Ticket,
+    ticket: &SessionOrStamp,
     all: &[&'e SessionEvent],
 ) -> impl Iterator<Item = &'e SessionEvent> {
     all.iter().copied().filter(move |event| match &event.fact {
@@ -99,11 +99,11 @@ fn valid_observations<'e>(
     })
 }
 
-/// Finds an event that has certainly ended the ticket, or a ticket that it was made from, before
-/// `event`.
+/// Finds an event before `event` that has certainly ended the session or stamp, or one that it was
+/// created from.
 fn find_earlier_end<'e>(
     event: &SessionEvent,
-    ticket: &'e Ticket,
+    ticket: &'e SessionOrStamp,
     all: &[&'e SessionEvent],
 ) -> Option<&'e SessionEvent> {
     let mut line = vec![ticket];
@@ -136,11 +136,11 @@ fn find_earlier_end<'e>(
     }
 }
 
-/// The last event before `event` that shows the ticket as valid. `None` if another event may have
-/// ended the ticket since.
+/// The last event before `event` that shows the session or stamp as valid. `None` if another event
+/// may have ended it since.
 fn last_valid_observation<'e>(
     event: &SessionEvent,
-    ticket: &Ticket,
+    ticket: &SessionOrStamp,
     all: &[&'e SessionEvent],
 ) -> Option<&'e SessionEvent> {
     let before = valid_observations(ticket, all).filter(|sight| sight.returned < event.invoked);
@@ -163,12 +163,12 @@ mod tests {
     use super::SessionFact::{Invalid, Valid};
     use super::*;
 
-    fn stamp() -> Ticket {
-        Ticket::Stamp("s".into())
+    fn stamp() -> SessionOrStamp {
+        SessionOrStamp::Stamp("s".into())
     }
 
-    fn session(key: &str) -> Ticket {
-        Ticket::Session(key.into())
+    fn session(key: &str) -> SessionOrStamp {
+        SessionOrStamp::Session(key.into())
     }
 
     fn event(account: &str, (invoked, returned): (u64, u64), fact: SessionFact) -> SessionEvent {
@@ -180,7 +180,7 @@ mod tests {
         }
     }
 
-    fn created(time: (u64, u64), key: &str, from: Ticket) -> SessionEvent {
+    fn created(time: (u64, u64), key: &str, from: SessionOrStamp) -> SessionEvent {
         let session = session(key);
         event("a", time, SessionFact::Created { session, from })
     }
@@ -195,13 +195,13 @@ mod tests {
     }
 
     /// A stamp is read until time 1, and gives the session `k` until time 5. Then `more` happens.
-    fn after_login(more: &[SessionEvent]) -> Vec<SessionEvent> {
+    fn events_after_login(more: &[SessionEvent]) -> Vec<SessionEvent> {
         let login = [event("a", (0, 1), Valid(stamp())), created((2, 5), "k", stamp())];
         [&login, more].concat()
     }
 
-    /// Whether a read at time 20 may find the ticket, and whether it may miss it.
-    fn allowed_reads(events: &[SessionEvent], ticket: &Ticket) -> [bool; 2] {
+    /// Whether a read at time 20 may find the session or stamp, and whether it may miss it.
+    fn may_find_and_may_miss(events: &[SessionEvent], ticket: &SessionOrStamp) -> [bool; 2] {
         [Valid(ticket.clone()), Invalid(ticket.clone())].map(|fact| {
             let events = [events, &[event("a", (20, 21), fact)]].concat();
             judge(&events).violations.is_empty()
@@ -216,7 +216,7 @@ mod tests {
     fn a_ticket_ends_with_its_account_or_realm_and_with_nothing_else() {
         for ticket in [stamp(), session("k")] {
             let after =
-                |account, time| allowed_reads(&after_login(&[ended(account, time, EndScope::All)]), &ticket);
+                |account, time| may_find_and_may_miss(&events_after_login(&[ended(account, time, EndScope::All)]), &ticket);
             assert_eq!(after("a", (6, 7)), MUST_BE_ENDED);
             assert_eq!(after("", (6, 7)), MUST_BE_ENDED);
             assert_eq!(after("b", (6, 7)), MUST_BE_VALID);
@@ -228,31 +228,31 @@ mod tests {
 
     #[test]
     fn a_logout_ends_one_session_and_a_change_can_keep_one() {
-        let logout = after_login(&[ended("a", (6, 7), EndScope::Only(session("k")))]);
-        assert_eq!(allowed_reads(&logout, &session("k")), MUST_BE_ENDED);
-        assert_eq!(allowed_reads(&logout, &stamp()), MUST_BE_VALID);
-        let change = after_login(&[
+        let logout = events_after_login(&[ended("a", (6, 7), EndScope::Only(session("k")))]);
+        assert_eq!(may_find_and_may_miss(&logout, &session("k")), MUST_BE_ENDED);
+        assert_eq!(may_find_and_may_miss(&logout, &stamp()), MUST_BE_VALID);
+        let change = events_after_login(&[
             ended("a", (6, 7), EndScope::AllBut(session("k"))),
             ended("a", (8, 9), EndScope::Only(session("k"))),
             created((8, 9), "rotated", session("k")),
         ]);
-        assert_eq!(allowed_reads(&change[..3], &session("k")), MUST_BE_VALID);
-        assert_eq!(allowed_reads(&change, &session("rotated")), MUST_BE_VALID);
-        assert_eq!(allowed_reads(&change, &stamp()), MUST_BE_ENDED);
+        assert_eq!(may_find_and_may_miss(&change[..3], &session("k")), MUST_BE_VALID);
+        assert_eq!(may_find_and_may_miss(&change, &session("rotated")), MUST_BE_VALID);
+        assert_eq!(may_find_and_may_miss(&change, &stamp()), MUST_BE_ENDED);
     }
 
     #[test]
     fn nothing_brings_a_ticket_back() {
-        let late = after_login(&[
+        let late = events_after_login(&[
             ended("a", (6, 7), EndScope::All),
             created((8, 9), "late", stamp()),
         ]);
         assert_eq!(judge(&late).violations.len(), 1);
-        let missed = after_login(&[
+        let missed = events_after_login(&[
             ended("a", (6, u64::MAX), EndScope::All),
             event("a", (8, 9), Invalid(session("k"))),
         ]);
-        assert_eq!(allowed_reads(&missed, &session("k")), MUST_BE_ENDED);
+        assert_eq!(may_find_and_may_miss(&missed, &session("k")), MUST_BE_ENDED);
     }
 
     #[test]
@@ -261,9 +261,9 @@ mod tests {
             (EndScope::Only(session("k")), MUST_BE_VALID),
             (EndScope::All, MAY_BE_EITHER),
         ] {
-            let mut events = after_login(&[ended("a", (7, 8), ends)]);
+            let mut events = events_after_login(&[ended("a", (7, 8), ends)]);
             rewind_events(&mut events, 6, 10);
-            assert_eq!(allowed_reads(&events, &session("k")), expected);
+            assert_eq!(may_find_and_may_miss(&events, &session("k")), expected);
         }
     }
 }

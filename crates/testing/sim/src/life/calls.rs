@@ -61,7 +61,7 @@ macro_rules! change {
 }
 pub(super) use change;
 
-type Attempt<'a, T> = LocalBoxFuture<'a, Result<T, ClientError>>;
+type AttemptFuture<'a, T> = LocalBoxFuture<'a, Result<T, ClientError>>;
 
 /// The name of an account's collection.
 pub(super) fn collection_name(id: &str) -> String {
@@ -77,7 +77,7 @@ impl LifeContext<'_> {
     pub(super) async fn call_with_retries<'a, T>(
         &self,
         method: &str,
-        attempt: &dyn Fn(Client, CallOptions) -> Attempt<'a, T>,
+        attempt: &dyn Fn(Client, CallOptions) -> AttemptFuture<'a, T>,
     ) -> JudgeResult<Option<T>> {
         let give_up = Instant::now() + RECOVERY_TIMEOUT;
         let count = |outcome: &str| {
@@ -151,7 +151,7 @@ impl LifeContext<'_> {
         if self.configuration.workload.sessions {
             config.collections.extend([
                 (sessions::COLLECTION.into(), sessions::collection_rules()),
-                (devices::DEVICES.into(), devices::collection_rules()),
+                (devices::DEVICE_COLLECTION.into(), devices::collection_rules()),
             ]);
         }
         let (rules, mask) = realm_with_config(config, &["purposes", "collections", "deletion_grace"]);

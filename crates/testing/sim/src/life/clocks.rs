@@ -16,14 +16,15 @@ use crate::judges::person::FIRST;
 use crate::workload::convert::duration;
 
 const JUDGE: &str = "true time";
-/// A lifetime that is longer than the chapter, and shorter than any clock jump.
+/// An item lifetime that outlasts the wrong-clocks test, and is shorter than any clock jump.
 const LONG_TTL_MS: u64 = 300_000;
 /// How long a session that was created with wrong clocks lasts after they are corrected.
-const REMAINING_TTL_MS: u64 = 12_000;
+const TTL_AFTER_CORRECTION_MS: u64 = 12_000;
 /// For how long an item may still be read after its expiry.
 const LATE_EXPIRY_MAX: Duration = Duration::from_millis(1_500);
-/// How early an item may expire. A node cannot know how long it was off while its clock is behind,
-/// and the cluster adds that time when the clocks are corrected.
+/// How early an item may expire. While its clock is behind, a node cannot measure how long it was
+/// powered off. The cluster adds that downtime when the clocks are corrected, which brings expiries
+/// forward.
 const EARLY_EXPIRY_MAX: Duration = Duration::from_secs(5);
 /// The longest time for which the cluster certainly ignores a clock jump. Clients run only during
 /// jumps that are this short, because otherwise their purges would be late.
@@ -32,7 +33,7 @@ const IGNORED_JUMP_MS_MAX: u64 = 20_000;
 impl LifeContext<'_> {
     pub(super) async fn skew_all_clocks(&self, by_ms: i64, for_ms: u64, restarts: bool) -> JudgeResult {
         let (counter, request_id) = (format!("count-{}", self.newest_index()), self.request_id());
-        self.put_with_ttl("before", LONG_TTL_MS).await?;
+        self.put_item_with_ttl("before", LONG_TTL_MS).await?;
         self.check_increment_once(&counter, &request_id).await?;
         let who = self.sign_up("clocks-").await?;
         self.send_request(who, FIRST, RequestKind::Delete).await?;
@@ -54,8 +55,8 @@ impl LifeContext<'_> {
             .for_each(|id| self.cluster.release(*id));
         self.count_fault("wrong clocks");
 
-        let (began, ttl_ms) = (Instant::now(), for_ms + REMAINING_TTL_MS);
-        self.put_with_ttl("during", ttl_ms).await?;
+        let (began, ttl_ms) = (Instant::now(), for_ms + TTL_AFTER_CORRECTION_MS);
+        self.put_item_with_ttl("during", ttl_ms).await?;
         let (ttl, answered) = (Duration::from_millis(ttl_ms), Instant::now());
         let slider = match self.configuration.workload.sessions {
             true => Some(Box::pin(self.create_sliding_session()).await?),
@@ -95,7 +96,7 @@ impl LifeContext<'_> {
         self.check_increment_once(&counter, &request_id).await
     }
 
-    async fn put_with_ttl(&self, key: &str, ttl_ms: u64) -> JudgeResult {
+    async fn put_item_with_ttl(&self, key: &str, ttl_ms: u64) -> JudgeResult {
         change!(
             self,
             put_item,

@@ -24,7 +24,7 @@ fn email(id: &str) -> String {
 
 impl LifeContext<'_> {
     /// Creates an unused code, which a restore of the next checkpoint must invalidate.
-    pub(super) async fn mail_a_code(&self) -> JudgeResult {
+    pub(super) async fn create_unused_login_code(&self) -> JudgeResult {
         if self.configuration.workload.sessions {
             let id = Box::pin(self.sign_up_by_mail()).await?;
             Box::pin(self.set_first_password(&id)).await?;
@@ -35,7 +35,7 @@ impl LifeContext<'_> {
     }
 
     /// Tries all earlier codes on the new cluster, and then a new one.
-    pub(super) async fn judge_codes(&self) -> JudgeResult {
+    pub(super) async fn judge_login_codes(&self) -> JudgeResult {
         let earlier = self.codes.borrow().clone();
         for mailed in &earlier {
             if Box::pin(self.redeem_code(mailed)).await? {

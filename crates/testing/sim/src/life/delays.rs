@@ -19,15 +19,15 @@ use crate::workload::convert::duration;
 
 const SESSION_KEY: &str = "session";
 const SESSION_TTL_MS: u64 = 1_500;
-/// The outage ends long after the session's expiry, plus the second for which an expired item may
-/// still be read.
+/// How long the outage lasts. It ends long after the test session has expired, even allowing for
+/// the second in which an expired item may still be read.
 const OUTAGE_DURATION: Duration = Duration::from_secs(6);
 /// The delay before a retry. It is short, so that a caller gets the node's first answer after the
 /// outage.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The number of items that the replica misses, 3 MB in total.
-const MISSED_ITEMS: usize = 50;
+const MISSED_ITEM_COUNT: usize = 50;
 const ITEM_BYTES: usize = 60_000;
 /// How long it may take until the first byte is sent: to join, or to connect again.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
@@ -109,7 +109,7 @@ impl LifeContext<'_> {
             }
         };
         limit(Some(kbit_per_s));
-        let of_bytes = Duration::from_millis((MISSED_ITEMS * ITEM_BYTES * 8) as u64 / kbit_per_s);
+        let of_bytes = Duration::from_millis((MISSED_ITEM_COUNT * ITEM_BYTES * 8) as u64 / kbit_per_s);
         let (began, goal) = (Instant::now(), self.newest_index());
         while self.applied_index(replica) < goal {
             if began.elapsed() > of_bytes * 2 + CONNECT_TIME_MAX {
@@ -129,7 +129,7 @@ impl LifeContext<'_> {
         self.count_fault("slow-link");
         // Delete the large items, because later snapshots and backups of them would make the run
         // slow.
-        for key in 0..MISSED_ITEMS {
+        for key in 0..MISSED_ITEM_COUNT {
             call!(
                 self,
                 delete_item,
@@ -143,7 +143,7 @@ impl LifeContext<'_> {
     }
 
     async fn write_large_items(&self) -> JudgeResult {
-        for key in 0..MISSED_ITEMS {
+        for key in 0..MISSED_ITEM_COUNT {
             // Values are encrypted, so even zeros cannot be compressed.
             let value = v1::put_item_request::Value::Data(vec![0; ITEM_BYTES].into());
             change!(

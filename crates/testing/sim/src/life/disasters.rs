@@ -170,7 +170,7 @@ impl LifeContext<'_> {
         }
         Ok(RestoreOptions {
             relatives: self.other_clusters(then.cluster_id),
-            keeps_sessions: self.restore_sessions(then.time)?,
+            keeps_sessions: self.decide_if_restore_keeps_sessions(then.time)?,
             ..restore_options(self.cluster.next_cluster())
         })
     }
@@ -214,7 +214,7 @@ impl LifeContext<'_> {
         self.client.replace(self.cluster.operators_client());
         self.judge_everyone().await?;
         self.reread_sessions().await?;
-        self.judge_codes().await?;
+        self.judge_login_codes().await?;
         let grow = async {
             for _ in 1..self.configuration.nodes {
                 if !faults::add_voter(self.cluster).await {

@@ -29,13 +29,13 @@ use crate::privacy::{REALM, account_name};
 const JUDGE: &str = "fence";
 /// The number of accounts to purge, ban or revoke: enough to keep the old cluster busy until it
 /// sees the fence.
-const TARGET_ACCOUNTS: usize = 45;
+const TARGET_ACCOUNT_COUNT: usize = 45;
 /// The default interval for archiving the log, in seconds. The nodes shut down long before it has
 /// passed.
 const LONG_ARCHIVE_INTERVAL_S: u64 = 60;
 
 /// An account, and the id of its credential.
-type TargetAccount = (String, String);
+type AccountAndCredentialId = (String, String);
 
 impl LifeContext<'_> {
     pub(super) async fn replace_while_serving(&self) -> JudgeResult {
@@ -49,16 +49,16 @@ impl LifeContext<'_> {
         };
         let (engine, done) = futures::try_join!(
             Box::pin(restore),
-            Box::pin(self.purge_ban_revoke(&targets, &is_over))
+            Box::pin(self.purge_ban_or_revoke_each(&targets, &is_over))
         )?;
         self.count_fault("replacement of a living cluster");
-        require_changes(&*engine, &targets, done)?;
-        self.require_fence().await?;
+        require_restored_changes(&*engine, &targets, done)?;
+        self.require_writes_fenced().await?;
         for id in self.cluster.unretired_ids() {
             self.cluster.cut_power(id);
             self.cluster.restart(id);
         }
-        self.require_fence().await?;
+        self.require_writes_fenced().await?;
         self.lift_fence(&options).await
     }
 
@@ -70,7 +70,7 @@ impl LifeContext<'_> {
             self.cluster.restart(*id);
         }
         self.await_convergence().await?;
-        let done = self.purge_ban_revoke(&targets[..6], &Cell::new(false)).await?;
+        let done = self.purge_ban_or_revoke_each(&targets[..6], &Cell::new(false)).await?;
         self.dice.borrow_mut().shuffle(&mut nodes);
         for id in &nodes {
             self.cluster.hold_down(*id);
@@ -81,12 +81,12 @@ impl LifeContext<'_> {
         eventually(JUDGE, "all nodes have stopped", has_stopped).await?;
         let engine = Box::pin(restore_to_engine(&options, &then)).await?;
         self.count_fault("replacement of a stopped cluster");
-        require_changes(&*engine, &targets, done)?;
+        require_restored_changes(&*engine, &targets, done)?;
         for id in &nodes {
             self.set_archive_interval(*id, 1);
             self.cluster.release(*id);
         }
-        self.require_fence().await?;
+        self.require_writes_fenced().await?;
         self.lift_fence(&options).await
     }
 
@@ -100,7 +100,7 @@ impl LifeContext<'_> {
 
     /// Returns the accounts to change, an archived checkpoint that has them, and the options for
     /// its restore.
-    async fn prepare_restore(&self) -> JudgeResult<(Vec<TargetAccount>, Checkpoint, RestoreOptions)> {
+    async fn prepare_restore(&self) -> JudgeResult<(Vec<AccountAndCredentialId>, Checkpoint, RestoreOptions)> {
         let targets = self.create_target_accounts().await?;
         let id = rehashed_account_id(&targets);
         let password = self.create_with_password(&id).await?;
@@ -137,9 +137,9 @@ impl LifeContext<'_> {
         .await
     }
 
-    async fn create_target_accounts(&self) -> JudgeResult<Vec<TargetAccount>> {
+    async fn create_target_accounts(&self) -> JudgeResult<Vec<AccountAndCredentialId>> {
         let (mut targets, first) = (Vec::new(), self.newest_index());
-        for number in 0..TARGET_ACCOUNTS {
+        for number in 0..TARGET_ACCOUNT_COUNT {
             let id = format!("fence-{first}-{number}");
             change!(
                 self,
@@ -150,14 +150,14 @@ impl LifeContext<'_> {
                     account: Some(v1::Account::default())
                 }
             );
-            let credential = self.add_with_etag(&id, "").await?.unwrap_or_default();
+            let credential = self.add_passkey_with_etag(&id, "").await?.unwrap_or_default();
             targets.push((id, credential));
         }
         Ok(targets)
     }
 
     /// Purges, bans and revokes in turn. Returns how many of these were acknowledged.
-    async fn purge_ban_revoke(&self, targets: &[TargetAccount], is_over: &Cell<bool>) -> JudgeResult<usize> {
+    async fn purge_ban_or_revoke_each(&self, targets: &[AccountAndCredentialId], is_over: &Cell<bool>) -> JudgeResult<usize> {
         for (number, (id, credential)) in targets.iter().enumerate() {
             let is_done = match number % 3 {
                 _ if is_over.get() => false,
@@ -181,10 +181,10 @@ impl LifeContext<'_> {
     }
 
     async fn accepts_write(&self) -> JudgeResult<bool> {
-        Ok(self.add_with_etag(PROBE_ACCOUNT, "").await?.is_some())
+        Ok(self.add_passkey_with_etag(PROBE_ACCOUNT, "").await?.is_some())
     }
 
-    async fn require_fence(&self) -> JudgeResult {
+    async fn require_writes_fenced(&self) -> JudgeResult {
         match self.accepts_write().await? {
             true => Err(Violation::new(
                 JUDGE,
@@ -196,7 +196,7 @@ impl LifeContext<'_> {
 }
 
 /// The id of the account whose password gets a new hash after the restored point in time.
-fn rehashed_account_id(targets: &[TargetAccount]) -> String {
+fn rehashed_account_id(targets: &[AccountAndCredentialId]) -> String {
     format!("{}-rehashed", targets.first().map_or("", |(id, _)| id))
 }
 
@@ -218,7 +218,7 @@ async fn restore_to_engine(options: &RestoreOptions, then: &Checkpoint) -> Judge
     }
 }
 
-fn require_changes(engine: &dyn Engine, targets: &[TargetAccount], done: usize) -> JudgeResult {
+fn require_restored_changes(engine: &dyn Engine, targets: &[AccountAndCredentialId], done: usize) -> JudgeResult {
     match find_missing_change(engine, targets, done).map_err(restore_violation)? {
         Some(wrong) => Err(Violation::new(
             JUDGE,
@@ -232,7 +232,7 @@ fn require_changes(engine: &dyn Engine, targets: &[TargetAccount], done: usize) 
 /// accounts, or the rehashed password.
 fn find_missing_change(
     engine: &dyn Engine,
-    targets: &[TargetAccount],
+    targets: &[AccountAndCredentialId],
     done: usize,
 ) -> Result<Option<String>, BoxError> {
     let rows = realm_rows(&engine.view().into())?;

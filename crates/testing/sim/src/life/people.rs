@@ -1,5 +1,5 @@
-//! The requests of the people in a long life. After each request, the person is read back and
-//! judged.
+//! The requests of the simulated users in a long life (a run with restores). After each request,
+//! the user's accounts are read back and compared with the model.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -110,7 +110,7 @@ impl LifeContext<'_> {
     async fn send_random_request(&self, who: usize) -> JudgeResult {
         let person = self.person(who);
         let side = Some(self.random_below(2)).filter(|side| person.stage(*side) != ErasureStage::Gone);
-        let side = person.effective_side(side.unwrap_or(FIRST));
+        let side = person.side_after_merge(side.unwrap_or(FIRST));
         let weights = if person.stage(side) == ErasureStage::Active {
             ACTIVE_WEIGHTS
         } else {

@@ -21,8 +21,8 @@ fn fail_if(has_happened: bool, id: &str, what: &str) -> JudgeResult {
 impl LifeContext<'_> {
     pub(super) async fn repair_during_fault(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
         self.count_fault("repair");
-        // The job's caller stays stopped, because late copies of its requests could take effect
-        // otherwise.
+        // Use a new caller name for each job. A stopped caller is never resumed, because delayed
+        // duplicates of its requests could then take effect.
         let job = format!("job-{}", self.request_id());
         call!(self, stop_caller, StopCallerRequest { caller: job.clone() });
         let repairs = async {
@@ -43,12 +43,12 @@ impl LifeContext<'_> {
 
     async fn check_etag_conditions(&self, who: usize, id: &str) -> JudgeResult {
         let first = self.etag_of(id).await?;
-        let Some(added) = self.add_with_etag(id, &first).await? else {
+        let Some(added) = self.add_passkey_with_etag(id, &first).await? else {
             return fail_if(self.etag_of(id).await? == first, id, "refused its current etag");
         };
         let thing = Possession::Credential(added.clone());
         self.people.borrow_mut()[who].apply(FIRST, Effect::Added(thing.clone()));
-        let is_changed = self.add_with_etag(id, &first).await?.is_some()
+        let is_changed = self.add_passkey_with_etag(id, &first).await?.is_some()
             || self.revoke_with_etag(id, &added, &first).await?
             || self.restrict_with_etag(id, &first).await?
             || self.import_patch(id, "repair", &first).await?;
@@ -73,7 +73,7 @@ impl LifeContext<'_> {
     }
 
     /// Adds a passkey if the account has this etag. Returns the id of the new credential.
-    pub(super) async fn add_with_etag(&self, id: &str, etag: &str) -> JudgeResult<Option<String>> {
+    pub(super) async fn add_passkey_with_etag(&self, id: &str, etag: &str) -> JudgeResult<Option<String>> {
         let new = self.new_passkey();
         let added = change!(
             self,

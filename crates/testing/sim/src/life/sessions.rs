@@ -1,5 +1,5 @@
-//! The sessions of the people in a long life. Two clients use them, concurrently with the other
-//! requests.
+//! The sessions of the simulated users in a long life (a run with restores). Two clients use them,
+//! concurrently with the other requests.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -75,7 +75,7 @@ impl LifeContext<'_> {
     }
 
     /// Decides whether the restore to the point in time `then` keeps sessions, and tells the judge.
-    pub(super) fn restore_sessions(&self, then: u64) -> JudgeResult<bool> {
+    pub(super) fn decide_if_restore_keeps_sessions(&self, then: u64) -> JudgeResult<bool> {
         let keeps = self.configuration.workload.sessions && self.random_below(3) == 0;
         if keeps {
             self.judge_sessions()?;
@@ -92,7 +92,7 @@ impl LifeContext<'_> {
 
     /// Reads the newest sessions again, and checks all session events so far.
     pub(super) async fn reread_sessions(&self) -> JudgeResult {
-        Box::pin(self.session_client(0).reread_newest()).await;
+        Box::pin(self.session_client(0).reread_newest_sessions()).await;
         self.judge_sessions()
     }
 

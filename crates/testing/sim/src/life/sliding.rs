@@ -94,17 +94,18 @@ impl LifeContext<'_> {
         Ok(())
     }
 
-    /// The chapter in which nothing but timeouts and evictions ends a session.
-    pub(super) async fn slide_without_faults(&self) -> JudgeResult {
+    /// Runs the chapter about sliding session expiry, in which only timeouts and evictions end
+    /// sessions.
+    pub(super) async fn run_sliding_chapter(&self) -> JudgeResult {
         let id = format!("devices-{}", self.request_id());
         self.create_with_password(&id).await?;
         let mut service = self.session_client(self.random_below(usize::MAX) as u64);
         let devices = Box::pin(service.use_devices_undisturbed(&id));
-        futures::join!(devices, Box::pin(self.check_retention_of_active())).1?;
+        futures::join!(devices, Box::pin(self.check_retention_skips_active())).1?;
         self.reread_sessions().await
     }
 
-    async fn check_retention_of_active(&self) -> JudgeResult {
+    async fn check_retention_skips_active(&self) -> JudgeResult {
         let (id, began) = (self.create_sliding_session().await?, Instant::now());
         while began.elapsed() < Duration::from_millis(INACTIVE_MS_MIN + 2_000) {
             sleep(POLL_INTERVAL).await;

@@ -8,7 +8,7 @@ use holdfast_storage::engine::{Direction, View};
 use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::Family;
 
-use crate::cluster::{Cluster, machine_of};
+use crate::cluster::{Cluster, machine_id_of_member};
 use crate::config::Node;
 
 /// Identifies an entry, by the first bytes stored for it.
@@ -26,10 +26,10 @@ pub(super) fn has_durable_entry(cluster: &Cluster, node: Node, entry: LogPositio
         let disk = disk.durable();
         match read_log_entries(&*disk, entry.index, entry.index).first() {
             Some((_, found)) => found.term == entry.term,
-            None => durably_applied(&*disk) >= entry.index,
+            None => durably_applied_index(&*disk) >= entry.index,
         }
     };
-    cluster.ids().contains(&machine_of(node)) && cluster.disks(node).into_iter().any(holds)
+    cluster.ids().contains(&machine_id_of_member(node)) && cluster.disks(node).into_iter().any(holds)
 }
 
 /// The shard's log entries on a disk. A key is the shard and the index. A value begins with the
@@ -53,13 +53,13 @@ pub(super) fn read_log_entries(disk: &dyn View, from: u64, to: u64) -> Vec<(u64,
 }
 
 /// The index of the last entry whose effect is durable on the disk, or 0.
-pub(super) fn durably_applied(disk: &dyn View) -> u64 {
-    stored_index(disk, Family::Meta, b'a')
+pub(super) fn durably_applied_index(disk: &dyn View) -> u64 {
+    decode_log_id_index(disk, Family::Meta, b'a')
 }
 
 /// The index up to which the log on the disk is durably purged, or 0.
-pub(super) fn durably_purged(disk: &dyn View) -> u64 {
-    stored_index(disk, Family::RaftMeta, b'p')
+pub(super) fn durably_purged_index(disk: &dyn View) -> u64 {
+    decode_log_id_index(disk, Family::RaftMeta, b'p')
 }
 
 /// Whether a snapshot is replacing the state. After a restart, the node first finishes that
@@ -69,7 +69,7 @@ pub(super) fn is_installing_snapshot(disk: &dyn View) -> bool {
 }
 
 /// The index in a stored log id: format, term, index.
-fn stored_index(disk: &dyn View, family: Family, tag: u8) -> u64 {
+fn decode_log_id_index(disk: &dyn View, family: Family, tag: u8) -> u64 {
     let stored = disk.get(family, &[0, 0, 0, 0, tag]).ok().flatten();
     stored
         .as_ref()

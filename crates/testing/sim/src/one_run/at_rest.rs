@@ -152,7 +152,8 @@ pub(super) fn task_counts() -> BTreeMap<String, usize> {
     let text = Handle::current().metrics().num_tasks_by_node_by_spawn();
     let mut tasks = BTreeMap::new();
     for line in text.lines() {
-        // Lines about nodes end with a brace, and lines about tasks with a number.
+        // In the simulator's task listing, lines about nodes end with a brace, and lines about
+        // tasks end with a count.
         let count = line.trim().trim_end_matches(',').rsplit_once("\": ");
         if let Some((place, Ok(count))) = count.map(|(place, count)| (place, count.parse::<usize>())) {
             *tasks.entry(place.trim_start_matches('"').to_owned()).or_default() += count;

@@ -43,7 +43,7 @@ impl RestoreHost for OperatorMachine {
     }
 }
 
-/// Restore options without a purpose, with all root keys.
+/// The base options for any restore, with all versions of the root key.
 pub(crate) fn restore_options(new: NewCluster) -> RestoreOptions {
     let mut options = RestoreOptions::new(new);
     options.root.keys = Some(keys::all_root_keys());
@@ -102,12 +102,12 @@ pub(crate) fn realm_rows(view: &Arc<dyn View>) -> Result<RowView, BoxError> {
 
 impl PrivacyWorkload {
     pub(super) async fn judge_restores(&self) -> Result<(), String> {
-        self.try_restores()
+        self.run_test_restores()
             .await
             .map_err(|error| format!("a restore has failed: {error}"))
     }
 
-    async fn try_restores(&self) -> Result<(), BoxError> {
+    async fn run_test_restores(&self) -> Result<(), BoxError> {
         let place = Place::open(BACKUP_LOCATION)?;
         // There may be no full backup, because every attempt to make one may have been interrupted.
         let Some(manifest) = place.list().await?.into_iter().find_map(|backup| backup.manifest) else {

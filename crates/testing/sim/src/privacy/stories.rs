@@ -28,7 +28,8 @@ struct Story<'s> {
     until: Instant,
 }
 
-/// Sends a change about the account `$id`, whose reason has its marker. Returns the log index.
+/// Sends a change of the account `$id`. The request's reason contains the account's marker (the
+/// string that disks are searched for). Returns the log index.
 macro_rules! change {
     ($story:ident, $id:expr, $method:ident, $request:ident { $($field:ident: $value:expr),* }) => {{
         let request = v1::$request {
@@ -88,7 +89,7 @@ impl Story<'_> {
             self.record_effect(id, Effect::Merged(true));
         }
         if self.dice.percent(40) {
-            self.record_pending(id, Effect::Withdrew);
+            self.record_unanswered_request(id, Effect::Withdrew);
             Box::pin(self.record_consent(id, v1::ConsentDecision::Withdrawn)).await?;
             self.record_effect(id, Effect::Withdrew);
         }
@@ -106,7 +107,7 @@ impl Story<'_> {
         self.people.notes.lock().moments.extend(&moments);
         let (client, options) = (self.people.cluster.operators_client(), self.people.options());
         if self.dice.percent(60) {
-            self.record_pending(id, Effect::Purged);
+            self.record_unanswered_request(id, Effect::Purged);
             change!(
                 self,
                 id,
@@ -131,7 +132,7 @@ impl Story<'_> {
     }
 
     /// Records that a request about the first account, `id`, may take effect from now on.
-    fn record_pending(&self, id: &str, deed: Effect) {
+    fn record_unanswered_request(&self, id: &str, deed: Effect) {
         if let Some(subject) = self.people.notes.lock().people.get_mut(id) {
             subject.pending = Some(deed);
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::swarm::Swarm;
-use super::{Failure, Totals};
+use super::{ErrorMessage, Totals};
 
 /// The accumulated results of the simulation runs of one commit.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ impl Campaign {
     ///
     /// # Errors
     /// If the file is not a campaign, or belongs to another commit.
-    pub fn open(path: &Path, commit: &str, first_seed: u64) -> Result<Self, Failure> {
+    pub fn open(path: &Path, commit: &str, first_seed: u64) -> Result<Self, ErrorMessage> {
         if !path.exists() {
             return Ok(Campaign {
                 commit: commit.to_owned(),
@@ -56,7 +56,7 @@ impl Campaign {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn save(&self, path: &Path) -> Result<(), Failure> {
+    pub fn save(&self, path: &Path) -> Result<(), ErrorMessage> {
         let text = serde_json::to_string_pretty(self).map_err(|why| why.to_string())?;
         let mut beside = path.as_os_str().to_owned();
         beside.push(".new");

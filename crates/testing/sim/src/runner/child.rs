@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::Failure;
+use super::ErrorMessage;
 use crate::judges::Violation;
 use crate::stopwatch::Stopwatch;
 use crate::summary::Summary;
@@ -66,7 +66,7 @@ pub struct RunOptions<'a> {
 ///
 /// # Errors
 /// If the path of this program is unknown.
-pub fn command(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Command, Failure> {
+pub fn command(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Command, ErrorMessage> {
     let program = std::env::current_exe().map_err(|why| format!("cannot find this program: {why}"))?;
     let mut command = Command::new(program);
     command.arg("run");
@@ -92,7 +92,7 @@ pub fn command(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Command, Fa
 ///
 /// # Errors
 /// If the process cannot be started.
-pub fn run(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Summary, Failure> {
+pub fn run(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Summary, ErrorMessage> {
     let mut child = command(what, how)?
         .arg("--quiet")
         .stdin(Stdio::null())

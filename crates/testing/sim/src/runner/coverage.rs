@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use super::{Failure, Totals};
+use super::{ErrorMessage, Totals};
 
-/// Marks that runs are not expected to reach: the mark, the reason, and where it is tested instead.
+/// Coverage marks that runs are not expected to reach: the mark, the reason, and where it is tested
+/// instead.
 const UNREACHABLE_MARKS: &[(&str, &str, &str)] = &[
     (
         "barrier.index-never-committed",
@@ -130,7 +131,7 @@ const UNREACHABLE_MARKS: &[(&str, &str, &str)] = &[
 ///
 /// # Errors
 /// If the sources cannot be read. The program must run on the machine where it was built.
-pub fn marks() -> Result<BTreeMap<String, String>, Failure> {
+pub fn marks() -> Result<BTreeMap<String, String>, ErrorMessage> {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut found = BTreeMap::new();
     let mut directories = vec![crates.clone()];
@@ -173,7 +174,7 @@ fn marks_in(text: &str) -> impl Iterator<Item = &str> {
 ///
 /// # Errors
 /// If the sources cannot be read.
-pub fn coverage_gaps(totals: &Totals, varieties: &BTreeSet<String>) -> Result<Vec<String>, Failure> {
+pub fn coverage_gaps(totals: &Totals, varieties: &BTreeSet<String>) -> Result<Vec<String>, ErrorMessage> {
     let mut lines: Vec<String> = marks()?
         .into_iter()
         .filter(|(mark, _)| !totals.reached.contains_key(mark))

@@ -4,13 +4,13 @@
 use std::path::Path;
 use std::process::Output;
 
-use super::{Failure, child};
+use super::{ErrorMessage, child};
 
 /// Runs a seed twice and compares the traces byte by byte.
 ///
 /// # Errors
 /// If the traces differ, with the first difference, or if a run cannot be started.
-pub fn check(seed: u64) -> Result<(), Failure> {
+pub fn check(seed: u64) -> Result<(), ErrorMessage> {
     let here = std::env::current_dir().map_err(|why| why.to_string())?;
     let first = run_seed(seed, &here, "one")?;
     let second = run_seed(seed, &std::env::temp_dir(), "another, much longer than the first")?;
@@ -34,7 +34,7 @@ pub fn check(seed: u64) -> Result<(), Failure> {
     ))
 }
 
-fn run_seed(seed: u64, directory: &Path, surroundings: &str) -> Result<Output, Failure> {
+fn run_seed(seed: u64, directory: &Path, surroundings: &str) -> Result<Output, ErrorMessage> {
     child::command(&child::RunSource::Seed(seed), &child::RunOptions::default())?
         .args(["--logs", "info"])
         .current_dir(directory)

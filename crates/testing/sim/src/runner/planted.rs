@@ -2,18 +2,18 @@
 
 use std::fmt::Write as _;
 
-use super::{Failure, child, regressions, swarm};
+use super::{ErrorMessage, child, regressions, swarm};
 use crate::planted::{PLANTED, PlantedBug};
 use crate::summary::Summary;
 
 /// Number of bugs that [`pick_bugs`] chooses, and the most seeds that each may need. A rarer bug
 /// can take longer than all other checks together.
-const PICKED_BUGS: usize = 3;
+const PICKED_BUG_COUNT: usize = 3;
 const PICKED_SEEDS_MAX: u64 = 100;
 
 /// The result for one planted bug.
 #[derive(Debug, Clone)]
-pub struct Detection {
+pub struct PlantedBugResult {
     /// The bug's name.
     pub name: &'static str,
     /// The maximum number of seeds until the bug must be caught.
@@ -32,7 +32,7 @@ pub fn pick_bugs(number: u64) -> Vec<String> {
         .filter(|bug| bug.within <= PICKED_SEEDS_MAX)
         .collect();
     let first = (number % quick.len() as u64) as usize;
-    let picked = quick.iter().cycle().skip(first).take(PICKED_BUGS);
+    let picked = quick.iter().cycle().skip(first).take(PICKED_BUG_COUNT);
     picked.map(|bug| bug.name.to_owned()).collect()
 }
 
@@ -40,7 +40,7 @@ pub fn pick_bugs(number: u64) -> Vec<String> {
 ///
 /// # Errors
 /// If a name is unknown, or runs cannot be started.
-pub fn detect_bugs(names: &[String], first: u64) -> Result<Vec<Detection>, Failure> {
+pub fn detect_bugs(names: &[String], first: u64) -> Result<Vec<PlantedBugResult>, ErrorMessage> {
     if let Some(unknown) = names
         .iter()
         .find(|name| PLANTED.iter().all(|bug| bug.name != **name))
@@ -54,20 +54,20 @@ pub fn detect_bugs(names: &[String], first: u64) -> Result<Vec<Detection>, Failu
         .collect()
 }
 
-fn detect_bug(bug: &PlantedBug, first: u64) -> Result<Detection, Failure> {
+fn detect_bug(bug: &PlantedBug, first: u64) -> Result<PlantedBugResult, ErrorMessage> {
     let end = first.saturating_add(bug.within);
     let scenario = bug.scenario.map(regressions::path_of);
     let mut from = first;
     let mut found = None;
     while found.is_none() && from < end {
-        let swarm = swarm::run(&swarm::Plan {
+        let swarm = swarm::run(&swarm::SwarmPlan {
             first: from,
             count: Some(end - from),
             scenario: scenario.clone(),
             planted: Some(bug.name.to_owned()),
             stop_at_failure: true,
             progress: false,
-            ..swarm::Plan::default()
+            ..swarm::SwarmPlan::default()
         })?;
         from = swarm.next;
         for run in swarm.failures {
@@ -84,7 +84,7 @@ fn detect_bug(bug: &PlantedBug, first: u64) -> Result<Detection, Failure> {
             );
         }
     }
-    let catch = Detection {
+    let catch = PlantedBugResult {
         name: bug.name,
         within: bug.within,
         seeds: found.as_ref().map(|run| run.seed - first + 1),
@@ -105,7 +105,7 @@ fn reporting_judges(run: &Summary) -> String {
     names.join(", ")
 }
 
-impl Detection {
+impl PlantedBugResult {
     /// A line of the table.
     pub fn table_row(&self) -> String {
         let seeds = self
@@ -116,7 +116,7 @@ impl Detection {
 }
 
 /// The table for the README of this crate.
-pub fn table(catches: &[Detection]) -> String {
+pub fn table(catches: &[PlantedBugResult]) -> String {
     let mut table = "| planted bug | noticed by | seeds to catch | limit |\n|---|---|---|---|\n".to_owned();
     for catch in catches {
         // Writing to a string does not fail.

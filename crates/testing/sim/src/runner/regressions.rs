@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::Failure;
+use super::ErrorMessage;
 use crate::config::Configuration;
 
 /// A stored run.
@@ -23,7 +23,7 @@ impl StoredRun {
     ///
     /// # Errors
     /// If the file cannot be read, or is not a stored run.
-    pub fn read(path: &Path) -> Result<Self, Failure> {
+    pub fn read(path: &Path) -> Result<Self, ErrorMessage> {
         let text =
             fs::read_to_string(path).map_err(|why| format!("cannot read {}: {why}", path.display()))?;
         toml::from_str(&text).map_err(|why| format!("{} is not a stored run: {why}", path.display()))
@@ -33,7 +33,7 @@ impl StoredRun {
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn write(&self, path: &Path) -> Result<(), Failure> {
+    pub fn write(&self, path: &Path) -> Result<(), ErrorMessage> {
         let text = toml::to_string_pretty(self).map_err(|why| why.to_string())?;
         fs::write(path, text).map_err(|why| format!("cannot write {}: {why}", path.display()))
     }
@@ -43,7 +43,7 @@ impl StoredRun {
 ///
 /// # Errors
 /// If the directory cannot be read.
-pub fn all() -> Result<Vec<PathBuf>, Failure> {
+pub fn all() -> Result<Vec<PathBuf>, ErrorMessage> {
     let directory = regressions_dir();
     let mut files: Vec<PathBuf> = fs::read_dir(&directory)
         .map_err(|why| format!("cannot read {}: {why}", directory.display()))?

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use super::regressions::StoredRun;
-use super::{Failure, child};
+use super::{ErrorMessage, child};
 use crate::config::{Configuration, Ending};
 
 /// An upper bound for the number of calls that clients make in any run.
@@ -17,7 +17,7 @@ const CALLS_MAX: u64 = 16_384;
 ///
 /// # Errors
 /// If the run does not fail in the first place, or a run cannot be started.
-pub fn shrink(configuration: Configuration, path: &Path) -> Result<Configuration, Failure> {
+pub fn shrink(configuration: Configuration, path: &Path) -> Result<Configuration, ErrorMessage> {
     let mut work = Shrinker {
         path,
         trial: path.with_extension("trial"),
@@ -65,7 +65,7 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     /// Removes half of the faults at a time, then a quarter, down to single ones.
-    fn shrink_faults(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+    fn shrink_faults(&mut self, mut smallest: Configuration) -> Result<Configuration, ErrorMessage> {
         let mut chunk = smallest.faults.len().div_ceil(2);
         while chunk > 0 && !smallest.faults.is_empty() {
             let mut from = 0;
@@ -86,7 +86,7 @@ impl Shrinker<'_> {
     }
 
     /// Removes the chapters of a long life one by one, from the last.
-    fn shrink_chapters(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+    fn shrink_chapters(&mut self, mut smallest: Configuration) -> Result<Configuration, ErrorMessage> {
         for at in (0..smallest.life.as_ref().map_or(0, |life| life.chapters.len())).rev() {
             let mut smaller = smallest.clone();
             if let Some(life) = &mut smaller.life {
@@ -99,7 +99,7 @@ impl Shrinker<'_> {
         Ok(smallest)
     }
 
-    fn shrink_workload(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+    fn shrink_workload(&mut self, mut smallest: Configuration) -> Result<Configuration, ErrorMessage> {
         for action in smallest.workload.weights.keys().copied().collect::<Vec<_>>() {
             let mut smaller = smallest.clone();
             smaller.workload.weights.remove(&action);
@@ -133,7 +133,7 @@ impl Shrinker<'_> {
     }
 
     /// Finds the smallest number of calls with which the run still fails, by binary search.
-    fn shrink_calls(&mut self, mut smallest: Configuration) -> Result<Configuration, Failure> {
+    fn shrink_calls(&mut self, mut smallest: Configuration) -> Result<Configuration, ErrorMessage> {
         let (mut least, mut most) = (0, smallest.workload.calls_max.unwrap_or(CALLS_MAX));
         while most - least > 1 + most / 16 {
             let middle = least + (most - least) / 2;
@@ -148,7 +148,7 @@ impl Shrinker<'_> {
         Ok(smallest)
     }
 
-    fn still_fails(&mut self, configuration: &Configuration) -> Result<bool, Failure> {
+    fn still_fails(&mut self, configuration: &Configuration) -> Result<bool, ErrorMessage> {
         let fails = self
             .first_failing_judge(configuration)?
             .is_some_and(|judge| judge == self.judge);
@@ -159,7 +159,7 @@ impl Shrinker<'_> {
     }
 
     /// The first judge that reports a violation.
-    fn first_failing_judge(&mut self, configuration: &Configuration) -> Result<Option<String>, Failure> {
+    fn first_failing_judge(&mut self, configuration: &Configuration) -> Result<Option<String>, ErrorMessage> {
         self.runs += 1;
         self.save_configuration(configuration, &self.trial)?;
         let summary = child::run(
@@ -173,7 +173,7 @@ impl Shrinker<'_> {
             .map(|violation| violation.judge))
     }
 
-    fn save_configuration(&self, configuration: &Configuration, path: &Path) -> Result<(), Failure> {
+    fn save_configuration(&self, configuration: &Configuration, path: &Path) -> Result<(), ErrorMessage> {
         StoredRun {
             story: "Not described yet.".to_owned(),
             configuration: configuration.clone(),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::{Failure, Totals, child};
+use super::{ErrorMessage, Totals, child};
 use crate::config::Life;
 use crate::summary::Summary;
 
@@ -18,12 +18,12 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Which seeds to run, and for how long.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct SwarmPlan {
     /// The first seed. The others follow in order.
     pub first: u64,
     /// Seeds to skip, because they have already been run.
     pub done: BTreeSet<u64>,
-    /// Whether to skip the seeds that draw no long life.
+    /// Whether to run only the seeds that give a long life (a run with restores).
     pub lives_only: bool,
     /// The maximum number of seeds.
     pub count: Option<u64>,
@@ -43,9 +43,9 @@ pub struct Plan {
     pub progress: bool,
 }
 
-impl Default for Plan {
+impl Default for SwarmPlan {
     fn default() -> Self {
-        Plan {
+        SwarmPlan {
             first: 1,
             done: BTreeSet::new(),
             lives_only: false,
@@ -78,7 +78,7 @@ pub struct Swarm {
 ///
 /// # Errors
 /// If runs cannot be started. A failed run is not an error here.
-pub fn run(plan: &Plan) -> Result<Swarm, Failure> {
+pub fn run(plan: &SwarmPlan) -> Result<Swarm, ErrorMessage> {
     run_and_save(plan, |_| Ok(()))
 }
 
@@ -88,9 +88,9 @@ pub fn run(plan: &Plan) -> Result<Swarm, Failure> {
 /// # Errors
 /// The errors of [`run`], and the first error of `keep`, which ends the swarm.
 pub fn run_and_save(
-    plan: &Plan,
-    mut keep: impl FnMut(&Swarm) -> Result<(), Failure>,
-) -> Result<Swarm, Failure> {
+    plan: &SwarmPlan,
+    mut keep: impl FnMut(&Swarm) -> Result<(), ErrorMessage>,
+) -> Result<Swarm, ErrorMessage> {
     let next = AtomicU64::new(plan.first);
     let began = Instant::now();
     let shared = Mutex::new(SharedState::default());
@@ -130,7 +130,7 @@ pub fn run_and_save(
 struct SharedState {
     swarm: Swarm,
     /// Why runs cannot be started, or results cannot be saved.
-    failure: Option<Failure>,
+    failure: Option<ErrorMessage>,
     /// When progress was last reported.
     progress_reported: Option<Instant>,
     /// Seeds whose runs are in progress.
@@ -146,7 +146,7 @@ impl SharedState {
 }
 
 /// Runs one seed after another.
-fn run_worker(plan: &Plan, next: &AtomicU64, began: Instant, shared: &Mutex<SharedState>) {
+fn run_worker(plan: &SwarmPlan, next: &AtomicU64, began: Instant, shared: &Mutex<SharedState>) {
     loop {
         let seed = {
             let mut shared = lock(shared);

@@ -46,7 +46,7 @@ pub struct Totals {
     pub checked: u64,
     /// Checks that the judges could not decide within their limits.
     pub undecided: u64,
-    /// How often each mark was passed.
+    /// How often each coverage mark (such as `reached!`) was passed.
     pub reached: BTreeMap<String, u64>,
     /// The seeds of the runs with a violation.
     pub failed: Vec<u64>,
@@ -60,7 +60,7 @@ impl Totals {
         self.safety_ms += run.safety_ms;
         self.safety_operations += run.safety_operations;
         if run.safety_ms > 0 {
-            self.record_rate(run.seed, per_second(run.safety_operations, run.safety_ms));
+            self.record_operation_rate(run.seed, per_second(run.safety_operations, run.safety_ms));
         }
         self.most_memory_mib = self.most_memory_mib.max(run.most_memory_mib);
         self.most_tasks = self.most_tasks.max(run.most_tasks);
@@ -84,7 +84,7 @@ impl Totals {
         self.safety_ms += other.safety_ms;
         self.safety_operations += other.safety_operations;
         if let Some((seed, rate)) = other.idlest {
-            self.record_rate(seed, rate);
+            self.record_operation_rate(seed, rate);
         }
         self.most_memory_mib = self.most_memory_mib.max(other.most_memory_mib);
         self.most_tasks = self.most_tasks.max(other.most_tasks);
@@ -98,7 +98,7 @@ impl Totals {
         self.failed.extend(&other.failed);
     }
 
-    fn record_rate(&mut self, seed: u64, rate: f64) {
+    fn record_operation_rate(&mut self, seed: u64, rate: f64) {
         if self.idlest.is_none_or(|(_, least)| rate < least) {
             self.idlest = Some((seed, rate));
         }

@@ -107,7 +107,7 @@ async fn read_from_all_nodes(live: Vec<Endpoint>, recorder: Recorder, search: bo
     let mut readers = Vec::new();
     for node in live {
         for reader in 0..READERS_PER_NODE {
-            let part = ReaderTasks {
+            let part = FinalReadPlan {
                 batches: batches
                     .iter()
                     .skip(reader)
@@ -154,14 +154,14 @@ fn new_caller(number: u32, endpoints: Vec<String>, recorder: &Recorder) -> Resul
 }
 
 /// The reads that one reader makes from a node.
-struct ReaderTasks {
+struct FinalReadPlan {
     batches: Vec<Vec<String>>,
     lookups: Vec<String>,
     list: Option<ListOrder>,
 }
 
 /// A read that the node must answer.
-enum Read {
+enum FinalRead {
     Batch(Vec<String>),
     Get(String),
     Lookup(TypedIdentifier),
@@ -173,16 +173,16 @@ enum Read {
     },
 }
 
-async fn run_reader(caller: Caller, node: Endpoint, part: ReaderTasks) -> Vec<String> {
+async fn run_reader(caller: Caller, node: Endpoint, part: FinalReadPlan) -> Vec<String> {
     let mut dice = Dice::new(0, node.node);
     let via = Route::Node(node);
-    let mut todo: VecDeque<Read> = part.batches.into_iter().map(Read::Batch).collect();
+    let mut todo: VecDeque<FinalRead> = part.batches.into_iter().map(FinalRead::Batch).collect();
     todo.extend(
         part.lookups
             .iter()
-            .map(|canonical| Read::Lookup(TypedIdentifier::new(canonical, &mut dice))),
+            .map(|canonical| FinalRead::Lookup(TypedIdentifier::new(canonical, &mut dice))),
     );
-    todo.extend(part.list.map(|order| Read::Page {
+    todo.extend(part.list.map(|order| FinalRead::Page {
         scan: caller.recorder.next_scan_id(),
         page: 0,
         order,
@@ -198,19 +198,19 @@ async fn run_reader(caller: Caller, node: Endpoint, part: ReaderTasks) -> Vec<St
             } => {
                 // A batch does not distinguish purged accounts from those that never existed, so
                 // each is read separately.
-                todo.extend(not_found.into_iter().map(Read::Get));
+                todo.extend(not_found.into_iter().map(FinalRead::Get));
             }
             Outcome::Ok { .. } => {}
             outcome => failed.push(format!("{via:?} did not answer a final read: {outcome:?}")),
         }
         if let (
-            Read::Page {
+            FinalRead::Page {
                 scan, page, order, ..
             },
             Some(token),
         ) = (read, next)
         {
-            todo.push_front(Read::Page {
+            todo.push_front(FinalRead::Page {
                 scan,
                 page: page + 1,
                 order,
@@ -223,7 +223,7 @@ async fn run_reader(caller: Caller, node: Endpoint, part: ReaderTasks) -> Vec<St
 
 /// Retries a read until it succeeds, up to [`READ_ATTEMPTS_MAX`] times. The second value is the
 /// token of the next page, if there is one.
-async fn read_with_retries(caller: &Caller, read: &Read, via: &Route) -> (Outcome, Option<String>) {
+async fn read_with_retries(caller: &Caller, read: &FinalRead, via: &Route) -> (Outcome, Option<String>) {
     let mut answer = read_once(caller, read, via).await;
     for _ in 1..READ_ATTEMPTS_MAX {
         if matches!(answer.0, Outcome::Ok { .. }) {
@@ -235,13 +235,13 @@ async fn read_with_retries(caller: &Caller, read: &Read, via: &Route) -> (Outcom
     answer
 }
 
-async fn read_once(caller: &Caller, read: &Read, via: &Route) -> (Outcome, Option<String>) {
+async fn read_once(caller: &Caller, read: &FinalRead, via: &Route) -> (Outcome, Option<String>) {
     let fresh = Freshness::linearizable();
     match read {
-        Read::Batch(accounts) => (caller.batch_get(accounts, &fresh, via).await, None),
-        Read::Get(account) => (caller.get(account, &fresh, via).await, None),
-        Read::Lookup(identifier) => (caller.lookup(identifier, &fresh, via).await, None),
-        Read::Page {
+        FinalRead::Batch(accounts) => (caller.batch_get(accounts, &fresh, via).await, None),
+        FinalRead::Get(account) => (caller.get(account, &fresh, via).await, None),
+        FinalRead::Lookup(identifier) => (caller.lookup(identifier, &fresh, via).await, None),
+        FinalRead::Page {
             scan,
             page,
             order,

@@ -8,7 +8,7 @@ use holdfast_types::RequestId;
 use super::call::{Caller, Freshness, Route};
 use super::convert::{self, IdentifierEdit, failed_mutation};
 use super::record::CallId;
-use super::request::{Change, Mutation, TypedIdentifier, account_name, reason_context, request_id};
+use super::request::{Change, Mutation, TypedIdentifier, account_name, context_with_reason, request_id};
 use super::worker::{Worker, is_found};
 use crate::history::{ChangeKind, Input, Outcome, Output, Reason};
 
@@ -128,7 +128,7 @@ impl Caller {
                 })),
             }],
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             ..v1::ChangeIdentifiersRequest::default()
         };
         let options = self.options();
@@ -146,7 +146,7 @@ impl Caller {
                     add: Some(identifier.clone()),
                     remove: Some(identifier),
                 };
-                split_failure(failed_mutation(&error, &[edit]))
+                outcomes_for_both_accounts(failed_mutation(&error, &[edit]))
             }
         };
         self.recorder.end_call(loss, lost);
@@ -163,7 +163,7 @@ impl Caller {
             identifier: Some(typed.to_reference()),
             method: "email_link".into(),
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             ..v1::CreateVerificationCodeRequest::default()
         };
         let options = self.options();
@@ -193,7 +193,7 @@ impl Caller {
             name: account_name(account),
             code,
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             ..v1::RedeemVerificationCodeRequest::default()
         };
         let options = self.options();
@@ -216,7 +216,7 @@ impl Caller {
             name: account_name(account),
             identifier: Some(typed.to_reference()),
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
         };
         let options = self.options();
         let answer = self
@@ -257,7 +257,7 @@ impl Caller {
 
 /// What a failed move or merge means for the account that would have lost the identifier, and for
 /// the one that would have got it. Each refusal is about one of them.
-pub(super) fn split_failure(outcome: Outcome) -> (Outcome, Outcome) {
+pub(super) fn outcomes_for_both_accounts(outcome: Outcome) -> (Outcome, Outcome) {
     let other = |reason: &str| Outcome::DefinitelyNot(Reason::Other(reason.to_owned()));
     match outcome {
         Outcome::DefinitelyNot(Reason::IdentifierNotFound { .. }) => (outcome, other("IDENTIFIER_NOT_FOUND")),

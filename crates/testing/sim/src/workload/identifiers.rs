@@ -2,7 +2,7 @@
 
 use super::call::Freshness;
 use super::request::{Change, Mutation, TypedIdentifier, request_id};
-use super::worker::{FollowUp, Worker};
+use super::worker::{PostponedAction, Worker};
 use crate::history::{Outcome, Output};
 
 impl Worker {
@@ -68,7 +68,7 @@ impl Worker {
         } else {
             taker
         };
-        self.postpone(after_ms, FollowUp::Take { identifier, account });
+        self.postpone(after_ms, PostponedAction::Take { identifier, account });
         removed
     }
 

@@ -42,7 +42,7 @@ struct Item {
 
 /// The calls of one stream that have no result yet.
 #[derive(Default)]
-struct OpenCalls {
+struct UnansweredCalls {
     calls: BTreeMap<u64, CallId>,
     /// The client skips items up to this index, because they already have a result.
     resumed_after: u64,
@@ -97,7 +97,7 @@ impl Worker {
         for _ in 0..self.dice.between(3, 30) {
             index += self.dice.between(1, 2);
             let account = self.any_account();
-            let identifiers = self.identifiers_for(&account);
+            let identifiers = self.draw_initial_identifiers(&account);
             // Some restored accounts are pending deletion, and some of their purges are already
             // due.
             let deletion = (restore && self.dice.percent(30)).then(|| {
@@ -130,7 +130,7 @@ async fn run_import_stream(
     pace: Duration,
     break_after: Option<u64>,
 ) -> bool {
-    let open = Arc::new(Mutex::new(OpenCalls::default()));
+    let open = Arc::new(Mutex::new(UnansweredCalls::default()));
     let mode = match batch.mode {
         ImportMode::Create => v1::ImportMode::Create,
         ImportMode::Upsert => v1::ImportMode::Upsert,
@@ -188,7 +188,7 @@ async fn run_import_stream(
 fn item_stream(
     caller: Caller,
     batch: ImportJob,
-    open: Arc<Mutex<OpenCalls>>,
+    open: Arc<Mutex<UnansweredCalls>>,
     pace: Duration,
 ) -> impl futures::Stream<Item = v1::ImportItem> + Send + 'static {
     let (import, mode) = (batch.import, batch.mode);
@@ -260,6 +260,6 @@ fn item_outcome(result: &v1::ImportItemResult) -> Outcome {
     }
 }
 
-fn lock(open: &Mutex<OpenCalls>) -> parking_lot::MutexGuard<'_, OpenCalls> {
+fn lock(open: &Mutex<UnansweredCalls>) -> parking_lot::MutexGuard<'_, UnansweredCalls> {
     open.lock()
 }

@@ -26,7 +26,7 @@ use super::retries::DeferredRetry;
 use crate::cluster::Cluster;
 use crate::config::Configuration;
 use crate::history::{
-    Collection, ItemAnswer, ItemCall, ItemEvent, NO_ACCOUNT, Place, Precondition, Side, Writes,
+    Collection, ItemAnswer, ItemCall, ItemEvent, NO_ACCOUNT, ItemAddress, Precondition, AccountIndex, ConditionalWrites,
 };
 
 /// The number of this module's random stream, which separates its choices from those of other
@@ -77,7 +77,7 @@ pub(super) fn run(
     }
 }
 
-/// Reads all items of all pairs once more, so that the judge sees what the run has left of them.
+/// Reads all items of all pairs of accounts once more, so that the judge sees their final state.
 pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
     let (client, own) = (cluster.operators_client(), recorder.clone());
     let work = cluster.operators_machine().spawn(async move {
@@ -96,7 +96,7 @@ pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
                 },
                 now_ns(),
             );
-            let all: Vec<Place> = all_items().collect();
+            let all: Vec<ItemAddress> = all_items().collect();
             match Box::pin(pair.batch_get(&all)).await {
                 Ok(answer) => record_call(&own, &pair, invoked, ItemCall::Read(None, all), Some(answer)),
                 Err(error) => own.violation(format!("the items of pair {number} cannot be read: {error}")),
@@ -147,9 +147,9 @@ struct ItemClient {
     recorder: Recorder,
     dice: Dice,
     /// The etags as this client last saw them. They may be out of date.
-    etags: BTreeMap<Place, u64>,
+    etags: BTreeMap<ItemAddress, u64>,
     /// The values that this client last put into the realm's items.
-    codes: BTreeMap<Place, String>,
+    codes: BTreeMap<ItemAddress, String>,
     until: Instant,
 }
 
@@ -170,12 +170,12 @@ impl ItemClient {
         }
     }
 
-    /// Runs this client's steps on the current pair. `None`: the time is over, or the outcome of a
-    /// change stays unknown.
+    /// Runs this client's steps on the current pair of accounts. `None`: the time is over, or the
+    /// outcome of a change stays unknown.
     async fn run_steps(mut self) -> Option<()> {
         for step in 0..STEPS_PER_PAIR {
             (Instant::now() < self.until).then_some(())?;
-            let side = self.dice.below(2) as Side;
+            let side = self.dice.below(2) as AccountIndex;
             match self.dice.below(25) {
                 20 => Box::pin(self.read_realm_items()).await,
                 21.. => {
@@ -198,9 +198,9 @@ impl ItemClient {
         Some(())
     }
 
-    fn draw_change(&mut self, side: Side, step: u64) -> ItemCall {
+    fn draw_change(&mut self, side: AccountIndex, step: u64) -> ItemCall {
         let place = self.draw_item(side, &COLLECTIONS);
-        let alone = |service: &mut Self, value, ttl_ms| Writes {
+        let alone = |service: &mut Self, value, ttl_ms| ConditionalWrites {
             conditions: service.draw_condition(place).into_iter().collect(),
             values: vec![(place, value)],
             ttl_ms,
@@ -241,15 +241,15 @@ impl ItemClient {
         }
     }
 
-    /// Draws a change of the realm's items. It never deletes the whole collection, because all
-    /// pairs share that.
-    fn draw_realm_change(&mut self, side: Side) -> ItemCall {
+    /// Draws a change of the realm's own items. It never deletes the whole collection, because all
+    /// pairs of accounts share that collection.
+    fn draw_realm_change(&mut self, side: AccountIndex) -> ItemCall {
         let place = self.draw_item(NO_ACCOUNT, &[Collection::Unowned]);
         match self.dice.below(10) {
             0..=3 => {
                 let (value, ttl_ms) = (self.unique_value(), self.draw_ttl_ms(place));
                 self.codes.insert(place, value.clone());
-                ItemCall::Put(Writes {
+                ItemCall::Put(ConditionalWrites {
                     conditions: self.draw_condition(place).into_iter().collect(),
                     values: vec![(place, Some(value))],
                     ttl_ms,
@@ -273,7 +273,7 @@ impl ItemClient {
         self.list(place).await;
     }
 
-    fn draw_update(&mut self, place: Place) -> ItemCall {
+    fn draw_update(&mut self, place: ItemAddress) -> ItemCall {
         let ttl_ms = self.draw_ttl_ms(place);
         let value = self
             .dice
@@ -284,7 +284,7 @@ impl ItemClient {
 
     /// Draws a transfer of credit. The receiver may also get a unique key of the sender, and a
     /// display name.
-    fn draw_transfer(&mut self, from: Side) -> ItemCall {
+    fn draw_transfer(&mut self, from: AccountIndex) -> ItemCall {
         let mut values = Vec::new();
         if self.dice.percent(50) {
             let key = self.draw_item(from, &UNIQUE_COLLECTIONS);
@@ -292,7 +292,7 @@ impl ItemClient {
         }
         if self.dice.percent(30) {
             values.push((
-                Place(1 - from, Collection::DisplayName, 0),
+                ItemAddress(1 - from, Collection::DisplayName, 0),
                 Some(self.unique_value()),
             ));
         }
@@ -301,7 +301,7 @@ impl ItemClient {
 
     /// Draws a transaction. Its items have no expiry, because the answer would not include that
     /// time.
-    fn draw_transaction(&mut self, side: Side) -> ItemCall {
+    fn draw_transaction(&mut self, side: AccountIndex) -> ItemCall {
         let [put, other] = [(); 2].map(|()| self.draw_item(side, &[Collection::Aside, Collection::Moved]));
         let checked = self.draw_item(side, &COLLECTIONS);
         let mut conditions: Vec<_> = self.draw_condition(checked).into_iter().collect();
@@ -315,25 +315,25 @@ impl ItemClient {
             values.push((other, self.dice.percent(50).then(|| self.unique_value())));
         }
         if self.dice.percent(40) {
-            values.push((Place(side, Collection::DisplayName, 0), Some(self.unique_value())));
+            values.push((ItemAddress(side, Collection::DisplayName, 0), Some(self.unique_value())));
         }
-        ItemCall::Transact(Writes {
+        ItemCall::Transact(ConditionalWrites {
             conditions,
             values,
             ttl_ms: None,
         })
     }
 
-    fn draw_item(&mut self, side: Side, collections: &[Collection]) -> Place {
+    fn draw_item(&mut self, side: AccountIndex, collections: &[Collection]) -> ItemAddress {
         let collection = collections[self.dice.below(collections.len() as u64) as usize];
-        Place(
+        ItemAddress(
             side,
             collection,
             self.dice.below(key_count(collection) as u64) as usize,
         )
     }
 
-    fn draw_condition(&mut self, place: Place) -> Option<(Place, Precondition)> {
+    fn draw_condition(&mut self, place: ItemAddress) -> Option<(ItemAddress, Precondition)> {
         let expected = match self.dice.below(6) {
             0 => Precondition::Exists(false),
             1 | 2 => Precondition::Etag(self.etags.get(&place)? + u64::from(self.dice.percent(25))),
@@ -347,13 +347,14 @@ impl ItemClient {
         format!("\"{}-{}\"", self.pair.realm, self.dice.below(1 << 40))
     }
 
-    fn draw_ttl_ms(&mut self, place: Place) -> Option<u64> {
+    fn draw_ttl_ms(&mut self, place: ItemAddress) -> Option<u64> {
         match place {
-            // No expiry here: a merge may still be moving items after it has answered, so the judge
-            // could not tell whether the survivor still had the key at that time.
-            Place(0, Collection::Moved, _) => None,
+            // The survivor's items in this collection never expire. A merge may still be moving
+            // items after it has answered. With an expiry, the judge could not tell whether the
+            // survivor still had the key when the merge reached it.
+            ItemAddress(0, Collection::Moved, _) => None,
             _ if self.dice.percent(40) => Some(self.dice.between(1, 2_000)),
-            Place(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_TTL_MS),
+            ItemAddress(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_TTL_MS),
         }
     }
 
@@ -399,7 +400,7 @@ impl ItemClient {
         Some(())
     }
 
-    async fn read(&mut self, side: Side) {
+    async fn read(&mut self, side: AccountIndex) {
         let (invoked, place) = (now_ns(), self.draw_item(side, &COLLECTIONS));
         let (call, result) = match self.dice.below(13) {
             0..=3 => (
@@ -407,11 +408,11 @@ impl ItemClient {
                 self.pair.get(place).await,
             ),
             4..=6 => {
-                let all: Vec<Place> = all_items().collect();
+                let all: Vec<ItemAddress> = all_items().collect();
                 (ItemCall::Read(None, all.clone()), self.pair.batch_get(&all).await)
             }
             7 => {
-                let place = Place(side, Collection::DisplayName, 0);
+                let place = ItemAddress(side, Collection::DisplayName, 0);
                 let Some(answer) = self.pair.display_name(place).await else {
                     return;
                 };
@@ -428,9 +429,9 @@ impl ItemClient {
 
     /// Puts an item with a unique key, and looks it up. This tests the lookup cache, because other
     /// lookups rarely find an item.
-    async fn put_and_look_up(&mut self, side: Side) -> Option<()> {
+    async fn put_and_look_up(&mut self, side: AccountIndex) -> Option<()> {
         let place = self.draw_item(side, &UNIQUE_COLLECTIONS);
-        let put = ItemCall::Put(Writes {
+        let put = ItemCall::Put(ConditionalWrites {
             conditions: Vec::new(),
             values: vec![(place, Some(self.unique_value()))],
             ttl_ms: self.draw_ttl_ms(place),
@@ -441,7 +442,7 @@ impl ItemClient {
     }
 
     /// Looks up a key. If its item expires soon, does so again just before and just after that.
-    async fn look_up_key(&mut self, place: Place) {
+    async fn look_up_key(&mut self, place: ItemAddress) {
         loop {
             let (invoked, result) = (now_ns(), self.pair.lookup(place).await);
             let expire_ms = match &result {
@@ -461,19 +462,20 @@ impl ItemClient {
 
     /// Lists the given item's collection, or all collections. Each page is a read of the keys that
     /// it spans.
-    async fn list(&mut self, Place(side, collection, _): Place) {
+    async fn list(&mut self, ItemAddress(side, collection, _): ItemAddress) {
         let collection = (side == NO_ACCOUNT || self.dice.percent(60)).then_some(collection);
-        // A list of all collections has no prefix, no range and one order.
+        // A list across all collections supports no key prefix, no start key and no descending
+        // order.
         let [has_prefix, has_start, descending] =
             [30; 3].map(|percent| self.dice.percent(percent) && collection.is_some());
         let start = if has_start { KEYS[1] } else { "" };
         let prefix = if has_prefix { KEYS[0] } else { "" };
-        let is_wanted = |place: &Place| {
+        let is_wanted = |place: &ItemAddress| {
             collection.is_none_or(|one| one == place.1)
                 && KEYS[place.2].starts_with(prefix)
                 && KEYS[place.2] >= start
         };
-        let mut rest: Vec<Place> = items_of_side(side).filter(is_wanted).collect();
+        let mut rest: Vec<ItemAddress> = items_of_side(side).filter(is_wanted).collect();
         if descending {
             rest.reverse();
         }

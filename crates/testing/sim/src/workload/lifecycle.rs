@@ -6,7 +6,7 @@ use holdfast_client::v1::add_restriction_request::End;
 use holdfast_types::RequestId;
 
 use super::convert::duration;
-use super::request::{Message, Mutation, account_name, etag, reason_context, request_id};
+use super::request::{Message, Mutation, account_name, etag, context_with_reason, request_id};
 use super::worker::Worker;
 use crate::history::{Input, LifecycleChange, SUPPORT_CODE};
 
@@ -63,7 +63,7 @@ impl Mutation {
         lasts_ms: u64,
         if_etag: Option<u64>,
     ) -> Self {
-        let (name, request_id, context) = (account_name(&account), id.to_string(), reason_context(id));
+        let (name, request_id, context) = (account_name(&account), id.to_string(), context_with_reason(id));
         let message = match change {
             LifecycleChange::Restrict => Message::Restrict(v1::AddRestrictionRequest {
                 name,

@@ -24,7 +24,7 @@ use holdfast_client::{CallOptions, Client, v1};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use self::codes::Code;
+use self::codes::SentCode;
 pub(super) use self::sessions::declare_collection;
 use super::dice::Dice;
 use super::request::{REALM, account_name, request_id};
@@ -39,7 +39,7 @@ use crate::trace;
 /// The number of this module's random stream, which separates its choices from those of other
 /// clients.
 const RNG_STREAM: u64 = 700;
-/// The number of steps that each client takes with one pair.
+/// The number of steps that each client takes with one pair of accounts.
 const STEPS_PER_PAIR: u64 = 50;
 /// The number of failed logins in a row after which the realm restricts an account.
 pub(crate) const LOGIN_FAILURES_MAX: u32 = 2;
@@ -75,7 +75,7 @@ pub(super) fn run(
                 has_sessions = declared.is_ok();
             }
             if has_sessions && !has_devices {
-                has_devices = Box::pin(declare_devices(&cluster, &configuration, &recorder)).await;
+                has_devices = Box::pin(declare_device_collection(&cluster, &configuration, &recorder)).await;
             }
             let pair = Arc::new(AccountPair {
                 number,
@@ -107,9 +107,9 @@ pub(super) fn run(
 }
 
 /// Declares the collection of sessions that expire. That fails until the upgrade is final.
-async fn declare_devices(cluster: &Cluster, configuration: &Configuration, recorder: &Recorder) -> bool {
+async fn declare_device_collection(cluster: &Cluster, configuration: &Configuration, recorder: &Recorder) -> bool {
     let client = cluster.operators_client();
-    let is_declared = sessions::add_collection(&client, devices::DEVICES, devices::collection_rules())
+    let is_declared = sessions::add_collection(&client, devices::DEVICE_COLLECTION, devices::collection_rules())
         .await
         .is_ok();
     if is_declared && !configuration.gets_all_features() {
@@ -124,13 +124,15 @@ fn totp_step() -> u64 {
     now.map_or(0, |now| now.as_secs() / 30)
 }
 
-/// One of the accounts of a pair: 0 for the survivor of merges, 1 for the other.
-type Side = usize;
+/// Selects one of the two accounts that login clients share: 0 for the survivor of merges, 1 for
+/// the other.
+type AccountIndex = usize;
 
 /// Two accounts that the login clients share.
 struct AccountPair {
     number: u64,
-    /// The TOTP time steps of the pair's logins follow this one, and are not in the future.
+    /// The TOTP time step from which the logins of these accounts count upwards. They never use a
+    /// step in the future.
     first_step: u64,
     /// Whether the pair may have restrictions that last for the whole run.
     is_restricted: AtomicBool,
@@ -138,16 +140,16 @@ struct AccountPair {
     /// sessions again.
     may_end_realm: bool,
     /// The verification codes of both accounts, oldest first.
-    codes: Mutex<Vec<Code>>,
+    codes: Mutex<Vec<SentCode>>,
     sessions: KnownSessions,
 }
 
 impl AccountPair {
-    fn account(&self, side: Side) -> String {
+    fn account(&self, side: AccountIndex) -> String {
         format!("{LOGIN_ACCOUNT_PREFIX}{}-{side}", self.number)
     }
 
-    fn email(&self, side: Side) -> String {
+    fn email(&self, side: AccountIndex) -> String {
         format!("{}@example.net", self.account(side))
     }
 }
@@ -193,7 +195,8 @@ impl LoginClient {
         }
     }
 
-    /// Creates both accounts. Every other pair is restricted. `None`: a call has failed.
+    /// Creates both accounts. Every second pair of accounts is restricted. `None`: a call has
+    /// failed.
     async fn create_accounts(&mut self) -> Option<()> {
         let is_restricted = self.dice.percent(50);
         self.pair.is_restricted.store(is_restricted, Ordering::Relaxed);
@@ -230,23 +233,23 @@ impl LoginClient {
             if Instant::now() >= until {
                 return;
             }
-            let side = self.dice.below(2) as Side;
+            let side = self.dice.below(2) as AccountIndex;
             // Ignore failed calls, because the judge checks only successes.
             let _ = match self.dice.below(20) {
                 0..=5 => Box::pin(self.log_in(side, step)).await,
                 6..=8 => Box::pin(self.replace_credential(side)).await,
-                9 => Box::pin(self.revoke_and_add(side, None)).await,
+                9 => Box::pin(self.revoke_and_add_credential(side, None)).await,
                 10 => Box::pin(self.change_password(side, None)).await,
                 11 | 12 => Box::pin(self.create_codes(side)).await,
                 13..=16 => Box::pin(self.redeem_code()).await,
-                17 => Box::pin(self.fail_to_log_in(side)).await,
+                17 => Box::pin(self.cause_lockout(side)).await,
                 _ => Box::pin(self.merge_or_undo()).await,
             };
             sleep(Duration::from_millis(self.dice.between(5, 120))).await;
         }
     }
 
-    async fn restrict(&mut self, side: Side, code: &str) -> Option<()> {
+    async fn restrict(&mut self, side: AccountIndex, code: &str) -> Option<()> {
         let lasts_ms = self.dice.below(5) * RESTRICTION_MS;
         let request = v1::AddRestrictionRequest {
             name: self.name(side),
@@ -266,7 +269,7 @@ impl LoginClient {
     }
 
     /// Records enough failed logins to cause a lockout.
-    async fn fail_to_log_in(&mut self, side: Side) -> Option<()> {
+    async fn cause_lockout(&mut self, side: AccountIndex) -> Option<()> {
         for _ in 0..LOGIN_FAILURES_MAX {
             let request = v1::RecordLoginRequest {
                 name: self.name(side),
@@ -292,7 +295,7 @@ impl LoginClient {
         let invoked = trace::now();
         let answer = self.client.undo_merge(undo, &self.options).await;
         for side in [0, 1] {
-            self.record_end(side, invoked, "undone merge", &answer);
+            self.record_session_ending(side, invoked, "undone merge", &answer);
         }
         if let Ok(answer) = answer {
             let account = answer.account.filter(|now| now.revision == answer.revision)?;
@@ -312,9 +315,9 @@ impl LoginClient {
         };
         let invoked = trace::now();
         let answer = self.client.merge_accounts(merge, &self.options).await;
-        self.record_end(1, invoked, "merge", &answer);
+        self.record_session_ending(1, invoked, "merge", &answer);
         if answer.is_err() {
-            self.record_end(0, invoked, "merge with a ban", &answer);
+            self.record_session_ending(0, invoked, "merge with a ban", &answer);
         }
         let answer = answer.ok()?;
         let account = answer.account.filter(|now| now.revision == answer.revision);
@@ -328,7 +331,7 @@ impl LoginClient {
     }
 
     /// Reads the credentials and the restrictions of an account.
-    async fn read_login_record(&mut self, side: Side) -> Option<()> {
+    async fn read_login_record(&mut self, side: AccountIndex) -> Option<()> {
         use v1::CredentialKind::{Passkey, PasswordHash, RecoveryCodes, Totp};
         let request = v1::GetLoginRecordRequest {
             credential_kinds: [PasswordHash, Passkey, Totp, RecoveryCodes]
@@ -351,7 +354,7 @@ impl LoginClient {
     }
 
     /// Records a call that has just succeeded.
-    fn record_fact(&self, invoked: u64, side: Side, fact: LoginFact) {
+    fn record_fact(&self, invoked: u64, side: AccountIndex, fact: LoginFact) {
         self.recorder.record_login(LoginEvent {
             invoked,
             returned: trace::now(),
@@ -360,7 +363,7 @@ impl LoginClient {
         });
     }
 
-    fn name(&self, side: Side) -> String {
+    fn name(&self, side: AccountIndex) -> String {
         account_name(&self.pair.account(side))
     }
 

@@ -5,8 +5,8 @@ use holdfast_types::RequestId;
 
 use super::call::{Caller, Freshness, Route};
 use super::convert::failed_mutation;
-use super::identifier_transfers::split_failure;
-use super::request::{Mutation, TypedIdentifier, account_name, reason_context, request_id};
+use super::identifier_transfers::outcomes_for_both_accounts;
+use super::request::{Mutation, TypedIdentifier, account_name, context_with_reason, request_id};
 use super::worker::{Worker, is_found};
 use crate::history::{Input, Outcome, restricts};
 
@@ -34,8 +34,9 @@ impl Worker {
     async fn new_account(&mut self, kind: &str) -> Option<(String, TypedIdentifier)> {
         let recorder = &self.caller.recorder;
         let mut fingerprint = recorder.next_fingerprint(self.caller.number);
-        // A restriction would move to the survivor, which would then show the fields of two
-        // requests.
+        // Skip display names that also restrict the account. A merge would move the restriction to
+        // the survivor, whose fields would then come from two requests and fail the fingerprint
+        // check.
         while restricts(&fingerprint) {
             fingerprint = recorder.next_fingerprint(self.caller.number);
         }
@@ -67,7 +68,7 @@ impl Caller {
             name: account_name(survivor),
             merged_account: account_name(merged),
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             read_mask: None,
         };
         let options = self.options();
@@ -80,7 +81,7 @@ impl Caller {
                 Outcome::Unknown,
                 self.change_outcome(gain, answer.account, answer.revision, &answer.consistency_token),
             ),
-            Err(error) => split_failure(failed_mutation(&error, &[])),
+            Err(error) => outcomes_for_both_accounts(failed_mutation(&error, &[])),
         };
         self.recorder.end_call(loss, lost);
         is_found(&self.finish_call(gain, Some(survivor), gained))

@@ -121,7 +121,7 @@ impl Worker {
                     Some(unseen) => unseen,
                     None => account,
                 };
-                self.aged_create_mutation(account, age_ms)
+                self.create_mutation_with_age(account, age_ms)
             }
             3..=6 => self.update_mutation(account, age_ms),
             7..=8 => {
@@ -147,11 +147,11 @@ impl Worker {
 
     /// A request that creates an account.
     pub(super) fn create_mutation(&mut self, account: String) -> Mutation {
-        self.aged_create_mutation(account, 0)
+        self.create_mutation_with_age(account, 0)
     }
 
-    fn aged_create_mutation(&mut self, account: String, age_ms: u64) -> Mutation {
-        let identifiers = self.identifiers_for(&account);
+    fn create_mutation_with_age(&mut self, account: String, age_ms: u64) -> Mutation {
+        let identifiers = self.draw_initial_identifiers(&account);
         let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);
         let id = request_id(&mut self.dice, age_ms);
         Mutation::create(id, account, fingerprint, &identifiers)
@@ -159,7 +159,7 @@ impl Worker {
 
     /// Identifiers for a new account: often one that no other client wants, and sometimes some that
     /// all want.
-    pub(super) fn identifiers_for(&mut self, account: &str) -> Vec<TypedIdentifier> {
+    pub(super) fn draw_initial_identifiers(&mut self, account: &str) -> Vec<TypedIdentifier> {
         let mut wanted = Vec::new();
         if self.dice.percent(60) {
             wanted.push(format!("{account}@example.org"));

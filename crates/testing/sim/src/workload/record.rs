@@ -79,7 +79,7 @@ impl Recorder {
         CallId(id)
     }
 
-    /// Lowers the bound of a stale read of an account to the age that its answer names.
+    /// Lowers the recorded staleness bound of a read to the staleness that its answer reports.
     pub(super) fn tighten_staleness(&self, call: CallId, age_ms: u64) {
         if let Input::Get {
             consistency: Consistency::Stale { max_ms },

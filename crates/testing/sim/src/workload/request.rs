@@ -10,7 +10,8 @@ use super::convert::IdentifierEdit;
 use super::dice::Dice;
 use crate::history::{Input, SUPPORT_CODE, restricts};
 
-/// The label and the attribute that contain the fingerprint of the request.
+/// The name of the label and of the attribute that contain the request's fingerprint, a string that
+/// no other request writes.
 const FINGERPRINT_FIELD: &str = "attempt";
 /// The attribute that a patch sets. It is ignored when the fingerprint is checked, because a patch
 /// leaves the account's other fields as they are.
@@ -238,7 +239,7 @@ impl Mutation {
             account_id: account.clone(),
             account: Some(self::new_account(&fingerprint, identifiers)),
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             read_mask: None,
         };
         let edit = |typed: &TypedIdentifier| IdentifierEdit {
@@ -271,7 +272,7 @@ impl Mutation {
             set_attributes: attributes(&fingerprint),
             etag: etag(if_etag),
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             ..v1::UpdateAccountRequest::default()
         };
         Mutation {
@@ -328,7 +329,7 @@ impl Mutation {
             changes: wire,
             etag: etag(if_etag),
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             read_mask: None,
         };
         Mutation {
@@ -350,7 +351,7 @@ impl Mutation {
             name: account_name(&account),
             etag: etag(if_etag),
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             read_mask: None,
         };
         Mutation {
@@ -370,7 +371,7 @@ impl Mutation {
             name: account_name(&account),
             etag: etag(if_etag),
             request_id: id.to_string(),
-            context: reason_context(id),
+            context: context_with_reason(id),
             read_mask: None,
         };
         Mutation {
@@ -387,7 +388,7 @@ impl Mutation {
 }
 
 /// A context with a reason, which must not be shown any more once the account is purged.
-pub(super) fn reason_context(id: RequestId) -> Option<v1::RequestContext> {
+pub(super) fn context_with_reason(id: RequestId) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         reason: format!("reason of {id}"),
         ..v1::RequestContext::default()

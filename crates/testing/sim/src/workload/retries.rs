@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::call::Route;
 use super::request::{Mutation, future_request_id};
-use super::worker::{FollowUp, Worker, is_found};
+use super::worker::{PostponedAction, Worker, is_found};
 
 /// A request to retry at the end of the run. The judges check that all its calls together had at
 /// most one effect.
@@ -80,7 +80,7 @@ impl Worker {
         }
         for _ in 0..self.dice.between(1, 3) {
             let after_ms = self.dice.between(100, 12_000);
-            self.postpone(after_ms, FollowUp::Again(Box::new(mutation.clone())));
+            self.postpone(after_ms, PostponedAction::Again(Box::new(mutation.clone())));
         }
         done
     }

@@ -20,7 +20,7 @@ use super::convert::duration;
 use super::dice::Dice;
 use super::request::{REALM, request_id};
 use crate::cluster::Cluster;
-use crate::history::{EndScope, SessionEvent, SessionFact, Ticket};
+use crate::history::{EndScope, SessionEvent, SessionFact, SessionOrStamp};
 use crate::trace;
 
 /// The session collection, whose items the server ends.
@@ -54,7 +54,7 @@ pub async fn read_sessions(cluster: &Cluster, recorder: &Recorder) {
         known: KnownSessions::default(),
     };
     let machine = cluster.operators_machine();
-    if let Err(error) = machine.spawn(async move { service.reread_newest().await }).await {
+    if let Err(error) = machine.spawn(async move { service.reread_newest_sessions().await }).await {
         recorder.violation(format!("the last reads of sessions ended unexpectedly: {error}"));
     }
 }
@@ -88,7 +88,7 @@ impl SessionClient {
     /// with a stamp.
     pub(crate) async fn random_action(&mut self, id: &str) -> Option<String> {
         if self.dice.percent(50) {
-            Box::pin(self.use_device(id)).await;
+            Box::pin(self.act_on_device_sessions(id)).await;
         }
         let choice = self.dice.below(21);
         let Some(key) = self.recent_session(id).filter(|_| choice >= 6) else {
@@ -116,7 +116,7 @@ impl SessionClient {
     }
 
     /// Looks up the newest sessions of all accounts, except the sessions of devices, which expire.
-    pub(crate) async fn reread_newest(&self) {
+    pub(crate) async fn reread_newest_sessions(&self) {
         let events = self.recorder.with_sessions(|events| events.clone());
         let devices = events.iter().filter_map(|event| match &event.fact {
             SessionFact::Device { device, .. } => Some(device.clone()),
@@ -125,7 +125,7 @@ impl SessionClient {
         let devices: BTreeSet<String> = devices.collect();
         let sessions = events.into_iter().rev().filter_map(|event| match event.fact {
             SessionFact::Created {
-                session: Ticket::Session(key),
+                session: SessionOrStamp::Session(key),
                 ..
             } if !devices.contains(devices::device_of(&key)) => Some((event.account, key)),
             _ => None,
@@ -152,8 +152,8 @@ impl SessionClient {
             1 => self.put(id, &key, &stamp).await,
             _ => self.transact(id, vec![session_write(&key, &stamp)]).await,
         };
-        let stamp = Ticket::Stamp(stamp);
-        self.record_ticket_use(id, invoked, &stamp, &answer, &["SESSION_STAMP_OUTDATED"]);
+        let stamp = SessionOrStamp::Stamp(stamp);
+        self.record_session_or_stamp_use(id, invoked, &stamp, &answer, &["SESSION_STAMP_OUTDATED"]);
         answer.ok()?;
         self.record_creation(id, invoked, key.clone(), stamp);
         Some(key)
@@ -168,9 +168,9 @@ impl SessionClient {
         let (invoked, before) = (trace::now(), newest(&self.known.lock()));
         let record = self.client.get_login_record(request, &self.options).await.ok()?;
         let stamp = Some(record.session_stamp).filter(|stamp| !stamp.is_empty())?;
-        self.record_fact(id, invoked, SessionFact::Valid(Ticket::Stamp(stamp.clone())));
+        self.record_fact(id, invoked, SessionFact::Valid(SessionOrStamp::Stamp(stamp.clone())));
         if let Some(before) = before.filter(|before| *before != stamp) {
-            self.record_fact(id, invoked, SessionFact::Invalid(Ticket::Stamp(before)));
+            self.record_fact(id, invoked, SessionFact::Invalid(SessionOrStamp::Stamp(before)));
         }
         let mut known = self.known.lock();
         if newest(&known).as_ref() != Some(&stamp) {
@@ -189,7 +189,7 @@ impl SessionClient {
         };
         let invoked = trace::now();
         let answer = self.client.lookup_item(request, &self.options).await;
-        self.record_ticket_use(id, invoked, &Ticket::Session(key.into()), &answer, &ENDED_REASONS);
+        self.record_session_or_stamp_use(id, invoked, &SessionOrStamp::Session(key.into()), &answer, &ENDED_REASONS);
         answer.ok().map(drop)
     }
 
@@ -204,14 +204,14 @@ impl SessionClient {
         };
         let invoked = trace::now();
         let answer = self.client.update_item(request, &self.options).await;
-        self.record_ticket_use(id, invoked, &Ticket::Session(key), &answer, &ENDED_REASONS);
+        self.record_session_or_stamp_use(id, invoked, &SessionOrStamp::Session(key), &answer, &ENDED_REASONS);
         answer.ok().map(drop)
     }
 
     async fn put_without_stamp(&mut self, id: &str, key: String) -> Option<()> {
         let invoked = trace::now();
         let answer = self.put(id, &key, "").await;
-        self.record_ticket_use(id, invoked, &Ticket::Session(key), &answer, &ENDED_REASONS);
+        self.record_session_or_stamp_use(id, invoked, &SessionOrStamp::Session(key), &answer, &ENDED_REASONS);
         answer.ok()
     }
 
@@ -223,10 +223,10 @@ impl SessionClient {
                 .cloned(),
             ..session_write(&old, "")
         };
-        let (invoked, key, old) = (trace::now(), self.request_id(), Ticket::Session(old));
+        let (invoked, key, old) = (trace::now(), self.request_id(), SessionOrStamp::Session(old));
         let answer = self.transact(id, vec![removal, session_write(&key, "")]).await;
-        self.record_ticket_use(id, invoked, &old, &answer, &ENDED_REASONS);
-        self.record_end(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
+        self.record_session_or_stamp_use(id, invoked, &old, &answer, &ENDED_REASONS);
+        self.record_session_ending(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         answer.ok().map(|()| self.record_creation(id, invoked, key, old))
     }
 
@@ -236,10 +236,10 @@ impl SessionClient {
             request_id: self.request_id(),
             ..Default::default()
         };
-        let (invoked, session) = (trace::now(), Ticket::Session(key));
+        let (invoked, session) = (trace::now(), SessionOrStamp::Session(key));
         let answer = self.client.delete_item(request, &self.options).await;
-        self.record_ticket_use(id, invoked, &session, &answer, &ENDED_REASONS);
-        self.record_end(id, invoked, "logout", EndScope::Only(session), &answer);
+        self.record_session_or_stamp_use(id, invoked, &session, &answer, &ENDED_REASONS);
+        self.record_session_ending(id, invoked, "logout", EndScope::Only(session), &answer);
         answer.ok().map(drop)
     }
 
@@ -283,7 +283,7 @@ impl SessionClient {
     }
 
     /// Records a call that ends sessions if it succeeds. An empty `id` stands for the realm.
-    pub(super) fn record_end<T>(
+    pub(super) fn record_session_ending<T>(
         &self,
         id: &str,
         invoked: u64,
@@ -318,17 +318,17 @@ impl SessionClient {
         answer: &Result<T, ClientError>,
     ) {
         if let Some(kept) = kept.filter(|kept| kept.required) {
-            self.record_ticket_use(id, invoked, &Ticket::Session(kept.key), answer, &ENDED_REASONS);
+            self.record_session_or_stamp_use(id, invoked, &SessionOrStamp::Session(kept.key), answer, &ENDED_REASONS);
         }
     }
 
-    /// Records a call that needs a valid ticket (a session or a session stamp). The error reasons
-    /// in `refusals` mean that the ticket has ended.
-    fn record_ticket_use<T>(
+    /// Records a call that needs a valid session or session stamp. The error reasons in `refusals`
+    /// mean that the session or stamp has ended.
+    fn record_session_or_stamp_use<T>(
         &self,
         id: &str,
         invoked: u64,
-        ticket: &Ticket,
+        ticket: &SessionOrStamp,
         answer: &Result<T, ClientError>,
         refusals: &[&str],
     ) {
@@ -341,8 +341,8 @@ impl SessionClient {
         }
     }
 
-    fn record_creation(&self, id: &str, invoked: u64, key: String, from: Ticket) {
-        let session = Ticket::Session(key.clone());
+    fn record_creation(&self, id: &str, invoked: u64, key: String, from: SessionOrStamp) {
+        let session = SessionOrStamp::Session(key.clone());
         self.record_fact(id, invoked, SessionFact::Created { session, from });
         self.known.lock().entry(id.into()).or_default().keys.push(key);
     }

@@ -33,11 +33,11 @@ pub(super) struct Worker {
 
 struct PostponedStep {
     due: Instant,
-    what: FollowUp,
+    what: PostponedAction,
 }
 
 /// A step that can be postponed.
-pub(super) enum FollowUp {
+pub(super) enum PostponedAction {
     /// Retry the same request.
     Again(Box<Mutation>),
     /// Add an identifier that was removed from another account.
@@ -100,8 +100,8 @@ impl Worker {
             .postponed
             .into_iter()
             .filter_map(|postponed| match postponed.what {
-                FollowUp::Again(mutation) => Some(DeferredRetry::new(client, *mutation)),
-                FollowUp::Take { .. } => None,
+                PostponedAction::Again(mutation) => Some(DeferredRetry::new(client, *mutation)),
+                PostponedAction::Take { .. } => None,
             });
         rest.collect()
     }
@@ -194,26 +194,26 @@ impl Worker {
     }
 
     /// Postpones a step by `by_ms`.
-    pub(super) fn postpone(&mut self, by_ms: u64, what: FollowUp) {
+    pub(super) fn postpone(&mut self, by_ms: u64, what: PostponedAction) {
         let due = Instant::now() + Duration::from_millis(by_ms);
         self.postponed.push(PostponedStep { due, what });
     }
 
-    fn pop_due_step(&mut self) -> Option<FollowUp> {
+    fn pop_due_step(&mut self) -> Option<PostponedAction> {
         let now = Instant::now();
         let at = self.postponed.iter().position(|postponed| postponed.due <= now)?;
         Some(self.postponed.swap_remove(at).what)
     }
 
-    async fn run_follow_up(&mut self, step: FollowUp) {
+    async fn run_follow_up(&mut self, step: PostponedAction) {
         match step {
-            FollowUp::Again(mutation) => {
+            PostponedAction::Again(mutation) => {
                 // Send the retry to any node, because every node must know the outcome of the first
                 // request.
                 let via = self.any_node_route();
                 self.caller.mutate(&mutation, &via).await;
             }
-            FollowUp::Take { identifier, account } => {
+            PostponedAction::Take { identifier, account } => {
                 let done = Box::pin(self.take_identifier(&identifier, account)).await;
                 self.caller.pool.tally(Action::MoveIdentifier, done);
             }

@@ -28,8 +28,9 @@ pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
     ),
 ];
 
-/// Adds regions to one in four runs that have no story. A third of those runs get a story instead
-/// of their faults. A cluster admits no read replica at feature level 1.
+/// Adds regions to one in four of the runs that have no multi-step fault. In a third of those runs,
+/// a multi-step fault replaces the drawn faults. A cluster admits no read replica at feature level
+/// 1.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     let is_story = |one: &Scheduled| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
     if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.begins_at_level_1() {
@@ -63,7 +64,8 @@ pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     };
     run.faults.push(at(0, Fault::AddReplica { region: 0 }));
     for _ in 0..choices.below(3) {
-        // The leader's log is purged by then, so a later replica needs a snapshot.
+        // A replica that is added late needs a snapshot, because the leader has purged the start of
+        // its log by then.
         let at_ms = WARM_UP_MS + choices.below(run.safety_ms / 2);
         let (target, region) = (Target::Leader, choices.below(far) as usize);
         run.faults.push(at(at_ms, Fault::TriggerSnapshot { target }));

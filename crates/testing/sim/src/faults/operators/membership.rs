@@ -28,7 +28,7 @@ pub(super) async fn replace_member(cluster: &Cluster, old: NodeId, new: NodeId, 
                 .iter()
                 .any(|member| member.node_id == new && member.role() == v1::MemberRole::Voter);
             if voter && !members.iter().any(|member| member.node_id == old) {
-                let mut change = cluster.member_changes();
+                let mut change = cluster.membership_changes();
                 change.replacing.remove(&old);
                 change.lost.remove(&old);
                 drop(change);
@@ -38,7 +38,7 @@ pub(super) async fn replace_member(cluster: &Cluster, old: NodeId, new: NodeId, 
             // Another operator has already replaced the old node by a different one, so `new` is
             // not needed.
             if !members.iter().any(|member| [old, new].contains(&member.node_id)) {
-                cluster.member_changes().replacing.remove(&old);
+                cluster.membership_changes().replacing.remove(&old);
                 return;
             }
         }
@@ -48,7 +48,7 @@ pub(super) async fn replace_member(cluster: &Cluster, old: NodeId, new: NodeId, 
 
 /// Tells the cluster the new addresses of a member, with as many attempts as necessary.
 pub(super) async fn update_addresses(cluster: &Cluster, id: NodeId, until: Instant) {
-    let addresses = cluster.member_changes().moving.get(&id).cloned();
+    let addresses = cluster.membership_changes().moving.get(&id).cloned();
     while Instant::now() < until {
         let request = v1::SetMemberAddressesRequest {
             node_id: id,
@@ -65,7 +65,7 @@ pub(super) async fn update_addresses(cluster: &Cluster, id: NodeId, until: Insta
             let member = members.iter().find(|member| member.node_id == id);
             // Another operator may have replaced the member during this call.
             if member.is_none_or(|member| member.addresses == addresses) {
-                let mut change = cluster.member_changes();
+                let mut change = cluster.membership_changes();
                 change.moving.remove(&id);
                 change.lost.remove(&id);
                 return;
@@ -76,7 +76,7 @@ pub(super) async fn update_addresses(cluster: &Cluster, id: NodeId, until: Insta
 }
 
 /// Makes a new node a learner, with as many attempts as necessary.
-pub(super) async fn add_spare(cluster: &Cluster, id: NodeId, until: Instant) {
+pub(super) async fn ensure_learner(cluster: &Cluster, id: NodeId, until: Instant) {
     while Instant::now() < until {
         let request = v1::AddLearnerRequest {
             node_id: id,
@@ -108,7 +108,7 @@ pub(super) async fn add_and_promote(cluster: &Cluster, id: NodeId, until: Instan
         let client = cluster.operators_client();
         let result = match role {
             Some(v1::MemberRole::Voter) => {
-                cluster.member_changes().joining.remove(&id);
+                cluster.membership_changes().joining.remove(&id);
                 return;
             }
             Some(_) => {

@@ -1,8 +1,8 @@
-//! The model of one account for the search.
+//! The sequential model of one account, for the linearizability search.
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::super::evidence::{AccountHistory, Evidence, Observed, Request, RequestOutcome};
+use super::super::evidence::{AccountHistory, Evidence, ObservedState, Request, RequestOutcome};
 use super::super::model::{self, Account};
 use super::super::search::{Model, TimedCall};
 use super::{EquivalenceClasses, timed_purge, timed_read, timed_request};
@@ -15,7 +15,7 @@ pub(super) enum AccountCall<'h> {
     /// A mutation that was refused because of a stale etag. Such a refusal is not recorded under
     /// the request id.
     TurnedAway(&'h Input, &'h Reason),
-    Sees(Observed<'h>),
+    Sees(ObservedState<'h>),
     /// The purge, which the service makes by itself after the grace period.
     Purge,
     /// The end of a restriction, which the service also makes by itself.
@@ -27,7 +27,7 @@ pub(super) struct AccountModel<'h> {
     /// Revisions for which an answer says which request created them.
     claimed: BTreeSet<u64>,
     views: HashMap<u64, &'h AccountView>,
-    /// Fingerprints that appear in an answer.
+    /// The display names (fingerprints of requests) that appear in an answer.
     shown: BTreeSet<&'h str>,
 }
 
@@ -96,7 +96,7 @@ impl<'h> Model for AccountModel<'h> {
                 let verdict = model::evaluate(state, input);
                 model::may_refuse(state, input, &verdict, reason).then(|| state.clone())
             }
-            AccountCall::Sees(seen) => state.may_read_as(seen).then(|| state.clone()),
+            AccountCall::Sees(seen) => state.allows_read_result(seen).then(|| state.clone()),
             AccountCall::Purge => model::after_purge(state),
             AccountCall::RestrictionEnds => {
                 self.state_if_consistent(model::after_restriction_end(state)?, true)

@@ -1,8 +1,8 @@
-//! The model of one identifier and its owner for the search.
+//! The sequential model of one identifier and its owner, for the linearizability search.
 
 use std::collections::BTreeSet;
 
-use super::super::evidence::{AccountHistory, Evidence, NEVER, Observed, Request, RequestOutcome};
+use super::super::evidence::{AccountHistory, Evidence, NEVER, ObservedState, Request, RequestOutcome};
 use super::super::search::{Model, TimedCall};
 use super::{EquivalenceClasses, timed_purge, timed_read};
 use crate::history::{AccountView, Consistency, ImportAction, ImportMode, Input, Outcome, Output, Reason};
@@ -99,8 +99,8 @@ pub(super) fn identifier_calls(
             .filter(|observed| observed.is_linearizable())
         {
             let call = match observed.seen {
-                Observed::View(view) if has_identifier(view, identifier) => IdentifierCall::Held(number),
-                Observed::View(_) | Observed::NotFound | Observed::Purged | Observed::Gone => {
+                ObservedState::View(view) if has_identifier(view, identifier) => IdentifierCall::Held(number),
+                ObservedState::View(_) | ObservedState::NotFound | ObservedState::Purged | ObservedState::Gone => {
                     IdentifierCall::NotHeld(number)
                 }
             };

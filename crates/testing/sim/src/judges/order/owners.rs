@@ -8,14 +8,14 @@
 //! other got it. If the bounds allow neither order, both had it at once.
 
 use super::super::Verdict;
-use super::super::evidence::{AccountHistory, Evidence, NEVER, Observed, RequestOutcome};
+use super::super::evidence::{AccountHistory, Evidence, NEVER, ObservedState, RequestOutcome};
 use super::{JUDGE, log_position};
 use crate::history::{ImportMode, Input};
 
 /// Consecutive revisions at which an account certainly had an identifier.
 struct Ownership<'h> {
     account: &'h str,
-    /// The highest position at which the ownership can have begun.
+    /// The highest log position at which the account can have got the identifier.
     begun_by: u64,
     end: OwnershipEnd,
     calls: Vec<u64>,
@@ -108,7 +108,7 @@ fn find_ownerships<'h>(
         let end = match holds(revision + 1) {
             Some(true) => continue,
             Some(false) => OwnershipEnd::After(last_position_before(track, revision + 1, evidence, answered)),
-            None if may_have_ended(track, revision, identifier, evidence) => OwnershipEnd::Open,
+            None if may_have_lost_identifier(track, revision, identifier, evidence) => OwnershipEnd::Open,
             None => OwnershipEnd::Never,
         };
         first = None;
@@ -127,7 +127,7 @@ fn find_ownerships<'h>(
 
 /// Whether the account may have given up the identifier after this revision, the last one that is
 /// known to have it.
-fn may_have_ended(
+fn may_have_lost_identifier(
     track: &AccountHistory<'_>,
     revision: u64,
     identifier: &str,
@@ -170,7 +170,7 @@ fn latest_position(track: &AccountHistory<'_>, revision: u64, evidence: &Evidenc
         .observations
         .iter()
         .filter_map(|observed| match observed.seen {
-            Observed::View(view) if view.revision >= revision => log_position(observed.by),
+            ObservedState::View(view) if view.revision >= revision => log_position(observed.by),
             _ => None,
         });
     let told = track
@@ -196,7 +196,7 @@ fn last_position_before(
         .filter_map(|observed| match observed.seen {
             // The answer to a change shows the account right after it. A later change may be in the
             // same entry.
-            Observed::View(view) if view.revision < revision => {
+            ObservedState::View(view) if view.revision < revision => {
                 let is_read = observed.by.input.consistency().is_some();
                 Some(log_position(observed.by)?.saturating_sub(u64::from(!is_read)))
             }

@@ -7,7 +7,7 @@ use super::{Edge, Graph};
 impl Graph {
     /// The strongly connected components with more than one member (Tarjan 1972, without
     /// recursion).
-    pub(super) fn strong_components(&self) -> Vec<Vec<usize>> {
+    pub(super) fn strongly_connected_components(&self) -> Vec<Vec<usize>> {
         const UNSEEN: usize = usize::MAX;
         let count = self.edges.len();
         let (mut number, mut low) = (vec![UNSEEN; count], vec![0; count]);
@@ -63,7 +63,7 @@ impl Graph {
         component.iter().for_each(|node| inside[*node] = true);
         let mut best: Option<Vec<usize>> = None;
         for start in component.iter().filter(|node| **node < self.nodes.len()) {
-            if let Some(cycle) = self.cycle_through(*start, &inside)
+            if let Some(cycle) = self.shortest_cycle_through(*start, &inside)
                 && best
                     .as_ref()
                     .is_none_or(|best| self.operation_count(&cycle) < self.operation_count(best))
@@ -96,7 +96,7 @@ impl Graph {
 
     /// The shortest cycle through `start`, by breadth-first search. Only operations count for its
     /// length, not barriers.
-    fn cycle_through(&self, start: usize, inside: &[bool]) -> Option<Vec<usize>> {
+    fn shortest_cycle_through(&self, start: usize, inside: &[bool]) -> Option<Vec<usize>> {
         let mut came_from: BTreeMap<usize, usize> = BTreeMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {

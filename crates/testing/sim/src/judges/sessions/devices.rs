@@ -17,14 +17,14 @@
 //! found after the expiry that it shows. The judge of items covers the latter.
 
 use super::last_valid_observation;
-use crate::history::{DeviceFact, SessionEvent, SessionFact, Ticket};
+use crate::history::{DeviceFact, SessionEvent, SessionFact, SessionOrStamp};
 
 /// The absolute timeout of these sessions, in milliseconds.
 pub(crate) const ABSOLUTE_TIMEOUT_MS: u64 = 5_000;
 /// The maximum number of sessions of one account.
 pub(crate) const SESSIONS_MAX: usize = 3;
 
-type Conflict<'e> = Option<(&'static str, &'e SessionEvent)>;
+type ViolationWithCause<'e> = Option<(&'static str, &'e SessionEvent)>;
 
 /// The facts about devices among these events.
 fn device_facts<'e>(
@@ -43,7 +43,7 @@ pub(super) fn check_event<'e>(
     (device, fact): (&str, &DeviceFact),
     own: &[&'e SessionEvent],
     all: &'e [SessionEvent],
-) -> Conflict<'e> {
+) -> ViolationWithCause<'e> {
     let same = device_facts(own.iter().copied()).filter(|(_, other, _)| *other == device);
     let same: Vec<_> = same.map(|(event, _, fact)| (event, fact)).collect();
     match fact {
@@ -65,7 +65,7 @@ fn check_found_session<'e>(
     event: &'e SessionEvent,
     (id, start_ms, expire_ms): (&str, u64, u64),
     same: &[(&'e SessionEvent, &DeviceFact)],
-) -> Conflict<'e> {
+) -> ViolationWithCause<'e> {
     if expire_ms > start_ms + ABSOLUTE_TIMEOUT_MS {
         return Some(("a session outlives its absolute timeout", event));
     }
@@ -86,10 +86,10 @@ fn check_found_session<'e>(
 
 fn check_missing_session<'e>(
     event: &SessionEvent,
-    (device, ticket): (&str, &Ticket),
+    (device, ticket): (&str, &SessionOrStamp),
     same: &[(&'e SessionEvent, &DeviceFact)],
     (own, all): (&[&'e SessionEvent], &'e [SessionEvent]),
-) -> Conflict<'e> {
+) -> ViolationWithCause<'e> {
     last_valid_observation(event, ticket, own)?;
     let (mut promised, mut began) = (0, None);
     for (other, fact) in same {

@@ -1,10 +1,10 @@
-//! Makes the calls about the items of one pair, and converts their answers.
+//! Makes the calls about the items of one pair of accounts, and converts their answers.
 
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
-    CREDIT_MIN, Collection, ITEM_ACCOUNT_PREFIX, ItemAnswer, ItemCall, ItemView, NO_ACCOUNT, Place,
-    Precondition, Side, Writes,
+    CREDIT_MIN, Collection, ITEM_ACCOUNT_PREFIX, ItemAnswer, ItemCall, ItemView, NO_ACCOUNT, ItemAddress,
+    Precondition, AccountIndex, ConditionalWrites,
 };
 use crate::workload::convert::{duration, millis};
 
@@ -47,18 +47,18 @@ const FINAL_REFUSALS: [&str; 17] = [
 ];
 
 /// All items that one account of a pair (or the realm) can have, in order.
-pub(super) fn items_of_side(side: Side) -> impl DoubleEndedIterator<Item = Place> {
+pub(super) fn items_of_side(side: AccountIndex) -> impl DoubleEndedIterator<Item = ItemAddress> {
     let mut all = match side {
         NO_ACCOUNT => vec![Collection::Unowned],
         _ => [&COLLECTIONS[..], &[Collection::Credit]].concat(),
     };
     all.sort();
     all.into_iter()
-        .flat_map(move |collection| (0..key_count(collection)).map(move |key| Place(side, collection, key)))
+        .flat_map(move |collection| (0..key_count(collection)).map(move |key| ItemAddress(side, collection, key)))
 }
 
-/// All items of a pair.
-pub(super) fn all_items() -> impl Iterator<Item = Place> {
+/// All items that a pair of accounts can have.
+pub(super) fn all_items() -> impl Iterator<Item = ItemAddress> {
     [0, 1, NO_ACCOUNT].into_iter().flat_map(items_of_side)
 }
 
@@ -95,23 +95,23 @@ pub(super) struct PairClient {
 }
 
 impl PairClient {
-    fn id(&self, side: Side) -> String {
+    fn id(&self, side: AccountIndex) -> String {
         match side {
             NO_ACCOUNT => "-".into(),
             _ => format!("{ITEM_ACCOUNT_PREFIX}{}-{side}", self.number),
         }
     }
 
-    fn account(&self, side: Side) -> String {
+    fn account(&self, side: AccountIndex) -> String {
         format!("{}/accounts/{}", self.realm, self.id(side))
     }
 
-    fn collection(&self, side: Side, collection: Option<Collection>) -> String {
+    fn collection(&self, side: AccountIndex, collection: Option<Collection>) -> String {
         let collection = collection.map_or_else(|| "-".into(), collection_id);
         format!("{}/collections/{collection}", self.account(side))
     }
 
-    pub(super) fn item(&self, Place(side, collection, key): Place) -> String {
+    pub(super) fn item(&self, ItemAddress(side, collection, key): ItemAddress) -> String {
         format!(
             "{}/items/{}",
             self.collection(side, Some(collection)),
@@ -125,7 +125,7 @@ impl PairClient {
         format!("{}:{text}", self.number)
     }
 
-    pub(super) async fn lookup(&self, Place(_, collection, key): Place) -> Result<ItemAnswer, ClientError> {
+    pub(super) async fn lookup(&self, ItemAddress(_, collection, key): ItemAddress) -> Result<ItemAnswer, ClientError> {
         let request = v1::LookupItemRequest {
             parent: self.realm.clone(),
             collection: collection_id(collection),
@@ -138,7 +138,7 @@ impl PairClient {
         }
     }
 
-    pub(super) async fn create(&self, side: Side) -> Result<(), ClientError> {
+    pub(super) async fn create(&self, side: AccountIndex) -> Result<(), ClientError> {
         let email = v1::Identifier {
             kind: v1::IdentifierKind::Email.into(),
             value: format!("{}@example.org", self.id(side)),
@@ -162,14 +162,14 @@ impl PairClient {
                 new_account,
                 ..Default::default()
             }];
-            return self.transact_parts(parts, String::new()).await.map(drop);
+            return self.send_multi_part_transaction(parts, String::new()).await.map(drop);
         }
         Box::pin(self.client.create_account(request, &self.options))
             .await
             .map(drop)
     }
 
-    pub(super) async fn get(&self, place: Place) -> Result<ItemAnswer, ClientError> {
+    pub(super) async fn get(&self, place: ItemAddress) -> Result<ItemAnswer, ClientError> {
         let request = v1::GetItemRequest {
             name: self.item(place),
             consistency: None,
@@ -180,7 +180,7 @@ impl PairClient {
         }
     }
 
-    pub(super) async fn batch_get(&self, places: &[Place]) -> Result<ItemAnswer, ClientError> {
+    pub(super) async fn batch_get(&self, places: &[ItemAddress]) -> Result<ItemAnswer, ClientError> {
         let request = v1::BatchGetItemsRequest {
             parent: self.realm.clone(),
             names: places.iter().map(|place| self.item(*place)).collect(),
@@ -197,7 +197,7 @@ impl PairClient {
     /// page token.
     pub(super) async fn list_page(
         &self,
-        (side, collection, prefix): (Side, Option<Collection>, &str),
+        (side, collection, prefix): (AccountIndex, Option<Collection>, &str),
         (start, descending): (&str, bool),
         size: usize,
         token: &mut String,
@@ -217,7 +217,7 @@ impl PairClient {
     }
 
     /// The display name as an item. `None`: the call failed, or the account is not active.
-    pub(super) async fn display_name(&self, place: Place) -> Option<ItemAnswer> {
+    pub(super) async fn display_name(&self, place: ItemAddress) -> Option<ItemAnswer> {
         let request = v1::GetAccountRequest {
             name: self.account(place.0),
             ..Default::default()
@@ -331,9 +331,9 @@ impl PairClient {
                 self.items_answer(None)
             }
             ItemCall::Take(_) | ItemCall::Update(..) => {
-                Box::pin(self.change_existing(call, false, request_id)).await?
+                Box::pin(self.change_existing_item(call, false, request_id)).await?
             }
-            ItemCall::ByKey(call) => Box::pin(self.change_existing(call, true, request_id)).await?,
+            ItemCall::ByKey(call) => Box::pin(self.change_existing_item(call, true, request_id)).await?,
             ItemCall::Transfer(from, amount, values) => {
                 Box::pin(self.transfer(*from, *amount, values, request_id)).await?
             }
@@ -350,13 +350,13 @@ impl PairClient {
         })
     }
 
-    async fn change_existing(
+    async fn change_existing_item(
         &self,
         call: &ItemCall,
         by_key: bool,
         request_id: String,
     ) -> Result<ItemAnswer, ClientError> {
-        let name = |place: Place| match by_key {
+        let name = |place: ItemAddress| match by_key {
             true => self.item(place).replacen(&self.id(place.0), "-", 1),
             false => self.item(place),
         };
@@ -386,7 +386,7 @@ impl PairClient {
         ))
     }
 
-    async fn transact_parts(
+    async fn send_multi_part_transaction(
         &self,
         parts: Vec<v1::TransactionPart>,
         request_id: String,
@@ -402,14 +402,14 @@ impl PairClient {
 
     async fn redeem(
         &self,
-        place: Place,
+        place: ItemAddress,
         value: Option<String>,
-        put: (Place, String),
+        put: (ItemAddress, String),
         request_id: String,
     ) -> Result<ItemAnswer, ClientError> {
         use v1::item_condition::Expected::{AccountActive, Data};
         let [mut giver, mut taker] = [(place, None), (put.0, Some(put.1))].map(|write| {
-            let writes = Writes {
+            let writes = ConditionalWrites {
                 conditions: Vec::new(),
                 values: vec![write],
                 ttl_ms: None,
@@ -431,7 +431,7 @@ impl PairClient {
             expected: Some(AccountActive(true)),
             ..Default::default()
         });
-        let taken = self.transact_parts(vec![taker, giver], request_id).await?.taken;
+        let taken = self.send_multi_part_transaction(vec![taker, giver], request_id).await?.taken;
         Ok(self.items_answer(taken.into_iter().map(|item| v1::Item {
             etag: "0".into(),
             ..item
@@ -440,16 +440,16 @@ impl PairClient {
 
     async fn transfer(
         &self,
-        from: Side,
+        from: AccountIndex,
         amount: i64,
-        values: &[(Place, Option<String>)],
+        values: &[(ItemAddress, Option<String>)],
         request_id: String,
     ) -> Result<ItemAnswer, ClientError> {
-        let counters = [from, 1 - from].map(|side| Place(side, Collection::Credit, 0));
-        let part = |counter: Place, delta| {
+        let counters = [from, 1 - from].map(|side| ItemAddress(side, Collection::Credit, 0));
+        let part = |counter: ItemAddress, delta| {
             // The first write is a placeholder, which is replaced by the counter's increment below.
             let own = values.iter().filter(|(place, _)| place.0 == counter.0).cloned();
-            let writes = Writes {
+            let writes = ConditionalWrites {
                 conditions: Vec::new(),
                 values: [(counter, None)].into_iter().chain(own).collect(),
                 ttl_ms: None,
@@ -470,7 +470,7 @@ impl PairClient {
             }
         };
         let parts = vec![part(counters[0], -amount), part(counters[1], amount)];
-        let done = self.transact_parts(parts, request_id).await?;
+        let done = self.send_multi_part_transaction(parts, request_id).await?;
         let views = done.counters.iter().zip(&done.parts).map(|(sum, part)| ItemView {
             value: sum.to_string(),
             etag: part.item_etag.parse().ok(),
@@ -479,7 +479,7 @@ impl PairClient {
         Ok(ItemAnswer::Items(counters.into_iter().zip(views).collect()))
     }
 
-    async fn put(&self, writes: &Writes, request_id: String) -> Result<ItemAnswer, ClientError> {
+    async fn put(&self, writes: &ConditionalWrites, request_id: String) -> Result<ItemAnswer, ClientError> {
         let (place, value) = writes.values[0].clone();
         let request = v1::PutItemRequest {
             name: self.item(place),
@@ -549,7 +549,7 @@ impl PairClient {
         }
     }
 
-    fn transaction(&self, writes: &Writes, request_id: String) -> v1::TransactRequest {
+    fn transaction(&self, writes: &ConditionalWrites, request_id: String) -> v1::TransactRequest {
         use v1::item_condition::Expected as Condition;
         use v1::item_write::Change;
         let name = self.account(writes.values[0].0.0);
@@ -558,7 +558,7 @@ impl PairClient {
             request_id,
             ..Default::default()
         };
-        for &(Place(_, collection, key), expected) in &writes.conditions {
+        for &(ItemAddress(_, collection, key), expected) in &writes.conditions {
             request.conditions.push(v1::ItemCondition {
                 collection: collection_id(collection),
                 key: self.key(KEYS[key]),
@@ -568,7 +568,7 @@ impl PairClient {
                 }),
             });
         }
-        for (Place(_, collection, key), value) in writes.values.clone() {
+        for (ItemAddress(_, collection, key), value) in writes.values.clone() {
             if collection == Collection::DisplayName {
                 request.account = value.map(|display_name| v1::Account {
                     display_name,
@@ -595,7 +595,7 @@ fn ttl(ttl_ms: Option<u64>) -> Option<prost_types::Duration> {
     ttl_ms.filter(|ms| *ms != BRIEF_TTL_MS).map(duration)
 }
 
-fn etag(conditions: &[(Place, Precondition)]) -> String {
+fn etag(conditions: &[(ItemAddress, Precondition)]) -> String {
     match conditions {
         [(_, Precondition::Etag(etag))] => etag.to_string(),
         _ => String::new(),

@@ -12,14 +12,14 @@ use super::calls::{BRIEF_TTL_MS, collection_id, items_of_side};
 use super::{ItemClient, RETRY_DELAY};
 use crate::cluster::{Cluster, OPERATOR_CALLER};
 use crate::config::Configuration;
-use crate::history::{Collection, NO_ACCOUNT, Place};
+use crate::history::{Collection, NO_ACCOUNT, ItemAddress};
 use crate::workload::convert::duration;
 use crate::workload::request::REALM;
 
 pub(super) const SECOND_REALM: &str = "realms/second";
 pub(super) const TEMPORARY_REALM: &str = "realms/passing";
 /// The third realm's quota has room for fewer than this many values of [`VALUE_BYTES`].
-const QUOTA_VALUES: usize = 5;
+const QUOTA_IN_VALUES: usize = 5;
 const VALUE_BYTES: usize = 200;
 
 /// Declares the collections, and creates the second realm. In some runs, that realm has a rate
@@ -142,7 +142,7 @@ impl ItemClient {
             };
             let deleted = Box::pin(self.pair.client.delete_realm(request, &self.pair.options)).await;
             if deleted.is_ok()
-                && Box::pin(self.count_first_page())
+                && Box::pin(self.count_items_on_first_page())
                     .await
                     .is_ok_and(|count| count > 0)
             {
@@ -156,7 +156,7 @@ impl ItemClient {
         let (client, options) = (&self.pair.client, &self.pair.options);
         let share = v1::Share {
             requests_per_second_max: 0,
-            stored_bytes_max: (QUOTA_VALUES * VALUE_BYTES) as u64,
+            stored_bytes_max: (QUOTA_IN_VALUES * VALUE_BYTES) as u64,
         };
         let config = v1::RealmConfig {
             share: Some(share),
@@ -165,11 +165,11 @@ impl ItemClient {
         client
             .create_realm(create_realm_request(TEMPORARY_REALM, config, &["share"]), options)
             .await?;
-        if self.count_first_page().await? > 0 {
+        if self.count_items_on_first_page().await? > 0 {
             self.recorder.violation("a new realm has items of another".into());
         }
         self.pair.create(0).await?;
-        let counter = Place(NO_ACCOUNT, Collection::Unowned, 0);
+        let counter = ItemAddress(NO_ACCOUNT, Collection::Unowned, 0);
         Box::pin(
             self.pair
                 .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
@@ -178,7 +178,7 @@ impl ItemClient {
         for place in items_of_side(0)
             .rev()
             .filter(|place| place.1 != Collection::Brief)
-            .take(QUOTA_VALUES)
+            .take(QUOTA_IN_VALUES)
         {
             let request = v1::PutItemRequest {
                 name: self.pair.item(place),
@@ -193,7 +193,7 @@ impl ItemClient {
     }
 
     /// The number of items on the first page of a list of all the realm's items.
-    async fn count_first_page(&self) -> Result<usize, ClientError> {
+    async fn count_items_on_first_page(&self) -> Result<usize, ClientError> {
         let parent = format!("{TEMPORARY_REALM}/accounts/-/collections/-");
         let request = v1::ListItemsRequest {
             parent,

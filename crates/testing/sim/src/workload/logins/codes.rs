@@ -4,7 +4,7 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 
 use super::credentials::credential;
-use super::{LoginClient, Side};
+use super::{LoginClient, AccountIndex};
 use crate::history::LoginFact;
 use crate::trace;
 
@@ -18,15 +18,15 @@ const RECENT_CODES: usize = 4;
 
 /// A code that was sent to the email address of an account.
 #[derive(Clone)]
-pub(super) struct Code {
-    side: Side,
+pub(super) struct SentCode {
+    side: AccountIndex,
     text: String,
     purpose: v1::CodePurpose,
 }
 
 impl LoginClient {
     /// Asks for a code, and often for another one, as someone does whose mail is late.
-    pub(super) async fn create_codes(&mut self, side: Side) -> Option<()> {
+    pub(super) async fn create_codes(&mut self, side: AccountIndex) -> Option<()> {
         let purpose = *self.dice.pick(&PURPOSES)?;
         for _ in 0..self.dice.between(1, 2) {
             self.create_code(side, purpose).await?;
@@ -34,7 +34,7 @@ impl LoginClient {
         Some(())
     }
 
-    async fn create_code(&mut self, side: Side, purpose: v1::CodePurpose) -> Option<()> {
+    async fn create_code(&mut self, side: AccountIndex, purpose: v1::CodePurpose) -> Option<()> {
         let request = v1::CreateVerificationCodeRequest {
             name: self.name(side),
             identifier: Some(v1::IdentifierReference {
@@ -52,13 +52,13 @@ impl LoginClient {
         let text = answer.ok()?.code;
         self.record_fact(invoked, side, LoginFact::CodeCreated { code: text.clone() });
         let mut codes = self.pair.codes.lock();
-        codes.push(Code { side, text, purpose });
+        codes.push(SentCode { side, text, purpose });
         Some(())
     }
 
     /// Redeems a recent code, whatever has happened since it was created.
     pub(super) async fn redeem_code(&mut self) -> Option<()> {
-        let Code { side, text, purpose } = {
+        let SentCode { side, text, purpose } = {
             let codes = self.pair.codes.lock();
             self.dice
                 .pick(&codes[codes.len().saturating_sub(RECENT_CODES)..])?
@@ -77,7 +77,7 @@ impl LoginClient {
         let invoked = trace::now();
         let answer = self.client.redeem_verification_code(request, &self.options).await;
         match sets_password {
-            true => self.record_end(side, invoked, "reset", &answer)?,
+            true => self.record_session_ending(side, invoked, "reset", &answer)?,
             false => drop(answer.ok()?),
         }
         let redeemed = LoginFact::CodeRedeemed {
@@ -90,7 +90,7 @@ impl LoginClient {
     }
 
     /// Replaces the account's password. `kept`: the key of a session that must not end.
-    pub(super) async fn change_password(&mut self, side: Side, kept: Option<String>) -> Option<()> {
+    pub(super) async fn change_password(&mut self, side: AccountIndex, kept: Option<String>) -> Option<()> {
         let id = self.read_password(side).await?.credential_id;
         let (kept_session, ends) = self.kept_session(kept);
         let request = v1::ReplaceCredentialRequest {
@@ -102,13 +102,13 @@ impl LoginClient {
         self.sessions
             .record_required_session(&account, invoked, kept_session, &answer);
         self.sessions
-            .record_end(&account, invoked, "new password", ends, &answer);
+            .record_session_ending(&account, invoked, "new password", ends, &answer);
         answer.ok()?;
         self.record_fact(invoked, side, LoginFact::PasswordChanged);
         Some(())
     }
 
-    pub(super) async fn read_password(&mut self, side: Side) -> Option<v1::Credential> {
+    pub(super) async fn read_password(&mut self, side: AccountIndex) -> Option<v1::Credential> {
         self.read_login_record(side).await?;
         let is_password = |one: &&v1::Credential| matches!(one.value, Some(Value::PasswordHash(_)));
         self.read[side].iter().find(is_password).cloned()
@@ -116,7 +116,7 @@ impl LoginClient {
 
     pub(super) fn new_password_request(
         &mut self,
-        side: Side,
+        side: AccountIndex,
         credential_id: String,
     ) -> v1::ReplaceCredentialRequest {
         v1::ReplaceCredentialRequest {

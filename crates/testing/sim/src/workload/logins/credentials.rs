@@ -7,7 +7,7 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use holdfast_client::v1::record_login_request::Used;
 
-use super::{AccountPair, LoginClient, Side};
+use super::{AccountPair, LoginClient, AccountIndex};
 use crate::history::LoginFact;
 use crate::trace;
 
@@ -32,12 +32,12 @@ fn fake_argon2_hash(mark: &str) -> String {
 
 impl AccountPair {
     /// A tag that all secrets of this account contain, and no secret of another account.
-    fn secret_tag(&self, side: Side) -> String {
+    fn secret_tag(&self, side: AccountIndex) -> String {
         format!("p{:05}s{side}", self.number)
     }
 
     /// A value from the pool of an account, as if it had never been used.
-    fn pooled_secret(&self, side: Side, kind: CredentialKind, variant: u64) -> Value {
+    fn pooled_secret(&self, side: AccountIndex, kind: CredentialKind, variant: u64) -> Value {
         let mark = |number: u64| format!("{}n{number}", self.secret_tag(side));
         match kind {
             CredentialKind::RecoveryCodes => {
@@ -62,14 +62,14 @@ impl AccountPair {
     }
 
     /// The kind of a value, and the account from whose pool it is. `None` for a password.
-    fn kind_and_owner(&self, value: &Value) -> Option<(CredentialKind, Side)> {
+    fn credential_kind_and_owner(&self, value: &Value) -> Option<(CredentialKind, AccountIndex)> {
         let (kind, secret) = match value {
             Value::RecoveryCodes(set) => (CredentialKind::RecoveryCodes, set.codes.first()?.hash.clone()),
             Value::Passkey(passkey) => (CredentialKind::Passkey, bytes_to_text(&passkey.raw_id)),
             Value::Totp(totp) => (CredentialKind::Totp, bytes_to_text(&totp.secret)),
             Value::PasswordHash(_) => return None,
         };
-        Some((kind, Side::from(secret.contains(&self.secret_tag(1)))))
+        Some((kind, AccountIndex::from(secret.contains(&self.secret_tag(1)))))
     }
 }
 
@@ -80,7 +80,7 @@ fn bytes_to_text(bytes: &[u8]) -> String {
 impl LoginClient {
     /// Adds a password and most other kinds of credential. An account without recovery codes gets
     /// the other account's codes in a merge.
-    pub(super) async fn add_first_credentials(&mut self, side: Side) -> Option<()> {
+    pub(super) async fn add_first_credentials(&mut self, side: AccountIndex) -> Option<()> {
         let password = Value::PasswordHash(self.new_password());
         self.add_secret(side, password).await?;
         for kind in [
@@ -103,7 +103,7 @@ impl LoginClient {
 
     /// Logs in with a credential, whether the record says that it is used up or not. Counters and
     /// time steps rise so slowly with `step` that they often repeat.
-    pub(super) async fn log_in(&mut self, side: Side, step: u64) -> Option<()> {
+    pub(super) async fn log_in(&mut self, side: AccountIndex, step: u64) -> Option<()> {
         let credential = self.pick_credential(side).await?;
         let (credential_id, etag) = (credential.credential_id, credential.etag);
         let count = 1 + step / 12 + self.dice.below(3);
@@ -155,11 +155,11 @@ impl LoginClient {
     }
 
     /// Writes a credential back as it was read, or replaces it by a value from the same pool.
-    pub(super) async fn replace_credential(&mut self, side: Side) -> Option<()> {
+    pub(super) async fn replace_credential(&mut self, side: AccountIndex) -> Option<()> {
         let credential = self.pick_credential(side).await?;
         let mut value = credential.value?;
         if self.dice.percent(60) {
-            let (kind, owner) = self.pair.kind_and_owner(&value)?;
+            let (kind, owner) = self.pair.credential_kind_and_owner(&value)?;
             value = self
                 .pair
                 .pooled_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
@@ -169,9 +169,9 @@ impl LoginClient {
 
     /// Revokes a credential. The account that it came from then gets one from its pool, after the
     /// merge is undone if there is one. `kept`: the key of a session that must not end.
-    pub(super) async fn revoke_and_add(&mut self, side: Side, kept: Option<String>) -> Option<()> {
+    pub(super) async fn revoke_and_add_credential(&mut self, side: AccountIndex, kept: Option<String>) -> Option<()> {
         let credential = self.pick_credential(side).await?;
-        let (kind, owner) = self.pair.kind_and_owner(&credential.value?)?;
+        let (kind, owner) = self.pair.credential_kind_and_owner(&credential.value?)?;
         let (kept_session, ends) = self.kept_session(kept);
         let request = v1::RevokeCredentialRequest {
             name: self.name(side),
@@ -186,7 +186,7 @@ impl LoginClient {
         self.sessions
             .record_required_session(&account, invoked, kept_session, &answer);
         self.sessions
-            .record_end(&account, invoked, "revocation", ends, &answer);
+            .record_session_ending(&account, invoked, "revocation", ends, &answer);
         answer.ok()?;
         if owner != side {
             self.merge_or_undo().await?;
@@ -198,7 +198,7 @@ impl LoginClient {
     }
 
     /// A credential of the account other than its password, often from an earlier read.
-    async fn pick_credential(&mut self, side: Side) -> Option<v1::Credential> {
+    async fn pick_credential(&mut self, side: AccountIndex) -> Option<v1::Credential> {
         if self.read[side].is_empty() || self.dice.percent(60) {
             self.read_login_record(side).await?;
         }
@@ -207,7 +207,7 @@ impl LoginClient {
         self.dice.pick(&credentials).map(|one| (*one).clone())
     }
 
-    async fn add_secret(&mut self, side: Side, value: Value) -> Option<()> {
+    async fn add_secret(&mut self, side: AccountIndex, value: Value) -> Option<()> {
         let request = v1::AddCredentialRequest {
             name: self.name(side),
             credential: Some(credential(value)),
@@ -224,7 +224,7 @@ impl LoginClient {
             .map(drop)
     }
 
-    async fn replace_secret(&mut self, side: Side, credential_id: String, value: Value) -> Option<()> {
+    async fn replace_secret(&mut self, side: AccountIndex, credential_id: String, value: Value) -> Option<()> {
         let request = v1::ReplaceCredentialRequest {
             name: self.name(side),
             credential_id,
@@ -236,8 +236,8 @@ impl LoginClient {
         match self.client.replace_credential(request, &self.options).await {
             // The sessions may not have ended, because the credential may have had this secret
             // already.
-            Ok(_) => self.record_successful_end(side, invoked, cause, false),
-            failed => self.record_end(side, invoked, cause, &failed)?,
+            Ok(_) => self.record_successful_ending(side, invoked, cause, false),
+            failed => self.record_session_ending(side, invoked, cause, &failed)?,
         }
         Some(())
     }

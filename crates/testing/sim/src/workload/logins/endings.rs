@@ -8,30 +8,31 @@ use holdfast_client::v1::identifier_change::Change;
 use holdfast_client::{ClientError, v1};
 use tokio::time::{Instant, sleep};
 
-use super::{LOCKOUT_CODE, LoginClient, Side};
-use crate::history::{EndScope, LoginFact, SessionFact, Ticket};
+use super::{LOCKOUT_CODE, LoginClient, AccountIndex};
+use crate::history::{EndScope, LoginFact, SessionFact, SessionOrStamp};
 use crate::trace;
 use crate::workload::request::REALM;
 use crate::workload::sessions::COLLECTION;
 
-/// The number of steps while the other clients work on the pair. [`FINAL_STEPS`] follow after those
-/// clients have finished.
+/// The number of steps while the login clients work on the same accounts. [`FINAL_STEPS`] follow
+/// after those clients have finished.
 const CONCURRENT_STEPS: u64 = 100;
 const FINAL_STEPS: u64 = 15;
 const ISSUER: &str = "https://id.example.net";
 
 /// The prefix of the codes of all bans of one account.
-fn ban_prefix(side: Side) -> String {
+fn ban_prefix(side: AccountIndex) -> String {
     format!("ban_{side}_")
 }
 
 impl LoginClient {
-    /// The session that a change keeps: as a field of the request, and as the scope that the judge
-    /// expects to end. In half of the cases, the request requires that session to be valid.
+    /// Chooses the session that a change of credentials does not end. Returns it as a field of the
+    /// request, with the scope that the judge expects to end. In half of the cases, the request
+    /// requires that session to be valid.
     pub(super) fn kept_session(&mut self, key: Option<String>) -> (Option<v1::KeptSession>, EndScope) {
         let ends = key
             .clone()
-            .map(Ticket::Session)
+            .map(SessionOrStamp::Session)
             .map_or(EndScope::All, EndScope::AllBut);
         let kept = key.map(|key| v1::KeptSession {
             collection: COLLECTION.into(),
@@ -48,7 +49,7 @@ impl LoginClient {
             if Instant::now() >= until {
                 return;
             }
-            let side = self.dice.below(2) as Side;
+            let side = self.dice.below(2) as AccountIndex;
             let id = self.pair.account(side);
             if self.dice.percent(80) {
                 Box::pin(self.use_session(side, &id)).await;
@@ -61,7 +62,7 @@ impl LoginClient {
 
     /// Takes one action with sessions. A new session is also recorded for the judge of logins,
     /// which checks that no restricted account gets one.
-    async fn use_session(&mut self, side: Side, id: &str) -> Option<()> {
+    async fn use_session(&mut self, side: AccountIndex, id: &str) -> Option<()> {
         let invoked = trace::now();
         let Some(key) = self.sessions.random_action(id).await else {
             // Sometimes lift the restrictions, because the other clients soon cause a lockout that
@@ -78,16 +79,16 @@ impl LoginClient {
         Some(())
     }
 
-    async fn change_account(&mut self, side: Side, may_delete: bool) -> Option<()> {
+    async fn change_account(&mut self, side: AccountIndex, may_delete: bool) -> Option<()> {
         let kept = self.sessions.recent_session(&self.pair.account(side));
         match self.dice.below(24) {
             0..=15 if may_delete => Box::pin(self.delete_or_purge(side)).await,
             0..=2 => Box::pin(self.ban_account(side)).await,
             3..=6 => Box::pin(self.rehash_password(side)).await,
             7..=9 => Box::pin(self.change_password(side, kept)).await,
-            10 => Box::pin(self.revoke_and_add(side, kept)).await,
+            10 => Box::pin(self.revoke_and_add_credential(side, kept)).await,
             11 => Box::pin(self.end_sessions(side, kept)).await,
-            12 | 13 => Box::pin(self.link_and_unlink(side)).await,
+            12 | 13 => Box::pin(self.add_and_remove_external_id(side)).await,
             14 if self.pair.may_end_realm && self.dice.percent(30) => {
                 Box::pin(self.end_realm_sessions(side, kept)).await
             }
@@ -97,7 +98,7 @@ impl LoginClient {
 
     /// Bans an account. Each ban has its own code, so it is always a new restriction. Most are
     /// lifted at once, or few logins would succeed.
-    async fn ban_account(&mut self, side: Side) -> Option<()> {
+    async fn ban_account(&mut self, side: AccountIndex) -> Option<()> {
         let request = v1::AddRestrictionRequest {
             name: self.name(side),
             code: format!("{}{}", ban_prefix(side), self.dice.below(1 << 40)),
@@ -106,7 +107,7 @@ impl LoginClient {
         };
         let invoked = trace::now();
         let answer = self.client.add_restriction(request, &self.options).await;
-        self.record_end(side, invoked, "ban", &answer)?;
+        self.record_session_ending(side, invoked, "ban", &answer)?;
         self.sessions.check_session(&self.pair.account(side)).await;
         if self.dice.percent(80) {
             Box::pin(self.lift_restrictions(side)).await?;
@@ -115,7 +116,7 @@ impl LoginClient {
     }
 
     /// Lifts bans and lockouts, unless the judge of logins expects the pair's restrictions to stay.
-    async fn lift_restrictions(&mut self, side: Side) -> Option<()> {
+    async fn lift_restrictions(&mut self, side: AccountIndex) -> Option<()> {
         (!self.pair.is_restricted.load(Ordering::Relaxed)).then_some(())?;
         let request = v1::GetAccountRequest {
             name: self.name(side),
@@ -137,7 +138,7 @@ impl LoginClient {
         Some(())
     }
 
-    async fn rehash_password(&mut self, side: Side) -> Option<()> {
+    async fn rehash_password(&mut self, side: AccountIndex) -> Option<()> {
         let password = self.read_password(side).await?;
         let request = v1::ReplaceCredentialRequest {
             etag: password.etag,
@@ -151,7 +152,7 @@ impl LoginClient {
             .map(drop)
     }
 
-    async fn end_sessions(&mut self, side: Side, kept: Option<String>) -> Option<()> {
+    async fn end_sessions(&mut self, side: AccountIndex, kept: Option<String>) -> Option<()> {
         let kept = kept.filter(|_| self.dice.percent(50));
         let (kept_session, ends) = self.kept_session(kept);
         let request = v1::EndSessionsRequest {
@@ -163,13 +164,13 @@ impl LoginClient {
         let (invoked, id) = (trace::now(), self.pair.account(side));
         let answer = self.client.end_sessions(request, &self.options).await;
         self.sessions
-            .record_end(&id, invoked, "EndSessions", ends, &answer);
+            .record_session_ending(&id, invoked, "EndSessions", ends, &answer);
         answer.ok().map(drop)
     }
 
     /// Ends all sessions of the realm. Checks a session before and after, because that call writes
     /// none of the session's rows.
-    async fn end_realm_sessions(&mut self, side: Side, session: Option<String>) -> Option<()> {
+    async fn end_realm_sessions(&mut self, side: AccountIndex, session: Option<String>) -> Option<()> {
         let id = self.pair.account(side);
         if let Some(key) = &session {
             Box::pin(self.sessions.look_up(&id, key)).await;
@@ -182,7 +183,7 @@ impl LoginClient {
         let invoked = trace::now();
         let answer = self.client.end_realm_sessions(request, &self.options).await;
         self.sessions
-            .record_end("", invoked, "EndRealmSessions", EndScope::All, &answer);
+            .record_session_ending("", invoked, "EndRealmSessions", EndScope::All, &answer);
         if let Some(key) = &session {
             Box::pin(self.sessions.look_up(&id, key)).await;
         }
@@ -190,7 +191,7 @@ impl LoginClient {
     }
 
     /// Adds an external identifier, and removes it again. Only the removal ends sessions.
-    async fn link_and_unlink(&mut self, side: Side) -> Option<()> {
+    async fn add_and_remove_external_id(&mut self, side: AccountIndex) -> Option<()> {
         let (kind, value) = (v1::IdentifierKind::External.into(), self.request_id());
         let added = Change::Add(v1::Identifier {
             kind,
@@ -208,10 +209,10 @@ impl LoginClient {
         });
         let invoked = trace::now();
         let answer = self.change_identifier(side, removed).await;
-        self.record_end(side, invoked, "unlinked identifier", &answer)
+        self.record_session_ending(side, invoked, "unlinked identifier", &answer)
     }
 
-    async fn change_identifier(&mut self, side: Side, change: Change) -> Result<(), ClientError> {
+    async fn change_identifier(&mut self, side: AccountIndex, change: Change) -> Result<(), ClientError> {
         let request = v1::ChangeIdentifiersRequest {
             name: self.name(side),
             changes: vec![v1::IdentifierChange { change: Some(change) }],
@@ -225,7 +226,7 @@ impl LoginClient {
     }
 
     /// Purges the account, or deletes and undeletes it.
-    async fn delete_or_purge(&mut self, side: Side) -> Option<()> {
+    async fn delete_or_purge(&mut self, side: AccountIndex) -> Option<()> {
         let (invoked, name, request_id) = (trace::now(), self.name(side), self.request_id());
         if self.dice.percent(30) {
             let request = v1::PurgeAccountRequest {
@@ -238,7 +239,7 @@ impl LoginClient {
                 ..Default::default()
             };
             let answer = self.client.purge_account(request, &self.options).await;
-            return self.record_end(side, invoked, "purge", &answer);
+            return self.record_session_ending(side, invoked, "purge", &answer);
         }
         let request = v1::DeleteAccountRequest {
             name: name.clone(),
@@ -246,7 +247,7 @@ impl LoginClient {
             ..Default::default()
         };
         let answer = self.client.delete_account(request, &self.options).await;
-        self.record_end(side, invoked, "deletion", &answer)?;
+        self.record_session_ending(side, invoked, "deletion", &answer)?;
         self.sessions.check_session(&self.pair.account(side)).await;
         let request = v1::UndeleteAccountRequest {
             name,
@@ -270,12 +271,12 @@ impl LoginClient {
         // accounts.
         if has(&|code| code != LOCKOUT_CODE) != Some(false) {
             let is_certain = has(&|code| code.starts_with(&ban_prefix(1))) == Some(true);
-            self.record_successful_end(0, invoked, "merge with a ban", is_certain);
+            self.record_successful_ending(0, invoked, "merge with a ban", is_certain);
         }
     }
 
     /// Records a call that has succeeded, and has certainly or perhaps ended the sessions.
-    pub(super) fn record_successful_end(&self, side: Side, invoked: u64, cause: &str, is_certain: bool) {
+    pub(super) fn record_successful_ending(&self, side: AccountIndex, invoked: u64, cause: &str, is_certain: bool) {
         let ended = SessionFact::Ended {
             cause: cause.into(),
             ends: EndScope::All,
@@ -286,16 +287,16 @@ impl LoginClient {
     }
 
     /// Records a call that ends all sessions of an account. `None`: it has failed.
-    pub(super) fn record_end<T>(
+    pub(super) fn record_session_ending<T>(
         &self,
-        side: Side,
+        side: AccountIndex,
         invoked: u64,
         cause: &str,
         answer: &Result<T, ClientError>,
     ) -> Option<()> {
         let id = self.pair.account(side);
         self.sessions
-            .record_end(&id, invoked, cause, EndScope::All, answer);
+            .record_session_ending(&id, invoked, cause, EndScope::All, answer);
         answer.is_ok().then_some(())
     }
 }

@@ -1,12 +1,13 @@
-//! The same service keeps the sessions of devices, in a collection with both timeouts and a small
-//! limit. It slides, rotates, lists and ends them. It also sends slides late and twice.
+//! Clients that keep one session per device, in a collection with an idle timeout, an absolute
+//! timeout and a small session limit. They extend (slide), rotate, list and end the sessions. They
+//! also send slides late and twice.
 
 use std::time::Duration;
 
 use holdfast_client::{ClientError, Outcome, v1};
 
 use super::{ENDED_REASONS, SessionClient};
-use crate::history::{DeviceFact, EndScope, SessionEvent, SessionFact, Ticket};
+use crate::history::{DeviceFact, EndScope, SessionEvent, SessionFact, SessionOrStamp};
 use crate::judges::sessions::devices::{ABSOLUTE_TIMEOUT_MS, SESSIONS_MAX};
 use crate::trace;
 use crate::workload::convert::duration;
@@ -15,13 +16,13 @@ use crate::workload::convert::duration;
 const IDLE_TIMEOUT_MS: u64 = 2_500;
 
 /// The name of the collection for the sessions of devices.
-pub(crate) const DEVICES: &str = "devices";
+pub(crate) const DEVICE_COLLECTION: &str = "devices";
 /// Separates the device's name from the rest of the key, in the keys of rotated sessions.
 const ROTATION_SEPARATOR: char = '.';
 /// The pause between two checks of a session in steady use.
 const USE_PAUSE_MS: u64 = 300;
 
-/// The rules of [`DEVICES`].
+/// The rules of [`DEVICE_COLLECTION`].
 pub(crate) fn collection_rules() -> v1::Collection {
     v1::Collection {
         sessions: Some(true),
@@ -56,7 +57,7 @@ fn return_time<T>(answer: &Result<T, ClientError>) -> Option<u64> {
 
 impl SessionClient {
     /// Takes one random action with the device sessions of an account.
-    pub(super) async fn use_device(&mut self, id: &str) -> Option<()> {
+    pub(super) async fn act_on_device_sessions(&mut self, id: &str) -> Option<()> {
         let keys = self.known.lock().get(id).map(|known| known.devices.clone());
         let choice = self.dice.below(20);
         // Choose among one more session than an account may have, so that evicted sessions are
@@ -69,34 +70,34 @@ impl SessionClient {
             .filter(|_| choice >= 3)
             .cloned()
         else {
-            return Box::pin(self.add_device(id)).await.map(drop);
+            return Box::pin(self.log_in_on_new_device(id)).await.map(drop);
         };
         match choice {
-            ..=11 => Box::pin(self.check_and_slide(id, DEVICES, &key)).await.map(drop),
-            12 | 13 => Box::pin(self.slide_late(id)).await,
-            14..=16 => Box::pin(self.rotate_device(id, &key)).await.map(drop),
-            17 | 18 => Box::pin(self.end_device(id, &key)).await,
-            _ => Box::pin(self.list_devices(id)).await,
+            ..=11 => Box::pin(self.check_and_slide(id, DEVICE_COLLECTION, &key)).await.map(drop),
+            12 | 13 => Box::pin(self.send_delayed_slide(id)).await,
+            14..=16 => Box::pin(self.rotate_device_session(id, &key)).await.map(drop),
+            17 | 18 => Box::pin(self.end_device_session(id, &key)).await,
+            _ => Box::pin(self.list_device_sessions(id)).await,
         }
     }
 
-    /// Logs in once more than the session limit allows. Then uses each session in turn until it
+    /// Creates one session more than the limit allows, and then uses each session in turn until it
     /// ends. On an account that other clients change, hardly any session lives that long.
     pub(crate) async fn use_devices_undisturbed(&mut self, id: &str) {
         let mut keys = Vec::new();
         for _ in 0..=SESSIONS_MAX {
-            keys.extend(Box::pin(self.add_device(id)).await);
+            keys.extend(Box::pin(self.log_in_on_new_device(id)).await);
         }
         for key in &keys {
-            self.read_session(id, DEVICES, key).await;
+            self.read_session(id, DEVICE_COLLECTION, key).await;
         }
         for _ in 0..SESSIONS_MAX {
-            let Some(key) = Box::pin(self.add_device(id)).await else {
+            let Some(key) = Box::pin(self.log_in_on_new_device(id)).await else {
                 continue;
             };
             for _ in 0..=ABSOLUTE_TIMEOUT_MS / USE_PAUSE_MS {
                 tokio::time::sleep(Duration::from_millis(USE_PAUSE_MS)).await;
-                let Some((_, slide)) = self.read_session(id, DEVICES, &key).await else {
+                let Some((_, slide)) = self.read_session(id, DEVICE_COLLECTION, &key).await else {
                     break;
                 };
                 self.slide(id, slide).await;
@@ -105,12 +106,12 @@ impl SessionClient {
     }
 
     /// Logs in on a new device. Returns the session's key.
-    async fn add_device(&mut self, id: &str) -> Option<String> {
+    async fn log_in_on_new_device(&mut self, id: &str) -> Option<String> {
         let (stamp, key) = (self.read_stamp(id).await?, self.request_id());
         // Write the session directly, because the judge of logins would not expect a CompleteLogin
         // here.
         let write = v1::ItemWrite {
-            collection: DEVICES.into(),
+            collection: DEVICE_COLLECTION.into(),
             is_login: true,
             ..super::session_write(&key, &stamp)
         };
@@ -119,7 +120,7 @@ impl SessionClient {
         let time = (invoked, return_time(&answer)?);
         let found = match answer {
             Ok(()) => self
-                .lookup_item(DEVICES, &key)
+                .lookup_item(DEVICE_COLLECTION, &key)
                 .await
                 .ok()
                 .and_then(|found| found.item),
@@ -128,10 +129,10 @@ impl SessionClient {
         let start = found
             .and_then(|item| item.session)
             .map(|session| millis(session.start_time));
-        self.record_device(id, &key, time, DeviceFact::Began(start));
+        self.record_device_fact(id, &key, time, DeviceFact::Began(start));
         let until = start? + IDLE_TIMEOUT_MS;
         self.record_expiry(id, &key, time, until);
-        self.record_key(id, time, key.clone(), Ticket::Stamp(stamp));
+        self.record_key(id, time, key.clone(), SessionOrStamp::Stamp(stamp));
         Some(key)
     }
 
@@ -153,10 +154,10 @@ impl SessionClient {
         collection: &str,
         key: &str,
     ) -> Option<(v1::Session, v1::SlideSessionRequest)> {
-        let (invoked, ticket) = (trace::now(), Ticket::Session(key.into()));
+        let (invoked, ticket) = (trace::now(), SessionOrStamp::Session(key.into()));
         let answer = self.lookup_item(collection, key).await;
-        let (time, is_device) = ((invoked, trace::now()), collection == DEVICES);
-        self.record_ticket_use(
+        let (time, is_device) = ((invoked, trace::now()), collection == DEVICE_COLLECTION);
+        self.record_session_or_stamp_use(
             id,
             invoked,
             &ticket,
@@ -168,7 +169,7 @@ impl SessionClient {
                 .as_ref()
                 .is_err_and(|error| error.reason == "ITEM_NOT_FOUND")
         {
-            self.record_device(id, key, time, DeviceFact::Missed(ticket));
+            self.record_device_fact(id, key, time, DeviceFact::Missed(ticket));
         }
         let found = answer.ok()?;
         let item = found.item?;
@@ -180,7 +181,7 @@ impl SessionClient {
                 expire_ms: millis(item.expire_time),
                 check_ms: millis(found.check_time),
             };
-            self.record_device(id, key, time, fact);
+            self.record_device_fact(id, key, time, fact);
         }
         let slide = v1::SlideSessionRequest {
             name: item.name,
@@ -204,7 +205,7 @@ impl SessionClient {
         self.slide(id, slide).await
     }
 
-    async fn slide_late(&mut self, id: &str) -> Option<()> {
+    async fn send_delayed_slide(&mut self, id: &str) -> Option<()> {
         let slides = self.known.lock().get(id)?.slides.clone();
         let slide = self.dice.pick(&slides[slides.len().saturating_sub(8)..])?.clone();
         self.slide(id, slide).await
@@ -215,30 +216,30 @@ impl SessionClient {
         let (name, until) = (request.name.clone(), millis(request.check_time) + IDLE_TIMEOUT_MS);
         let invoked = trace::now();
         let answer = self.client.slide_session(request, &self.options).await;
-        let ticket = Ticket::Session(name.rsplit('/').next()?.into());
-        self.record_ticket_use(id, invoked, &ticket, &answer, &[]);
-        name.contains(DEVICES).then_some(())?;
+        let ticket = SessionOrStamp::Session(name.rsplit('/').next()?.into());
+        self.record_session_or_stamp_use(id, invoked, &ticket, &answer, &[]);
+        name.contains(DEVICE_COLLECTION).then_some(())?;
         // A slide is not recorded under its request id. So one duplicate may take effect although
         // another one was refused.
-        self.record_device(id, &name, (invoked, u64::MAX), DeviceFact::Asked(until));
+        self.record_device_fact(id, &name, (invoked, u64::MAX), DeviceFact::Asked(until));
         let promised = DeviceFact::Promised(millis(answer.ok()?.expire_time));
-        self.record_device(id, &name, (invoked, trace::now()), promised);
+        self.record_device_fact(id, &name, (invoked, trace::now()), promised);
         Some(())
     }
 
     /// Rotates a device's session. Returns the new key.
-    async fn rotate_device(&mut self, id: &str, old: &str) -> Option<String> {
+    async fn rotate_device_session(&mut self, id: &str, old: &str) -> Option<String> {
         let key = format!("{}{ROTATION_SEPARATOR}{}", device_of(old), self.request_id());
         let request = v1::RotateSessionRequest {
-            name: format!("{}/collections/{DEVICES}/items/{old}", self.name("-")),
+            name: format!("{}/collections/{DEVICE_COLLECTION}/items/{old}", self.name("-")),
             new_key: key.clone(),
             value: None,
             request_id: self.request_id(),
         };
-        let (invoked, old) = (trace::now(), Ticket::Session(old.into()));
+        let (invoked, old) = (trace::now(), SessionOrStamp::Session(old.into()));
         let answer = self.client.rotate_session(request, &self.options).await;
-        self.record_ticket_use(id, invoked, &old, &answer, &[]);
-        self.record_end(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
+        self.record_session_or_stamp_use(id, invoked, &old, &answer, &[]);
+        self.record_session_ending(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         let time = (invoked, trace::now());
         self.record_expiry(id, &key, time, millis(answer.ok()?.expire_time));
         self.record_key(id, time, key.clone(), old);
@@ -246,24 +247,24 @@ impl SessionClient {
     }
 
     /// Ends a session by its ID while its device rotates it.
-    async fn end_device(&mut self, id: &str, key: &str) -> Option<()> {
-        let (session, _) = self.read_session(id, DEVICES, key).await?;
+    async fn end_device_session(&mut self, id: &str, key: &str) -> Option<()> {
+        let (session, _) = self.read_session(id, DEVICE_COLLECTION, key).await?;
         let request = v1::EndSessionRequest {
-            parent: format!("{}/collections/{DEVICES}", self.name(id)),
+            parent: format!("{}/collections/{DEVICE_COLLECTION}", self.name(id)),
             session_id: session.id,
             request_id: self.request_id(),
             context: None,
         };
         let (client, options, invoked) = (self.client.clone(), self.options.clone(), trace::now());
         let end = async { return_time(&client.end_session(request, &options).await) };
-        let (ended, rotated) = futures::join!(Box::pin(end), Box::pin(self.rotate_device(id, key)));
-        self.record_device(id, key, (invoked, ended?), DeviceFact::Ended);
-        self.read_session(id, DEVICES, &rotated?).await.map(drop)
+        let (ended, rotated) = futures::join!(Box::pin(end), Box::pin(self.rotate_device_session(id, key)));
+        self.record_device_fact(id, key, (invoked, ended?), DeviceFact::Ended);
+        self.read_session(id, DEVICE_COLLECTION, &rotated?).await.map(drop)
     }
 
-    async fn list_devices(&self, id: &str) -> Option<()> {
+    async fn list_device_sessions(&self, id: &str) -> Option<()> {
         let request = v1::ListItemsRequest {
-            parent: format!("{}/collections/{DEVICES}", self.name(id)),
+            parent: format!("{}/collections/{DEVICE_COLLECTION}", self.name(id)),
             ..Default::default()
         };
         let invoked = trace::now();
@@ -274,12 +275,12 @@ impl SessionClient {
             .ok()?
             .items
             .len();
-        self.record_device(id, "", (invoked, trace::now()), DeviceFact::Listed(count));
+        self.record_device_fact(id, "", (invoked, trace::now()), DeviceFact::Listed(count));
         Some(())
     }
 
-    fn record_key(&self, id: &str, (invoked, returned): (u64, u64), key: String, from: Ticket) {
-        let session = Ticket::Session(key.clone());
+    fn record_key(&self, id: &str, (invoked, returned): (u64, u64), key: String, from: SessionOrStamp) {
+        let session = SessionOrStamp::Session(key.clone());
         self.recorder.record_session(SessionEvent {
             invoked,
             returned,
@@ -290,11 +291,11 @@ impl SessionClient {
     }
 
     fn record_expiry(&self, id: &str, key: &str, time: (u64, u64), until: u64) {
-        self.record_device(id, key, time, DeviceFact::Asked(until));
-        self.record_device(id, key, time, DeviceFact::Promised(until));
+        self.record_device_fact(id, key, time, DeviceFact::Asked(until));
+        self.record_device_fact(id, key, time, DeviceFact::Promised(until));
     }
 
-    fn record_device(&self, id: &str, key: &str, (invoked, returned): (u64, u64), fact: DeviceFact) {
+    fn record_device_fact(&self, id: &str, key: &str, (invoked, returned): (u64, u64), fact: DeviceFact) {
         let device = device_of(key).to_owned();
         self.recorder.record_session(SessionEvent {
             invoked,
