@@ -7,7 +7,7 @@
 //! destinations of changes in `holdfast-sinks`. RocksDB is linked only here and in
 //! `storage-rocksdb`.
 #![deny(unsafe_code)]
-// Use `note!`, which cannot panic.
+// Use `note!` instead of `eprintln!`, which panics if standard error is closed.
 #![warn(clippy::print_stderr)]
 
 #[macro_use]
@@ -29,9 +29,10 @@ use crate::terminal::exit::{self, Exit, Failure};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's options. By default it keeps freed memory for ten seconds or more. A node would then
-/// exceed its budget whenever its cache is refilled. Each thread also has a cache. It keeps only
-/// small blocks, because hundreds of threads may read files, and enough of them for a batch.
+/// jemalloc's options. Freed memory is released after a second. With the default of ten seconds or
+/// more, a node would exceed its budget whenever its cache is refilled. The per-thread caches keep
+/// only small blocks, because hundreds of threads may read files. They keep enough blocks for one
+/// batch.
 #[expect(unsafe_code, reason = "jemalloc reads a C string through this symbol")]
 #[unsafe(export_name = "malloc_conf")]
 static ALLOCATOR_OPTIONS: &[u8; 128] =

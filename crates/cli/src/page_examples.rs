@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use holdfast_formats::json::Take;
+use holdfast_formats::json::ServerFields;
 use holdfast_formats::read::one_account;
 use shlex::Shlex;
 
@@ -151,7 +151,7 @@ fn the_accounts_on_the_page_about_imports_can_be_imported() {
     for account in accounts {
         fs::write(&file, account).unwrap();
         let account = one_account(&file).unwrap();
-        account.into_account(Take::State).unwrap();
+        account.into_account(ServerFields::State).unwrap();
     }
 }
 

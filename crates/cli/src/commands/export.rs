@@ -19,7 +19,7 @@ use holdfast_client::{Client, v1};
 use holdfast_formats::files::{self, beside};
 use holdfast_formats::json::state;
 use holdfast_formats::table::Column;
-use holdfast_formats::write::{Columns, Encoder, USUAL_COLUMNS};
+use holdfast_formats::write::{Columns, Encoder, DEFAULT_COLUMNS};
 use holdfast_types::one_or_many;
 use prost_types::FieldMask;
 use serde_json::{Value, json};
@@ -60,10 +60,10 @@ pub(crate) struct Export {
         long,
         value_name = "NAME,…",
         value_delimiter = ',',
-        value_parser = Column::documented,
+        value_parser = Column::parse_exact,
         help = format!(
             "Columns of a CSV or Parquet file, such as account_id,email,attributes.country [default: {}]",
-            USUAL_COLUMNS
+            DEFAULT_COLUMNS
         )
     )]
     columns: Vec<Column>,
@@ -196,7 +196,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
             position_file(path).display()
         )
     })
-    .map_err(|failure| failure.after("the export is complete"))?;
+    .map_err(|failure| failure.after_success("the export is complete"))?;
     exported.check()
 }
 
@@ -351,11 +351,11 @@ impl ExportJob<'_> {
                 Ok(Some(batch)) => {
                     for _ in &batch.accounts {
                         accounts += 1;
-                        progress.settled(true, accounts);
+                        progress.add_result(true, accounts);
                     }
                     (encoder.add(batch), false)
                 }
-                Ok(None) => (encoder.rest(), true),
+                Ok(None) => (encoder.finish(), true),
                 Err(error) => break Some(Failure::from(error)),
             };
             let part = part?;

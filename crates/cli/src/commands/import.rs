@@ -21,11 +21,11 @@ use holdfast_client::{Client, ImportOptions, new_request_id};
 use holdfast_formats::files::beside;
 use holdfast_formats::providers::Origin;
 use holdfast_formats::text::{self, NamedEncoding};
-use holdfast_import::dry_run::Rules;
-use holdfast_import::lines::{self, Wanted};
-use holdfast_import::saved_id::{import_id, is_saved, remembered_id};
+use holdfast_import::dry_run::ItemValidator;
+use holdfast_import::lines::{self, ConversionSettings};
+use holdfast_import::saved_id::{import_id, is_saved, load_or_create_id};
 use holdfast_import::source::{Source, is_special};
-use holdfast_import::{Edits, Foreign, Input, Mode, Reading, Report, SavedProgress, survey};
+use holdfast_import::{EditArgs, SourceFormatArgs, Input, Mode, InputOptions, Report, SavedProgress, survey};
 use holdfast_types::{RequestId, counted};
 use parking_lot::Mutex;
 
@@ -91,16 +91,16 @@ pub(crate) struct Import {
     #[arg(long, value_name = "N", default_value_t = 1024, value_parser = parse_window)]
     window: usize,
     #[command(flatten)]
-    edits: Edits,
+    edits: EditArgs,
     #[command(flatten)]
-    foreign: Foreign,
+    foreign: SourceFormatArgs,
     #[command(flatten)]
     why: AuditArgs,
 }
 
 impl Import {
-    fn read_options(&self) -> Reading {
-        Reading {
+    fn read_options(&self) -> InputOptions {
+        InputOptions {
             file: self.file.clone(),
             encoding: self.encoding,
             mode: self.mode,
@@ -113,9 +113,9 @@ impl Import {
         }
     }
 
-    fn rules(&self, input: &Input, global: &Global) -> Result<Rules, Failure> {
+    fn rules(&self, input: &Input, global: &Global) -> Result<ItemValidator, Failure> {
         let (parent, realm) = (global.realm_name(), input.realm.as_ref());
-        Ok(Rules::of(
+        Ok(ItemValidator::of(
             parent,
             self.mode,
             self.restore,
@@ -134,10 +134,10 @@ impl Import {
         options
     }
 
-    /// Which fields to import from each record.
-    fn wanted_fields(&self, input: &mut Input, global: &Global) -> Result<Wanted, Failure> {
+    /// The settings for converting records into import items.
+    fn conversion_settings(&self, input: &mut Input, global: &Global) -> Result<ConversionSettings, Failure> {
         let rules = (self.mode == Mode::Mirror).then(|| self.rules(input, global));
-        Ok(input.wanted(rules.transpose()?))
+        Ok(input.conversion_settings(rules.transpose()?))
     }
 
     fn progress(&self, input: &Input, global: &Global) -> Box<Progress> {
@@ -150,7 +150,7 @@ impl Import {
         // If the input is a stream, a field that no record has is noticed only at the end. With a
         // mapping file, that is only a warning, because the stream may hold just a few changes.
         if let Some(mapping) = origin.mapping().filter(|_| is_special(&self.file))
-            && let Err(mut failure) = survey::check_met(mapping).map_err(Failure::from)
+            && let Err(mut failure) = survey::require_mapped_fields_seen(mapping).map_err(Failure::from)
         {
             if !mapping.is_confirmed() {
                 failure.exit = Exit::PartlyRejected;
@@ -163,7 +163,7 @@ impl Import {
 }
 
 /// Fails if lines were rejected.
-pub(super) fn require_no_rejects(rejected: u64, reading: &Reading) -> Result<(), Failure> {
+pub(super) fn require_no_rejects(rejected: u64, reading: &InputOptions) -> Result<(), Failure> {
     if rejected == 0 {
         return Ok(());
     }
@@ -180,7 +180,7 @@ pub(super) fn require_no_rejects(rejected: u64, reading: &Reading) -> Result<(),
 }
 
 /// A hint about rejected lines: a suggested option, and the file that lists them.
-pub(super) fn hint_for_rejects(reading: &Reading) -> Option<String> {
+pub(super) fn hint_for_rejects(reading: &InputOptions) -> Option<String> {
     let has_lines = |path: &&Path| !is_special(path) && path.metadata().is_ok_and(|file| file.len() > 0);
     let list = reading.rejects.as_deref().filter(has_lines);
     let place = list.map(|path| format!("the rejected lines are in {}", path.display()));
@@ -194,7 +194,7 @@ fn print_summary(report: &mut Report, format: Format, again: bool) -> Result<u64
     report
         .finish(again, |summary, done| {
             output::result(format, &summary.document, || summary.text.clone())
-                .map_err(|failure| failure.after(done))
+                .map_err(|failure| failure.after_success(done))
         })
         .map(|summary| summary.rejected)
 }
@@ -232,16 +232,16 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     }
     let generation = realm::mirror_generation(import.mode, input.realm.as_ref())?;
     let is_file = matches!(input.source, Source::File { .. });
-    // An explicit import ID is checked against the input file too, if it is the one in
-    // `FILE.import-id`.
+    // `FILE.import-id` also has a digest of the input, which detects a changed file. Use it unless
+    // `--import-id` names another import.
     let id_file = (is_file && !compares)
         .then(|| beside(&import.file, ".import-id"))
         .filter(|id_file| import.import_id.is_none_or(|id| is_saved(id_file, id)));
     let import_id = match (&id_file, import.import_id) {
-        (Some(id_file), _) => remembered_id(
+        (Some(id_file), _) => load_or_create_id(
             id_file,
             &import.file,
-            &(import.foreign.word(origin.mapping()) + &import.edits.word()),
+            &(import.foreign.resume_fingerprint(origin.mapping()) + &import.edits.resume_fingerprint()),
         )?,
         (None, Some(id)) => id,
         (None, None) => new_request_id(),
@@ -287,11 +287,11 @@ async fn send_accounts(
     let recorded = saved.indexes();
     let progress = import.progress(&input, global);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
-    let report = Arc::new(Mutex::new(report.of_mode(import.mode)));
+    let report = Arc::new(Mutex::new(report.with_mode(import.mode)));
     let resume_after = Arc::new(AtomicU64::new(0));
     let (shown, is_human) = (report.clone(), global.output == Format::Human);
-    let wanted = import.wanted_fields(&mut input, global)?;
-    let open = move || input.records(|meanings| shown.lock().columns(meanings, is_human));
+    let wanted = import.conversion_settings(&mut input, global)?;
+    let open = move || input.records(|meanings| shown.lock().set_column_meanings(meanings, is_human));
     let items = lines::items(open, wanted, report.clone(), resume_after.clone());
     let options = import.options(global, import_id);
     let barring = AccountBlocker::new(client.clone(), options.clone(), generation);
@@ -307,7 +307,7 @@ async fn send_accounts(
     let after = results::await_resume_index(&mut events, &report, &resume_after).await?;
     if after > 0 && !is_recorded && import.import_id.is_some() {
         let report = report.lock();
-        report.doubt_input();
+        report.warn_input_unverified();
     }
     let received = Box::pin(results::collect_results(&mut events, &report, &barring)).await;
     received.map_err(|failure| results::add_credentials_hint(failure, import.foreign.has_credentials()))?;

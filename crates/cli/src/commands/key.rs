@@ -107,7 +107,7 @@ impl Create {
         output::result(global.output, &document, || {
             format!("{file} has {version}\n{next}")
         })
-        .map_err(|failure| failure.after("the key was written"))
+        .map_err(|failure| failure.after_success("the key was written"))
     }
 }
 
@@ -141,7 +141,7 @@ impl Rotate {
         let mut document = status_json(&status);
         document["done"] = true.into();
         output::result(global.output, &document, || status_text(&status))
-            .map_err(|failure| failure.after("the keys were rotated"))
+            .map_err(|failure| failure.after_success("the keys were rotated"))
     }
 }
 
@@ -170,7 +170,7 @@ impl GiveUpSecrets {
         };
         let status = privacy::poll_until_done(&client, global, hint, waiting).await?;
         output::result(global.output, &status_json(&status), || status_text(&status))
-            .map_err(|failure| failure.after("the secrets were given up"))
+            .map_err(|failure| failure.after_success("the secrets were given up"))
     }
 }
 

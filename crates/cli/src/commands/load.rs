@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use holdfast_formats::text::{self, NamedEncoding};
-use holdfast_import::{Foreign, Mode, Reading};
+use holdfast_import::{SourceFormatArgs, Mode, InputOptions};
 
 pub(super) use self::new_node::NewNode;
 use self::progress::MessagePrinter;
@@ -50,7 +50,7 @@ pub(crate) struct Load {
     #[arg(long, value_name = "FILE")]
     rejects: Option<PathBuf>,
     #[command(flatten)]
-    foreign: Foreign,
+    foreign: SourceFormatArgs,
 }
 
 /// The modes of an import that make sense without earlier accounts.
@@ -75,7 +75,7 @@ pub(crate) async fn run(load: &Load, global: &Global) -> Result<(), Failure> {
         DuplicateMode::Upsert => Mode::Upsert,
         DuplicateMode::Skip => Mode::Skip,
     };
-    let reading = Reading {
+    let reading = InputOptions {
         file: load.file.clone(),
         encoding: load.encoding,
         mode,
@@ -83,7 +83,7 @@ pub(crate) async fn run(load: &Load, global: &Global) -> Result<(), Failure> {
         restore: load.restore,
         rejects: load.rejects.clone(),
         foreign: load.foreign.clone(),
-        ..Reading::default()
+        ..InputOptions::default()
     };
     let exported = Some(position_file(&load.file)).filter(|path| path.exists());
     match &exported {

@@ -6,7 +6,7 @@ use holdfast_types::SessionReach;
 use serde_json::{Value, json};
 
 /// Printed for applications that keep their sessions outside Holdfast.
-pub(crate) const STAMP_NOTE: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
+pub(crate) const SESSION_STAMP_NOTE: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
      access tokens and mailed links of Keycloak work until they expire";
 /// Printed by commands that leave one-time codes valid.
 pub(crate) const CODES_NOTE: &str =
@@ -93,7 +93,7 @@ impl SessionOwner<'_> {
             ],
         };
         lines.push(CODES_NOTE.to_owned());
-        lines.push(STAMP_NOTE.to_owned());
+        lines.push(SESSION_STAMP_NOTE.to_owned());
         (json!(reach.map(|reach| self.document(&reach))), lines.join("\n"))
     }
 }

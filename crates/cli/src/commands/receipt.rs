@@ -138,8 +138,8 @@ fn warn_of_inherited_key(text: &str, key: &str) {
 
 impl Verify {
     fn run(&self, global: &Global) -> Result<(), Failure> {
-        // `--key` is a key or a file name. A key has two plus signs. It may also have slashes, and
-        // be too long for a file name.
+        // `--key` is a key or a file name. Recognize a key by its plus signs, and do not try to
+        // open it: a key may contain slashes, and be too long for a file name.
         let key = match Path::new(&self.key) {
             path if !path.is_file() && self.key.contains('+') => self.key.clone(),
             path => String::from_utf8_lossy(&read_bounded(path)?).replace('\u{feff}', ""),

@@ -16,7 +16,7 @@ use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::backup::{RenderedReport, RestoreArgs, TerminalHost, failed, open_engine, read_keys, with_advice};
+use super::backup::{RenderedReport, RestoreArgs, TerminalHost, failed, open_engine, read_keys, with_disk_full_hint};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -80,7 +80,7 @@ pub(super) async fn open_survivor(directory: &Path) -> Result<(Arc<dyn Engine>, 
     let engine = open_engine(directory).await?;
     let unusable = |error: std::io::Error| {
         let why = format!("{} cannot be used: {error}", directory.display());
-        with_advice(Failure::new(Exit::Conflict, why))
+        with_disk_full_hint(Failure::new(Exit::Conflict, why))
     };
     let survivor = Survivor::read(&engine, SHARD).await.map_err(unusable)?;
     Ok((engine, survivor))
@@ -121,7 +121,7 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
         let why = format!(
             "{error}; start the node if an earlier recovery was completed, or else use a new data directory"
         );
-        with_advice(Failure::new(Exit::Conflict, why))
+        with_disk_full_hint(Failure::new(Exit::Conflict, why))
     })?;
     let made = Box::pin(prepared.carry_out(open_engine(directory).await?, &mut desk)).await;
     let made = made.map_err(failed).inspect_err(|_| {
@@ -146,7 +146,7 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
             recover.config.display()
         )
     })
-    .map_err(|failure| failure.after("the new cluster was created"))
+    .map_err(|failure| failure.after_success("the new cluster was created"))
 }
 
 /// The report about the surviving node, as JSON.

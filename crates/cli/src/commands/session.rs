@@ -101,7 +101,8 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
     }
 }
 
-/// Arguments are visible to other users of the machine, so a token comes from standard input.
+/// Reads a session token from standard input, because arguments are visible to other users of the
+/// machine.
 fn read_token() -> Result<String, Failure> {
     let mut line = String::new();
     let read = std::io::stdin().lock().take(TOKEN_BYTES_MAX).read_line(&mut line);

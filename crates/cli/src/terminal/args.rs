@@ -160,8 +160,8 @@ pub(crate) struct Global {
 impl Global {
     /// Creates a client with these options. It connects at the first call.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        // This is checked by hand, because clap checks `requires` before it has seen the options
-        // that follow a subcommand.
+        // Check manually that the certificate and its key are given together. clap would check
+        // `requires` before it has seen the options that follow a subcommand.
         if self.tls_cert.is_some() != self.tls_key.is_some() {
             return Err(Failure::usage("--tls-cert and --tls-key need each other"));
         }
@@ -219,7 +219,7 @@ impl Global {
     /// Options for a call that adds a node and waits until it has the data. The limit on attempts
     /// is just enough to outlast a leader election, so an address where nothing listens is reported
     /// quickly.
-    pub(crate) fn newcomer_call(&self) -> CallOptions {
+    pub(crate) fn new_node_call(&self) -> CallOptions {
         CallOptions {
             attempts_max: Some(12),
             ..self.long_call()

@@ -25,7 +25,7 @@ impl Fields {
 
     /// The read mask for a command that shows accounts in a table, or in full with `--output json`.
     /// `columns` are the fields in the table.
-    pub(crate) fn mask_of_table(
+    pub(crate) fn table_read_mask(
         &self,
         global: &Global,
         columns: &[&str],

@@ -64,7 +64,7 @@ impl Progress {
     }
 
     /// Counts an account that has its result. `bytes` is the position in the input after it.
-    pub(crate) fn settled(&mut self, accepted: bool, bytes: u64) {
+    pub(crate) fn add_result(&mut self, accepted: bool, bytes: u64) {
         self.accounts += 1;
         self.rejected += u64::from(!accepted);
         self.bar.set_position(bytes);
@@ -103,7 +103,7 @@ impl Progress {
     }
 }
 
-impl holdfast_import::Screen for Progress {
+impl holdfast_import::ReportDisplay for Progress {
     fn say(&self, text: &str) {
         self.say(text);
     }
@@ -116,8 +116,8 @@ impl holdfast_import::Screen for Progress {
         self.resume_at(bytes);
     }
 
-    fn settled(&mut self, accepted: bool, bytes: u64) {
-        self.settled(accepted, bytes);
+    fn add_result(&mut self, accepted: bool, bytes: u64) {
+        self.add_result(accepted, bytes);
     }
 
     fn finish(&self) {
@@ -132,8 +132,8 @@ mod tests {
     #[test]
     fn progress_is_counted_without_a_terminal() {
         let mut progress = Progress::new(Some(100), false);
-        progress.settled(true, 10);
-        progress.settled(false, 20);
+        progress.add_result(true, 10);
+        progress.add_result(false, 20);
         assert_eq!((progress.accounts, progress.rejected), (2, 1));
         assert!(progress.rate() > 0.0);
     }

@@ -75,7 +75,7 @@ pub fn output_stream(path: &Path) -> std::io::Result<Option<File>> {
 
 /// Whether a path is `-` or the name of an open file, such as `/dev/stdin` or `/dev/fd/3`. It may
 /// lead to a regular file, but nothing can be stored beside it.
-pub fn is_open_file(path: &Path) -> bool {
+pub fn is_descriptor_path(path: &Path) -> bool {
     let names = ["/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
     path.as_os_str() == "-" || names.iter().any(|name| path.starts_with(name))
 }

@@ -22,7 +22,7 @@ use holdfast_wire::status::Problem;
 
 use self::seen::DryRunState;
 use crate::edits::RemovalCounts;
-use crate::lines::{self, Wanted};
+use crate::lines::{self, ConversionSettings};
 use crate::{Mode, Report};
 
 /// The caller of the requests that are only evaluated here.
@@ -58,8 +58,8 @@ fn import_rules(config: v1::RealmConfig) -> RealmConfig {
 /// them.
 pub fn check_all<E: From<Error>>(
     records: Records,
-    wanted: Wanted,
-    rules: Rules,
+    wanted: ConversionSettings,
+    rules: ItemValidator,
     mut existing: Option<impl Fn(Vec<&v1::ImportItem>) -> Result<Option<Accounts>, E>>,
     report: &mut Report,
 ) -> Result<(), E> {
@@ -81,9 +81,9 @@ pub fn check_all<E: From<Error>>(
         cluster.stored = found.transpose()?.flatten();
         existing = existing.filter(|_| cluster.stored.is_some());
         for (pending, item) in batch {
-            report.read(pending);
+            report.add_record(pending);
             if let Some(item) = item {
-                report.settled(cluster.import_item(item))?;
+                report.add_result(cluster.import_item(item))?;
             }
         }
     }
@@ -92,12 +92,12 @@ pub fn check_all<E: From<Error>>(
 }
 
 /// Evaluates items as the cluster would.
-pub struct Rules {
+pub struct ItemValidator {
     options: ImportOptions,
     realm: Realm,
 }
 
-impl Rules {
+impl ItemValidator {
     /// The rules of `realm`, or the defaults if the realm is not known.
     pub fn of(
         parent: String,
@@ -116,7 +116,7 @@ impl Rules {
         });
         let options = options.map_err(|why| Error::invalid(Problem::from(why).message))?;
         let config = realm.and_then(|realm| realm.config.clone());
-        Ok(Rules::new(options, config.map(import_rules).unwrap_or_default()))
+        Ok(ItemValidator::new(options, config.map(import_rules).unwrap_or_default()))
     }
 
     fn new(options: ImportOptions, mut config: RealmConfig) -> Self {
@@ -138,10 +138,10 @@ impl Rules {
             session_seed: [0; 16],
             code_generation: 0,
         };
-        Rules { options, realm }
+        ItemValidator { options, realm }
     }
 
-    /// Why the cluster would reject an item, whichever accounts it has.
+    /// Why the cluster would reject an item, regardless of the accounts that it already stores.
     pub(super) fn rejection_reason(&self, item: &v1::ImportItem) -> Option<String> {
         // An item for a deleted user has no account to validate.
         item.account.as_ref()?;
@@ -184,7 +184,7 @@ impl Rules {
 
 /// Simulates a cluster whose only accounts before the import are those that the input names.
 struct SimulatedCluster {
-    rules: Rules,
+    rules: ItemValidator,
     seen: DryRunState,
     /// The cluster's accounts for the current batch of lines. `None`: they are not known.
     stored: Option<Accounts>,
@@ -192,7 +192,7 @@ struct SimulatedCluster {
 }
 
 impl SimulatedCluster {
-    fn new(rules: Rules) -> Self {
+    fn new(rules: ItemValidator) -> Self {
         // A restore never takes an identifier from another account.
         let seen = DryRunState::new(rules.realm.config.displace_unverified && !rules.options.restore);
         SimulatedCluster {
@@ -287,7 +287,7 @@ mod tests {
             mode: mode.into(),
             ..v1::ImportOptions::default()
         });
-        SimulatedCluster::new(Rules::new(options.unwrap(), config))
+        SimulatedCluster::new(ItemValidator::new(options.unwrap(), config))
     }
 
     fn item(index: u64, id: &str, kind: v1::IdentifierKind, value: &str) -> v1::ImportItem {

@@ -14,7 +14,7 @@ use super::Mode;
 
 /// What a line does to an account that exists, besides its mode.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Edits {
+pub struct EditArgs {
     /// With `--mode upsert` or `patch`: reject a line whose account has changed since it was
     /// exported. Each line needs the `etag` or the `revision` of its export.
     #[arg(long)]
@@ -25,7 +25,7 @@ pub struct Edits {
     remove_attribute: Vec<String>,
 }
 
-impl Edits {
+impl EditArgs {
     /// Refuses options that this mode has no use for.
     pub fn check(&self, mode: Mode) -> Result<(), Error> {
         if self.if_unchanged && !matches!(mode, Mode::Upsert | Mode::Patch) {
@@ -38,7 +38,7 @@ impl Edits {
     }
 
     /// The options as a string without spaces, to check that a resumed import has the same ones.
-    pub fn word(&self) -> String {
+    pub fn resume_fingerprint(&self) -> String {
         let condition = if self.if_unchanged { "+if-unchanged" } else { "" };
         self.remove_attribute
             .iter()

@@ -16,7 +16,7 @@ use super::survey::SharedIdentifiers;
 
 /// Which program wrote the file.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Foreign {
+pub struct SourceFormatArgs {
     /// Import the users that another service has exported.
     ///
     /// What was left out or changed is listed at the end, or before anything is written with
@@ -147,7 +147,7 @@ impl ValueEnum for SourceFormat {
     }
 }
 
-impl Foreign {
+impl SourceFormatArgs {
     /// Whether another program wrote the file.
     pub fn is_given(&self) -> bool {
         self.from.is_some()
@@ -166,7 +166,7 @@ impl Foreign {
     }
 
     /// Checks that a mapping for `file` can be written to `draft`, before the whole file is read.
-    pub(super) fn check_draft(&self, file: &Path, draft: &Path) -> Result<(), Error> {
+    pub(super) fn check_mapping_output(&self, file: &Path, draft: &Path) -> Result<(), Error> {
         self.refuse_service_mapping()?;
         if is_special(file) || is_special(draft) {
             return Err(Error::invalid(
@@ -215,7 +215,7 @@ impl Foreign {
         let Some(writer) = self.from else {
             return Ok(Origin::Holdfast);
         };
-        match (writer, mapping.field_of_tables()) {
+        match (writer, mapping.table_only_field()) {
             (SourceFormat::Json, _) if is_special(file) && !mapping.is_confirmed() => Err(Error::invalid(
                 "--from json needs --mapping for a stream, whose paths are not known in advance",
             )
@@ -239,7 +239,7 @@ impl Foreign {
         if self.from.is_some() || is_special(file) {
             return None;
         }
-        let writer = Records::writer(file, encoding)?.name();
+        let writer = Records::guess_service(file, encoding)?.name();
         Some(format!(
             "this looks like an export of {writer}; if it is one, add --from {writer}"
         ))
@@ -252,7 +252,7 @@ impl Foreign {
 
     /// The options that decide how the file is read, as a string without spaces. Empty if there are
     /// none.
-    pub fn word(&self, mapping: Option<&Mapping>) -> String {
+    pub fn resume_fingerprint(&self, mapping: Option<&Mapping>) -> String {
         let Some(writer) = self.from else {
             return String::new();
         };
@@ -297,7 +297,7 @@ mod tests {
         let file = directory.path().join("users.json");
         let suggestion = |content: &str| {
             std::fs::write(&file, content).unwrap();
-            Foreign::default().suggestion(&file, None)
+            SourceFormatArgs::default().suggestion(&file, None)
         };
         for (content, option) in [
             (r#"{"user_id":"auth0|1","email":"a@b.example"}"#, "--from auth0"),
@@ -316,23 +316,23 @@ mod tests {
 
     #[test]
     fn the_options_decide_how_a_file_is_read() {
-        let foreign = |from, maps: &[(&str, &str)]| Foreign {
+        let foreign = |from, maps: &[(&str, &str)]| SourceFormatArgs {
             from,
             maps: maps
                 .iter()
                 .map(|(field, column)| ((*field).to_owned(), (*column).to_owned()))
                 .collect(),
-            ..Foreign::default()
+            ..SourceFormatArgs::default()
         };
-        assert_eq!(foreign(None, &[]).word(None), "");
-        assert_eq!(foreign(source_format("auth0"), &[]).word(None), "auth0");
+        assert_eq!(foreign(None, &[]).resume_fingerprint(None), "");
+        assert_eq!(foreign(source_format("auth0"), &[]).resume_fingerprint(None), "auth0");
         let mapped = foreign(source_format("csv"), &[("email", "Private mail")]);
-        assert_eq!(mapped.word(None).split_whitespace().count(), 1);
+        assert_eq!(mapped.resume_fingerprint(None).split_whitespace().count(), 1);
         assert_ne!(
-            mapped.word(None),
-            foreign(source_format("csv"), &[("email", "Mail")]).word(None)
+            mapped.resume_fingerprint(None),
+            foreign(source_format("csv"), &[("email", "Mail")]).resume_fingerprint(None)
         );
-        let origin = |foreign: Foreign| foreign.origin(foreign.mapping(None)?, Path::new("-"), None);
+        let origin = |foreign: SourceFormatArgs| foreign.origin(foreign.mapping(None)?, Path::new("-"), None);
         assert!(matches!(origin(mapped), Ok(Origin::Table(_))));
         let refused = origin(foreign(source_format("keycloak"), &[("email", "Mail")]));
         assert!(refused.unwrap_err().message.contains("--map"));

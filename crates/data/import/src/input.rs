@@ -5,22 +5,22 @@ use std::path::PathBuf;
 
 use holdfast_client::v1;
 use holdfast_formats::Error;
-use holdfast_formats::json::Take;
+use holdfast_formats::json::ServerFields;
 use holdfast_formats::providers::{ColumnMeanings, Mapping, Origin};
 use holdfast_formats::read::Records;
 use holdfast_formats::text::{self, NamedEncoding};
 
-use crate::dry_run::Rules;
-use crate::lines::Wanted;
+use crate::dry_run::ItemValidator;
+use crate::lines::ConversionSettings;
 use crate::rejects::refuse_other_content;
 use crate::source::{Source, add_options_to_hint, refuse_same_file};
-use crate::survey::{Sort, Survey};
-use crate::{Edits, Foreign, Mode};
+use crate::survey::{ClaimSorter, Survey};
+use crate::{EditArgs, SourceFormatArgs, Mode};
 
 /// The input file, and the options for reading it.
 #[derive(Debug, Clone, Default)]
 #[expect(missing_docs, reason = "the options of `holdfast import` describe the fields")]
-pub struct Reading {
+pub struct InputOptions {
     pub file: PathBuf,
     pub encoding: Option<NamedEncoding>,
     pub mode: Mode,
@@ -28,13 +28,13 @@ pub struct Reading {
     pub restore: bool,
     pub rejects: Option<PathBuf>,
     pub write_mapping: Option<PathBuf>,
-    pub edits: Edits,
-    pub foreign: Foreign,
+    pub edits: EditArgs,
+    pub foreign: SourceFormatArgs,
 }
 
 /// The file or stream to import.
 pub struct Input {
-    reading: Reading,
+    reading: InputOptions,
     /// The program that wrote the input.
     pub origin: Origin,
     /// The realm, if it is needed and known.
@@ -49,11 +49,11 @@ pub struct Input {
 impl Input {
     /// Opens a file, so that an unreadable one is reported before anything else happens. A stream
     /// is opened later, because its data may take a while to arrive.
-    pub fn open(reading: Reading, realm: Option<v1::Realm>) -> Result<Input, Error> {
-        let Reading { file, foreign, .. } = &reading;
+    pub fn open(reading: InputOptions, realm: Option<v1::Realm>) -> Result<Input, Error> {
+        let InputOptions { file, foreign, .. } = &reading;
         let source = Source::from_path(file)?;
         if let Some(draft) = &reading.write_mapping {
-            foreign.check_draft(file, draft)?;
+            foreign.check_mapping_output(file, draft)?;
         }
         let mut mapping = foreign.mapping(realm.as_ref())?;
         (mapping.mirrors, mapping.drafts) = (reading.mode.mirrors(), reading.write_mapping.is_some());
@@ -71,7 +71,7 @@ impl Input {
             survey: Survey::default(),
         };
         if let Source::File { .. } = input.source {
-            let records = input.read_through(|bytes| bytes)?;
+            let records = input.open_records_with(|bytes| bytes)?;
             records.check_encoding(&input.reading.file)?;
             input.opened = Some(records);
         }
@@ -79,28 +79,28 @@ impl Input {
         Ok(input)
     }
 
-    /// Runs the [survey](crate::survey), if this is a file of another program. `advance` is called
-    /// with the number of bytes read.
+    /// [Scans the whole file in advance](crate::survey), if another program wrote it. `advance` is
+    /// called with the number of bytes read.
     pub fn survey(
         &mut self,
-        claims: impl Sort,
+        claims: impl ClaimSorter,
         say: &dyn Fn(&str),
         advance: &dyn Fn(u64),
     ) -> Result<(), Error> {
         if let Some(mapping) = self.origin.mapping().filter(|_| self.opened.is_some()) {
-            let records = self.read_through(|bytes| bytes)?;
+            let records = self.open_records_with(|bytes| bytes)?;
             self.survey = Survey::scan(records, mapping, &self.reading, claims, say, advance)?;
         }
         Ok(())
     }
 
-    /// The records from the start, whose bytes pass `filter`. Refuses a table that does not fit the
-    /// mode.
-    pub fn read_through(
+    /// Opens the records from the start. `filter` wraps the byte stream, for example to hash it.
+    /// Refuses a table that does not fit the mode.
+    pub fn open_records_with(
         &self,
         filter: impl FnOnce(Box<dyn Read + Send>) -> Box<dyn Read + Send>,
     ) -> Result<Records, Error> {
-        let Reading { file, encoding, .. } = &self.reading;
+        let InputOptions { file, encoding, .. } = &self.reading;
         let (name, bytes) = text::open(file)?;
         let records = Records::of(name, filter(bytes), *encoding, self.origin.clone());
         let records = records.map_err(|error| add_options_to_hint(error, file, std::env::args_os()))?;
@@ -110,24 +110,24 @@ impl Input {
     /// What the index of an account counts: lines or items.
     pub fn unit(&self) -> &'static str {
         match &self.opened {
-            Some(records) if records.are_items() => "item",
+            Some(records) if records.has_item_numbers() => "item",
             _ => "line",
         }
     }
 
-    /// The settings for converting records. The survey moves into them. Only a mirror needs
-    /// `rules`.
-    pub fn wanted(&mut self, rules: Option<Rules>) -> Wanted {
-        let Reading { mode, restore, .. } = self.reading;
-        Wanted {
+    /// The settings for converting records. They take over the results of the pre-scan (`survey`).
+    /// Only a mirror import needs `rules`.
+    pub fn conversion_settings(&mut self, rules: Option<ItemValidator>) -> ConversionSettings {
+        let InputOptions { mode, restore, .. } = self.reading;
+        ConversionSettings {
             fields: if restore || mode.mirrors() {
-                Take::All
+                ServerFields::All
             } else {
-                Take::State
+                ServerFields::State
             },
             survey: std::mem::take(&mut self.survey),
             mode,
-            stops_at_doubt: mode.mirrors() || self.origin.mapping().is_some_and(Mapping::is_confirmed),
+            stops_at_ambiguous_field: mode.mirrors() || self.origin.mapping().is_some_and(Mapping::is_confirmed),
             rules,
             edits: self.reading.edits.clone(),
         }
@@ -137,7 +137,7 @@ impl Input {
     pub fn records(mut self, say: impl FnOnce(ColumnMeanings)) -> Result<Records, Error> {
         let records = match self.opened.take() {
             Some(records) => records,
-            None => self.read_through(|bytes| bytes)?,
+            None => self.open_records_with(|bytes| bytes)?,
         };
         if let Some(meanings) = records.meanings() {
             say(meanings);

@@ -23,9 +23,9 @@ mod saved_progress;
 pub mod source;
 pub mod survey;
 
-pub use self::edits::Edits;
-pub use self::foreign::{Foreign, pair};
-pub use self::input::{Input, Reading};
+pub use self::edits::EditArgs;
+pub use self::foreign::{SourceFormatArgs, pair};
+pub use self::input::{Input, InputOptions};
 pub use self::mode::Mode;
-pub use self::report::{BARRED, Pending, Report, Screen, Summary};
+pub use self::report::{ACCOUNT_BLOCKED_NOTE, PendingRecord, Report, ReportDisplay, Summary};
 pub use self::saved_progress::SavedProgress;

@@ -7,46 +7,46 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::Stream;
 use holdfast_client::v1;
 use holdfast_formats::Error;
-use holdfast_formats::json::{self, Take};
+use holdfast_formats::json::{self, ServerFields};
 use holdfast_formats::read::{Parser, Record, Records};
 use holdfast_types::AccountId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Mode;
-use super::dry_run::Rules;
-use super::edits::{self, Edits};
+use super::dry_run::ItemValidator;
+use super::edits::{self, EditArgs};
 use super::parallel;
 use super::repeated::FirstRows;
-use super::report::{Pending, Report};
+use super::report::{PendingRecord, Report};
 use super::survey::Survey;
 
 /// Maximum number of records read ahead.
 const READ_AHEAD_MAX: usize = 1_024;
 
 /// The settings for converting records into import items.
-pub struct Wanted {
+pub struct ConversionSettings {
     /// Which of the states and times in the record are used.
-    pub(super) fields: Take,
+    pub(super) fields: ServerFields,
     /// The results of scanning the whole file in advance. Empty if it was not scanned.
     pub(super) survey: Survey,
     pub(super) mode: Mode,
-    pub(super) edits: Edits,
+    pub(super) edits: EditArgs,
     /// Whether a field of unknown meaning ends the import. Otherwise only its line is rejected.
-    pub(super) stops_at_doubt: bool,
+    pub(super) stops_at_ambiguous_field: bool,
     /// In mirror mode: the rules that predict which items the cluster would reject.
-    pub(super) rules: Option<Rules>,
+    pub(super) rules: Option<ItemValidator>,
 }
 
 /// A record, and the item to send if the record is valid.
-pub type Read = (Pending, Option<v1::ImportItem>);
+pub type ConvertedRecord = (PendingRecord, Option<v1::ImportItem>);
 
 /// The items of the input that `open` returns. Every record, valid or not, is first added to
 /// `report`. Records up to `resume_after` are skipped. That value is set before the first item is
 /// requested.
 pub fn items(
     open: impl FnOnce() -> Result<Records, Error> + Send + 'static,
-    wanted: Wanted,
+    wanted: ConversionSettings,
     report: Arc<Mutex<Report>>,
     resume_after: Arc<AtomicU64>,
 ) -> impl Stream<Item = v1::ImportItem> + Send + 'static {
@@ -61,7 +61,7 @@ pub fn items(
     });
     futures::stream::unfold(
         receiver,
-        move |mut receiver: mpsc::Receiver<Result<Read, Error>>| {
+        move |mut receiver: mpsc::Receiver<Result<ConvertedRecord, Error>>| {
             let (report, resume_after) = (report.clone(), resume_after.clone());
             async move {
                 loop {
@@ -77,7 +77,7 @@ pub fn items(
                             report.skip_completed(&pending);
                         }
                         Ok((pending, item)) => {
-                            report.read(pending);
+                            report.add_record(pending);
                             if let Some(item) = item {
                                 drop(report);
                                 return Some((item, receiver));
@@ -90,26 +90,27 @@ pub fn items(
     )
 }
 
-/// The records with their items, in order. A record's memory counts until its [`Pending`] is
-/// dropped.
-pub(super) fn read_all(records: Records, wanted: Wanted) -> impl Iterator<Item = Result<Read, Error>> {
-    let (are_items, parser, mut repeats) = (records.are_items(), records.parser(), wanted.repeats());
+/// The records with their items, in order. A record counts against the memory budget until its
+/// [`PendingRecord`] is dropped.
+pub(super) fn read_all(records: Records, wanted: ConversionSettings) -> impl Iterator<Item = Result<ConvertedRecord, Error>> {
+    let (has_item_numbers, parser, mut repeats) = (records.has_item_numbers(), records.parser(), wanted.repeated_user_check());
     let converted = parallel::convert_records(records, move |record, room| {
-        let (mut pending, item) = wanted.convert(record, &parser, are_items)?;
+        let (mut pending, item) = wanted.convert(record, &parser, has_item_numbers)?;
         pending._room = Some(room);
         Ok((pending, item))
     });
     converted.map(move |read| read.flatten().map(&mut repeats))
 }
 
-impl Wanted {
-    /// Converts a record. `are_items` is [`Records::are_items`]. Fails if the import must stop.
-    pub fn convert(&self, record: Record, parser: &Parser, are_items: bool) -> Result<Read, Error> {
-        if let Some(doubt) = record.rest.doubts.first().filter(|_| self.stops_at_doubt) {
-            let error = Error::invalid(format!("line {}: {}", record.line, doubt.message));
+impl ConversionSettings {
+    /// Converts a record. `has_item_numbers` is [`Records::has_item_numbers`]. Fails if the import
+    /// must stop.
+    pub fn convert(&self, record: Record, parser: &Parser, has_item_numbers: bool) -> Result<ConvertedRecord, Error> {
+        if let Some(ambiguity) = record.rest.ambiguous_fields.first().filter(|_| self.stops_at_ambiguous_field) {
+            let error = Error::invalid(format!("line {}: {}", record.line, ambiguity.message));
             return Err(error.hint("the import has stopped before this line"));
         }
-        let read = convert_record(record, self, are_items);
+        let read = convert_record(record, self, has_item_numbers);
         Ok(match &self.rules {
             Some(rules) => mark_unreadable(read, rules, parser),
             None => read,
@@ -118,7 +119,7 @@ impl Wanted {
 
     /// Returns the check for users with several rows. It must get all rows of such a user, in
     /// order.
-    pub fn repeats(&self) -> impl FnMut(Read) -> Read + use<> {
+    pub fn repeated_user_check(&self) -> impl FnMut(ConvertedRecord) -> ConvertedRecord + use<> {
         let mode = self.mode;
         let mut first_rows =
             (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign).then(FirstRows::default);
@@ -131,7 +132,7 @@ impl Wanted {
 
 /// In mirror mode, turns an invalid line into an item that is marked unreadable. The line may have
 /// a ban or a new password, so its account must not stay as it is.
-fn mark_unreadable((mut pending, item): Read, rules: &Rules, parser: &Parser) -> Read {
+fn mark_unreadable((mut pending, item): ConvertedRecord, rules: &ItemValidator, parser: &Parser) -> ConvertedRecord {
     let (account_id, why) = match &item {
         Some(item) => (
             AccountId::new(item.account_id.as_str())
@@ -155,7 +156,7 @@ fn mark_unreadable((mut pending, item): Read, rules: &Rules, parser: &Parser) ->
 }
 
 /// Compares the row of another program's user with the earlier rows of the same user.
-fn check_repeated_user((mut pending, item): Read, first_rows: &mut FirstRows, mode: Mode) -> Read {
+fn check_repeated_user((mut pending, item): ConvertedRecord, first_rows: &mut FirstRows, mode: Mode) -> ConvertedRecord {
     let replaces = mode == Mode::Upsert;
     let repeated = item
         .as_ref()
@@ -165,7 +166,7 @@ fn check_repeated_user((mut pending, item): Read, first_rows: &mut FirstRows, mo
         pending.repeated = repeated;
         return (pending, item);
     }
-    let rejected = Pending {
+    let rejected = PendingRecord {
         wrong: repeated,
         lacks_identifier: false,
         credentials: 0,
@@ -176,7 +177,7 @@ fn check_repeated_user((mut pending, item): Read, first_rows: &mut FirstRows, mo
 }
 
 /// Converts a record to an item, or rejects it.
-fn convert_record(record: Record, wanted: &Wanted, are_items: bool) -> Read {
+fn convert_record(record: Record, wanted: &ConversionSettings, has_item_numbers: bool) -> ConvertedRecord {
     let (mut rest, take) = (record.rest, wanted.fields);
     let mut shared = None;
     let revision = record
@@ -186,8 +187,8 @@ fn convert_record(record: Record, wanted: &Wanted, are_items: bool) -> Read {
         .and_then(edits::exported_revision)
         .filter(|_| !wanted.mode.mirrors());
     let item = record.account.and_then(|mut account| {
-        if let Some(doubt) = rest.doubts.first() {
-            return Err(doubt.message.clone());
+        if let Some(ambiguity) = rest.ambiguous_fields.first() {
+            return Err(ambiguity.message.clone());
         }
         shared = wanted
             .survey
@@ -197,7 +198,7 @@ fn convert_record(record: Record, wanted: &Wanted, are_items: bool) -> Read {
         }
         let item = rest
             .item(account, take, wanted.mode.mirrors())
-            .map_err(|why| json::of_field(&why))?;
+            .map_err(|why| json::field_error(&why))?;
         Ok(v1::ImportItem {
             index: record.index,
             ..wanted.edits.add_to(item, revision)?
@@ -209,10 +210,10 @@ fn convert_record(record: Record, wanted: &Wanted, are_items: bool) -> Read {
         rest.note("second factor", why);
     }
     let account = sent.and_then(|item| item.account.as_ref());
-    let pending = Pending {
+    let pending = PendingRecord {
         index: record.index,
         line: record.line,
-        is_item: are_items,
+        is_item: has_item_numbers,
         end: record.end,
         text: record.text,
         wrong: item.as_ref().err().cloned(),

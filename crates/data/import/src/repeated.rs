@@ -32,8 +32,8 @@ impl FirstRows {
         };
         let restrictions = account.restrictions.iter();
         let own: HashSet<u64> = if replaces {
-            // Compare only the codes: the last row sets a restriction's expiry, and credentials
-            // stay.
+            // A later row replaces the account. That keeps its credentials and may change a
+            // restriction's expiry, so only a missing restriction code is a loss.
             restrictions
                 .map(|one| self.hasher.hash_one((id, &one.code)))
                 .collect()

@@ -35,12 +35,13 @@ const IDENTIFIER_TAKEN_REASON: &str = "IDENTIFIER_UNAVAILABLE";
 /// Maximum number of rejected lines printed if there is no `--rejects` file.
 const PRINTED_REJECTS_MAX: u64 = 20;
 
-/// The note in the rejection of a line that a mirror could not read.
-pub const BARRED: &str =
+/// Appended to the error of a line that a mirror import rejects, because its account is then
+/// blocked.
+pub const ACCOUNT_BLOCKED_NOTE: &str =
     "If the account exists, it is restricted and has no credentials until a valid line follows";
 
 /// Where a report shows its progress and its warnings.
-pub trait Screen: Send {
+pub trait ReportDisplay: Send {
     /// Shows a message.
     fn say(&self, text: &str);
 
@@ -51,7 +52,7 @@ pub trait Screen: Send {
     fn resume_at(&self, _bytes: u64) {}
 
     /// The record that ends at this position has its result.
-    fn settled(&mut self, _accepted: bool, _bytes: u64) {}
+    fn add_result(&mut self, _accepted: bool, _bytes: u64) {}
 
     /// No more progress follows.
     fn finish(&self) {}
@@ -59,7 +60,7 @@ pub trait Screen: Send {
 
 /// A record that waits for its import result.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Pending {
+pub struct PendingRecord {
     /// The record's index in the import.
     pub index: u64,
     /// Line number of the record's first line.
@@ -97,9 +98,9 @@ pub struct Pending {
     pub(super) _room: Option<OwnedSemaphorePermit>,
 }
 
-impl Pending {
+impl PendingRecord {
     /// Whether the record is rejected without being sent.
-    pub fn is_wrong(&self) -> bool {
+    pub fn is_unparsable(&self) -> bool {
         self.wrong.is_some()
     }
 
@@ -121,9 +122,9 @@ pub struct Report {
     rejects_path: Option<PathBuf>,
     rejects: Option<Rejects>,
     saved: SavedProgress,
-    progress: Box<dyn Screen>,
+    progress: Box<dyn ReportDisplay>,
     began: Instant,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingRecord>,
     resumed_after: u64,
     last_index: u64,
     created: u64,
@@ -151,7 +152,7 @@ pub struct Report {
     /// Number of rejected records that were not written to a `--rejects` file.
     unlisted: u64,
     /// Whether the user has been told that the progress cannot be stored.
-    unnoted: bool,
+    has_warned_unsaved: bool,
     failure: Option<Error>,
 }
 
@@ -162,7 +163,7 @@ impl Report {
         unit: &'static str,
         rejects_path: Option<PathBuf>,
         saved: SavedProgress,
-        progress: Box<dyn Screen>,
+        progress: Box<dyn ReportDisplay>,
     ) -> Self {
         Report {
             import_id,
@@ -190,27 +191,27 @@ impl Report {
             incomplete: 0,
             plain_columns: Vec::new(),
             unlisted: 0,
-            unnoted: false,
+            has_warned_unsaved: false,
             failure: None,
         }
     }
 
     /// Makes this the report of a run that sends nothing to the cluster.
     #[must_use]
-    pub fn of_dry_run(mut self) -> Self {
+    pub fn for_dry_run(mut self) -> Self {
         self.dry_run = true;
         self
     }
 
     /// Sets the mode of the import.
     #[must_use]
-    pub fn of_mode(mut self, mode: Mode) -> Self {
+    pub fn with_mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
         self
     }
 
     /// Records what each column becomes, and prints that for people if `shows`.
-    pub fn columns(&mut self, meanings: ColumnMeanings, shows: bool) {
+    pub fn set_column_meanings(&mut self, meanings: ColumnMeanings, shows: bool) {
         self.plain_columns = meanings.plain;
         if !shows {
             return;
@@ -255,7 +256,7 @@ impl Report {
         }
         let noted = synced.and_then(|()| self.saved.store(Checkpoint { index, rejected }));
         if let Err(error) = noted
-            && !std::mem::replace(&mut self.unnoted, true)
+            && !std::mem::replace(&mut self.has_warned_unsaved, true)
         {
             self.progress.say(&format!(
                 "cannot store the progress of this import ({error}): if it is killed, the next run may \
@@ -265,14 +266,14 @@ impl Report {
     }
 
     /// Skips a record that an earlier run has completed.
-    pub(super) fn skip_completed(&mut self, pending: &Pending) {
+    pub(super) fn skip_completed(&mut self, pending: &PendingRecord) {
         self.last_index = pending.index;
         self.remarks.add(&pending.remarks);
         self.progress.resume_at(pending.end);
     }
 
-    /// Adds a record that was read.
-    pub fn read(&mut self, mut pending: Pending) {
+    /// Queues a record that was read, until its result arrives.
+    pub fn add_record(&mut self, mut pending: PendingRecord) {
         self.last_index = pending.index;
         self.remarks.add(&std::mem::take(&mut pending.remarks));
         self.pending.push_back(pending);
@@ -305,7 +306,7 @@ impl Report {
 
     /// Warns that records are skipped although nothing shows that the earlier run read the same
     /// input.
-    pub fn doubt_input(&self) {
+    pub fn warn_input_unverified(&self) {
         let (unit, after) = (self.unit, thousands(self.resumed_after));
         self.progress.say(&format!(
             "warning: {unit}s up to {after} are skipped, because an earlier run of import {} completed them; if \
@@ -315,7 +316,7 @@ impl Report {
     }
 
     /// Processes a result. Results arrive in the order in which the records were sent.
-    pub fn settled(&mut self, result: v1::ImportItemResult) -> Result<(), Error> {
+    pub fn add_result(&mut self, result: v1::ImportItemResult) -> Result<(), Error> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
@@ -340,7 +341,7 @@ impl Report {
         let result = self.reject_lost_credentials(result, &pending);
         let action = result.action();
         if let Some(why) = pending.unreadable.as_ref().filter(|_| result.code == 0) {
-            let message = format!("{why}. {BARRED}");
+            let message = format!("{why}. {ACCOUNT_BLOCKED_NOTE}");
             self.reject(
                 &pending,
                 "INVALID_ARGUMENT",
@@ -377,7 +378,7 @@ impl Report {
             self.reject(&pending, code, reason, &message, violations);
         }
         self.progress
-            .settled(result.code == 0 && pending.unreadable.is_none(), pending.end);
+            .add_result(result.code == 0 && pending.unreadable.is_none(), pending.end);
         self.save_progress_if_due(pending.index);
         self.reject_unparsed();
         match self.failure.take() {
@@ -387,7 +388,7 @@ impl Report {
     }
 
     /// The cluster's message for a rejected record, plus details that only the importer knows.
-    fn rejection_message(&self, result: &v1::ImportItemResult, reason: &str, pending: &Pending) -> String {
+    fn rejection_message(&self, result: &v1::ImportItemResult, reason: &str, pending: &PendingRecord) -> String {
         let shared = pending
             .shared
             .as_ref()
@@ -421,7 +422,7 @@ impl Report {
     fn reject_lost_credentials(
         &mut self,
         result: v1::ImportItemResult,
-        pending: &Pending,
+        pending: &PendingRecord,
     ) -> v1::ImportItemResult {
         let is_skipped =
             result.action() == v1::ImportAction::Skipped && self.mode != Mode::Patch && !self.mode.mirrors();
@@ -466,7 +467,7 @@ impl Report {
                 false => ("INVALID_ARGUMENT", MALFORMED_REASON),
             };
             self.reject(&pending, code, reason, &why, Vec::new());
-            self.progress.settled(false, pending.end);
+            self.progress.add_result(false, pending.end);
             self.save_progress_if_due(pending.index);
         }
     }
@@ -479,7 +480,7 @@ impl Report {
         }
     }
 
-    fn reject(&mut self, pending: &Pending, code: &str, reason: &str, message: &str, violations: Vec<Value>) {
+    fn reject(&mut self, pending: &PendingRecord, code: &str, reason: &str, message: &str, violations: Vec<Value>) {
         *self.rejected.entry(reason.to_owned()).or_default() += 1;
         let Some(rejects) = &mut self.rejects else {
             self.unlisted += 1;

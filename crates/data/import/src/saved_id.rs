@@ -17,7 +17,7 @@ use holdfast_types::RequestId;
 /// it before it is used. The stored digest covers the content at that time. Since the index of an
 /// account is its line number, lines may be appended later, but none may change. `reading` names
 /// the options for a file of another program, or is empty.
-pub fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<RequestId, Error> {
+pub fn load_or_create_id(path: &Path, input: &Path, reading: &str) -> Result<RequestId, Error> {
     let delete = || format!("delete {} to start a new import", path.display());
     match std::fs::read_to_string(path) {
         Ok(text) => {
@@ -38,7 +38,7 @@ pub fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<Request
                     Error::invalid(what).hint(format!("use them again to resume it, or {}", delete()))
                 );
             }
-            if beginning(input, length)?.1 != digest {
+            if digest_prefix(input, length)?.1 != digest {
                 let what = format!(
                     "{} has changed since import {id} began: its first {length} bytes are different",
                     input.display()
@@ -52,7 +52,7 @@ pub fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<Request
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let id = new_request_id();
-            let (length, digest) = beginning(input, u64::MAX)?;
+            let (length, digest) = digest_prefix(input, u64::MAX)?;
             let saved = format!("{id} {length} {digest} {reading}");
             std::fs::write(path, format!("{}\n", saved.trim_end())).map_err(|error| {
                 Error::io(path.display(), &error).hint(format!("use --import-id {id} instead"))
@@ -77,7 +77,7 @@ pub fn import_id(text: &str) -> Result<RequestId, String> {
 
 /// The number of bytes at the start of a file, at most `length`, and their BLAKE3 digest in
 /// hexadecimal.
-pub fn beginning(file: &Path, length: u64) -> Result<(u64, String), Error> {
+pub fn digest_prefix(file: &Path, length: u64) -> Result<(u64, String), Error> {
     let read = || -> std::io::Result<(u64, String)> {
         let mut hasher = blake3::Hasher::new();
         let mut source = BufReader::with_capacity(1 << 20, File::open(file)?).take(length);
@@ -109,18 +109,18 @@ mod tests {
         let file = directory.path().join("accounts.jsonl");
         std::fs::write(&file, "one\ntwo\n").unwrap();
         let path = beside(&file, ".import-id");
-        let first = remembered_id(&path, &file, "").unwrap();
-        assert_eq!(remembered_id(&path, &file, "").unwrap(), first);
+        let first = load_or_create_id(&path, &file, "").unwrap();
+        assert_eq!(load_or_create_id(&path, &file, "").unwrap(), first);
         assert!(is_saved(&path, first) && !is_saved(&path, new_request_id()));
         std::fs::write(&file, "one\ntwo\nthree\n").unwrap();
         assert_eq!(
-            remembered_id(&path, &file, "").unwrap(),
+            load_or_create_id(&path, &file, "").unwrap(),
             first,
             "lines were added"
         );
         for other in ["one\n", "one\ntoo\nthree\n", ""] {
             std::fs::write(&file, other).unwrap();
-            let refused = remembered_id(&path, &file, "").unwrap_err();
+            let refused = load_or_create_id(&path, &file, "").unwrap_err();
             assert_eq!(refused.kind, ErrorKind::Invalid, "{other:?}");
             assert!(
                 refused.message.contains("has changed since import"),
@@ -130,12 +130,12 @@ mod tests {
         }
         std::fs::write(&path, "damaged").unwrap();
         assert_eq!(
-            remembered_id(&path, &file, "").unwrap_err().kind,
+            load_or_create_id(&path, &file, "").unwrap_err().kind,
             ErrorKind::Invalid
         );
         std::fs::remove_file(&path).unwrap();
         assert!(!is_saved(&path, first));
-        assert_ne!(remembered_id(&path, &file, "").unwrap(), first);
+        assert_ne!(load_or_create_id(&path, &file, "").unwrap(), first);
     }
 
     #[test]
@@ -144,10 +144,10 @@ mod tests {
         let file = directory.path().join("users.json");
         std::fs::write(&file, "{}\n").unwrap();
         let path = beside(&file, ".import-id");
-        let first = remembered_id(&path, &file, "auth0").unwrap();
-        assert_eq!(remembered_id(&path, &file, "auth0").unwrap(), first);
+        let first = load_or_create_id(&path, &file, "auth0").unwrap();
+        assert_eq!(load_or_create_id(&path, &file, "auth0").unwrap(), first);
         for other in ["", "keycloak"] {
-            let refused = remembered_id(&path, &file, other).unwrap_err();
+            let refused = load_or_create_id(&path, &file, other).unwrap_err();
             assert!(refused.message.contains("--from"), "{}", refused.message);
         }
     }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use holdfast_formats::Error;
-use holdfast_formats::files::{is_open_file, is_same_file, is_stdin};
+use holdfast_formats::files::{is_descriptor_path, is_same_file, is_stdin};
 use holdfast_formats::text::quoted;
 
 /// The source of the accounts.
@@ -20,7 +20,7 @@ pub enum Source {
 
 impl Source {
     pub(super) fn from_path(path: &Path) -> Result<Self, Error> {
-        if is_open_file(path) {
+        if is_descriptor_path(path) {
             return Ok(Source::Stream);
         }
         let metadata = std::fs::metadata(path).map_err(|error| Error::io(path.display(), &error))?;
@@ -51,7 +51,7 @@ impl Source {
 /// Whether the path names a pipe or another special file. A file that does not exist yet is not
 /// special.
 pub fn is_special(path: &Path) -> bool {
-    is_open_file(path) || std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file())
+    is_descriptor_path(path) || std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file())
 }
 
 /// The file for rejected lines is truncated first, so it must not be the input file under another

@@ -13,10 +13,10 @@ use clap::ValueEnum;
 use holdfast_formats::Error;
 use holdfast_formats::files;
 use holdfast_formats::json::{AccountJson, AttributeForm};
-use holdfast_formats::providers::{AmbiguousField, Census, ExtraData, Mapping};
+use holdfast_formats::providers::{AmbiguousField, MappingStats, ExtraData, Mapping};
 use holdfast_formats::read::{Record, Records};
 
-use crate::{Reading, parallel};
+use crate::{InputOptions, parallel};
 
 /// Maximum number of ambiguous fields that the error names.
 const LISTED_FIELDS_MAX: usize = 30;
@@ -52,12 +52,13 @@ struct IdentifierHolder {
     is_verified: bool,
 }
 
-/// A record's claim to an identifier: its hash, the rank, index, line and account. Sorting groups
-/// the claims by identifier, with the winner first.
+/// A record's claim to an identifier: the identifier's hash, the claim's rank, the record's index
+/// and line, and the account's hash. Sorting groups the claims by identifier, with the winner
+/// first.
 pub type Claim = [u64; 5];
 
 /// Sorts the claims of a whole file.
-pub trait Sort {
+pub trait ClaimSorter {
     /// Adds a claim.
     fn add(&mut self, claim: Claim) -> Result<(), Error>;
 
@@ -65,7 +66,7 @@ pub trait Sort {
     fn visit(self, each: impl FnMut(Claim)) -> Result<(), Error>;
 }
 
-impl Sort for Vec<Claim> {
+impl ClaimSorter for Vec<Claim> {
     fn add(&mut self, claim: Claim) -> Result<(), Error> {
         self.push(claim);
         Ok(())
@@ -78,8 +79,8 @@ impl Sort for Vec<Claim> {
     }
 }
 
-/// The bits of a claim's rank, where lower wins. A user who logs in at another provider does not
-/// need the identifier.
+/// The bits of a claim's rank. The record with the lowest rank gets a shared identifier. A user who
+/// logs in at an external provider ranks worse, because that user does not need the identifier.
 const RANK_UNVERIFIED: u64 = 2;
 const RANK_HAS_PROVIDER: u64 = 1;
 
@@ -96,8 +97,8 @@ impl Survey {
     pub(super) fn scan(
         records: Records,
         mapping: &Mapping,
-        reading: &Reading,
-        mut claims: impl Sort,
+        reading: &InputOptions,
+        mut claims: impl ClaimSorter,
         say: &dyn Fn(&str),
         advance: &dyn Fn(u64),
     ) -> Result<Survey, Error> {
@@ -107,7 +108,7 @@ impl Survey {
             shared,
             ..Survey::default()
         };
-        let (mut doubts, mut census, mut is_empty) = (BTreeMap::new(), records.census(), true);
+        let (mut ambiguous_fields, mut census, mut is_empty) = (BTreeMap::new(), records.census(), true);
         let mut bytes_read = 0;
         for read in parallel::convert_records(records, |record, room| (record, room)) {
             let (mut record, _room) = read?;
@@ -124,29 +125,30 @@ impl Survey {
                         .map_err(String::as_str),
                 );
             }
-            for doubt in std::mem::take(&mut record.rest.doubts) {
-                if doubts.len() <= LISTED_FIELDS_MAX {
-                    doubts
-                        .entry(doubt.field.clone())
-                        .or_insert((Some(record.line), doubt));
+            for ambiguity in std::mem::take(&mut record.rest.ambiguous_fields) {
+                if ambiguous_fields.len() <= LISTED_FIELDS_MAX {
+                    ambiguous_fields
+                        .entry(ambiguity.field.clone())
+                        .or_insert((Some(record.line), ambiguity));
                 }
             }
-            // A mirror rejects no line for a shared identifier, because the account must not keep
-            // its old rights.
+            // A mirror import must not reject a line for a shared identifier, because the account
+            // would keep its outdated credentials and restrictions. So it needs the claims only to
+            // move shared identifiers into an attribute.
             if !reading.mode.mirrors() || shared == SharedIdentifiers::Attribute {
                 survey.add_claims(&record, &mut claims)?;
             }
         }
         if !is_empty {
-            check_met(mapping)?;
+            require_mapped_fields_seen(mapping)?;
         }
         if let Some(draft) = &reading.write_mapping {
             write_mapping(census.as_ref(), draft, say)?;
         }
-        let of_all = census.iter().flat_map(Census::doubts).map(|doubt| (None, doubt));
-        let doubts: Vec<_> = doubts.into_values().chain(of_all).collect();
-        if !doubts.is_empty() {
-            return Err(ambiguity_error(&reading.file, doubts).hint(match census {
+        let of_all = census.iter().flat_map(MappingStats::ambiguous_fields).map(|ambiguity| (None, ambiguity));
+        let ambiguous_fields: Vec<_> = ambiguous_fields.into_values().chain(of_all).collect();
+        if !ambiguous_fields.is_empty() {
+            return Err(ambiguity_error(&reading.file, ambiguous_fields).hint(match census {
                 _ if mapping.is_confirmed() => "complete the mapping file",
                 Some(_) => {
                     "settle each field with such an option, or all in a file: `holdfast import --dry-run --write-mapping FILE`"
@@ -166,7 +168,7 @@ impl Survey {
         }
     }
 
-    fn add_claims(&self, record: &Record, all: &mut impl Sort) -> Result<(), Error> {
+    fn add_claims(&self, record: &Record, all: &mut impl ClaimSorter) -> Result<(), Error> {
         let Ok(account) = &record.account else {
             return Ok(());
         };
@@ -181,7 +183,7 @@ impl Survey {
         Ok(())
     }
 
-    fn find_shared_identifiers(&mut self, all: impl Sort) -> Result<(), Error> {
+    fn find_shared_identifiers(&mut self, all: impl ClaimSorter) -> Result<(), Error> {
         let mut best: Option<(u64, IdentifierHolder)> = None;
         all.visit(|[identifier, rank, index, line, account]| match best {
             Some((held, holder)) if held == identifier => {
@@ -258,7 +260,7 @@ impl Survey {
 
 /// Fails if a mapped field occurred in no record. A mistyped name of a field that blocks accounts
 /// would let blocked users log in.
-pub fn check_met(mapping: &Mapping) -> Result<(), Error> {
+pub fn require_mapped_fields_seen(mapping: &Mapping) -> Result<(), Error> {
     let unmet = mapping.unmet();
     if unmet.is_empty() {
         return Ok(());
@@ -270,7 +272,7 @@ pub fn check_met(mapping: &Mapping) -> Result<(), Error> {
 }
 
 /// Writes the mapping file. Fails if a person has to decide about a column.
-fn write_mapping(census: Option<&Census>, path: &Path, say: &dyn Fn(&str)) -> Result<(), Error> {
+fn write_mapping(census: Option<&MappingStats>, path: &Path, say: &dyn Fn(&str)) -> Result<(), Error> {
     let census =
         census.ok_or_else(|| Error::invalid("the input is empty, so there is no mapping to write"))?;
     files::create(path, census.text().as_bytes()).map_err(|error| Error::io(path.display(), &error))?;
@@ -288,22 +290,22 @@ fn write_mapping(census: Option<&Census>, path: &Path, say: &dyn Fn(&str)) -> Re
 }
 
 /// The error that lists the ambiguous fields, each with the first line that has it.
-fn ambiguity_error(file: &Path, mut doubts: Vec<(Option<u64>, AmbiguousField)>) -> Error {
-    doubts.sort_by_key(|(line, _)| *line);
+fn ambiguity_error(file: &Path, mut ambiguous_fields: Vec<(Option<u64>, AmbiguousField)>) -> Error {
+    ambiguous_fields.sort_by_key(|(line, _)| *line);
     let mut what = format!(
         "{} has fields whose meaning is not certain; nothing was imported",
         file.display()
     );
     // Ambiguities of one kind have the same options, so only the first message lists them.
     let mut explained = HashSet::new();
-    for (line, doubt) in doubts.iter().take(LISTED_FIELDS_MAX) {
+    for (line, ambiguity) in ambiguous_fields.iter().take(LISTED_FIELDS_MAX) {
         let place = line.map(|line| format!("line {line}: ")).unwrap_or_default();
-        what.push_str(&match explained.insert(&doubt.what) {
-            true => format!("\n  {place}{}", doubt.message),
-            false => format!("\n  {place}`{}` {}", doubt.field, doubt.what),
+        what.push_str(&match explained.insert(&ambiguity.what) {
+            true => format!("\n  {place}{}", ambiguity.message),
+            false => format!("\n  {place}`{}` {}", ambiguity.field, ambiguity.what),
         });
     }
-    if doubts.len() > LISTED_FIELDS_MAX {
+    if ambiguous_fields.len() > LISTED_FIELDS_MAX {
         what.push_str("\n  … and more, which the next run names");
     }
     Error::invalid(what)

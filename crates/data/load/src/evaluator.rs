@@ -36,7 +36,7 @@ pub(crate) fn state_at(stamp: Stamp) -> State {
 
 /// The result of evaluating an item. In mirror mode, even a rejected item may have writes.
 #[derive(Default)]
-pub(crate) struct Verdict {
+pub(crate) struct ItemOutcome {
     pub(crate) result: v1::ImportItemResult,
     /// The rows to write, with secrets already encrypted. They exclude the realm's usage and its
     /// first-account marker.
@@ -67,11 +67,11 @@ impl Evaluator {
         view: Arc<dyn View>,
         realm: &Arc<Versioned<Realm>>,
         item: v1::ImportItem,
-    ) -> Result<Verdict> {
+    ) -> Result<ItemOutcome> {
         let index = item.index;
-        let rejected = |why| Verdict {
+        let rejected = |why| ItemOutcome {
             result: import::rejected(index, &Problem::rejected(&why)),
-            ..Verdict::default()
+            ..ItemOutcome::default()
         };
         let mut request = match import::item(&self.options, self.options.import_id.birth(), item) {
             Ok(mutation) => mutation.into_request(&realm.value, Caller::new(CALLER)),
@@ -106,7 +106,7 @@ impl Evaluator {
         let erasures = plan.erasures.iter().map(|one| (Some(&realm.value), one));
         mutation.extend(ledger::append(rows.stored(), erasures)?);
         keys::seal(&mut mutation.writes, self.key_id, &self.ring)?;
-        Ok(Verdict {
+        Ok(ItemOutcome {
             result: item_result(index, &plan, &request),
             writes: mutation.writes,
             growth: plan.growth.remove(&Payer::Realm).unwrap_or_default(),

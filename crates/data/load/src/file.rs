@@ -8,9 +8,9 @@ use bytes::Buf;
 use holdfast_client::v1;
 use holdfast_formats::providers::{ColumnMeanings, Mapping};
 use holdfast_formats::read::{Records, UnparsedRecord};
-use holdfast_import::lines::Wanted;
+use holdfast_import::lines::ConversionSettings;
 use holdfast_import::survey::{self, Claim};
-use holdfast_import::{Input, Pending, Reading, Report, SavedProgress, Screen, Summary, saved_id};
+use holdfast_import::{Input, PendingRecord, InputOptions, Report, SavedProgress, ReportDisplay, Summary, saved_id};
 use holdfast_wire::convert::realms;
 use parking_lot::Mutex;
 
@@ -18,7 +18,7 @@ use self::digest::{Digest, InputPrefix, VerifyingReader};
 use crate::load::{Directory, Load, ResumeParameters};
 use crate::reading::{Batch, Line};
 use crate::sorter::Sorter;
-use crate::{Error, Order, Result, Stage, blocks};
+use crate::{Error, LoadParams, Result, Stage, blocks};
 
 /// A batch is closed once the text of its records reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
@@ -26,9 +26,9 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Loads a file, or resumes its load. With `shows_columns`, the guessed meaning of each column is
 /// shown on `screen`.
 pub fn from_file(
-    order: &Order,
-    reading: &Reading,
-    screen: Box<dyn Screen>,
+    order: &LoadParams,
+    reading: &InputOptions,
+    screen: Box<dyn ReportDisplay>,
     shows_columns: bool,
 ) -> Result<Summary> {
     let directory = Directory::open(order)?;
@@ -49,7 +49,7 @@ pub fn from_file(
         let import_id = load.evaluator.options.import_id;
         let saved = SavedProgress::open(import_id, &[]);
         let mut report = Report::new(import_id, input.unit(), reading.rejects.clone(), saved, screen)
-            .of_mode(reading.mode);
+            .with_mode(reading.mode);
         report.begin(0)?;
         match reading.rejects.as_ref().map(|list| list.canonicalize()) {
             None => order
@@ -66,9 +66,9 @@ pub fn from_file(
         let claims = Sorter::new(&order.folder, 4 * order.limits.sort_bytes);
         let observer = &order.observer;
         input.survey(claims, &|text| observer.say(text), &|bytes| observer.advance(bytes))?;
-        let wanted = input.wanted(None);
+        let wanted = input.conversion_settings(None);
         read_file(&load, &input, &wanted, |meanings| {
-            report.columns(meanings, shows_columns)
+            report.set_column_meanings(meanings, shows_columns)
         })?;
         // The file may have been written to during the load, for example by an unfinished copy.
         if size_and_mtime(reading, &input) != written {
@@ -89,19 +89,19 @@ pub fn from_file(
 }
 
 /// The size and modification time of the file. `None` for a stream, or if the file is gone.
-fn size_and_mtime(reading: &Reading, input: &Input) -> Option<(u64, SystemTime)> {
+fn size_and_mtime(reading: &InputOptions, input: &Input) -> Option<(u64, SystemTime)> {
     let metadata = input.source.bytes().and(reading.file.metadata().ok())?;
     Some((metadata.len(), metadata.modified().ok()?))
 }
 
-fn resume_parameters(reading: &Reading, input: &Input) -> Result<ResumeParameters> {
+fn resume_parameters(reading: &InputOptions, input: &Input) -> Result<ResumeParameters> {
     let content = input
         .source
         .bytes()
-        .map(|_| saved_id::beginning(&reading.file, u64::MAX))
+        .map(|_| saved_id::digest_prefix(&reading.file, u64::MAX))
         .transpose()?;
     let foreign = (
-        reading.foreign.word(input.origin.mapping()),
+        reading.foreign.resume_fingerprint(input.origin.mapping()),
         reading.foreign.has_credentials(),
     );
     let facts = [
@@ -121,7 +121,7 @@ fn resume_parameters(reading: &Reading, input: &Input) -> Result<ResumeParameter
 fn read_file(
     load: &Load<'_>,
     input: &Input,
-    wanted: &Wanted,
+    wanted: &ConversionSettings,
     show: impl FnOnce(ColumnMeanings),
 ) -> Result<()> {
     let bookmark = load.checkpoint.lock().read.bookmark.clone();
@@ -130,21 +130,21 @@ fn read_file(
     let (found, seen) = earlier.transpose()?.unzip();
     let (mut found, digest) = (found.unwrap_or(0), Digest::new(seen));
     let read_rest = || {
-        let mut records = input.read_through(|bytes| Box::new(VerifyingReader(bytes, digest.clone())))?;
+        let mut records = input.open_records_with(|bytes| Box::new(VerifyingReader(bytes, digest.clone())))?;
         if let Some(meanings) = records.meanings() {
             show(meanings);
         }
         skip_records(&mut records, found, input.origin.mapping())?;
-        let (parser, are_items, lines) = (
+        let (parser, has_item_numbers, lines) = (
             records.parser(),
-            records.are_items(),
+            records.has_item_numbers(),
             load.order.limits.batch_lines,
         );
         let batches = std::iter::from_fn(|| next_batch(&mut records, lines, &mut found, &digest).transpose());
         load.read(input.source.bytes(), batches, |batch| {
             let records = batch.into_iter().filter_map(|found| parser.parse(found));
             let lines = records.map(|record| {
-                let (pending, item) = wanted.convert(record, &parser, are_items)?;
+                let (pending, item) = wanted.convert(record, &parser, has_item_numbers)?;
                 let note = [&blocks::encode(&pending)[..], &pending.text].concat();
                 Ok(Line {
                     index: pending.index,
@@ -196,38 +196,38 @@ fn next_batch(
         lines,
         units: records.bytes_read(),
         bookmark,
-        is_doubtful: digest.lock().earlier.is_some(),
+        is_unverified: digest.lock().earlier.is_some(),
     }))
 }
 
 /// Fails if a mapped field never occurred, which a stream reveals only at its end. A mistyped name
 /// of a field that blocks accounts would let blocked users log in.
 fn require_fields(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
-    survey::check_met(mapping).or_else(|error| load.discard_progress().and(Err(error.into())))
+    survey::require_mapped_fields_seen(mapping).or_else(|error| load.discard_progress().and(Err(error.into())))
 }
 
-fn report_lines(load: &Load<'_>, wanted: &Wanted, report: &mut Report) -> Result<()> {
-    let mut repeats = wanted.repeats();
+fn report_lines(load: &Load<'_>, wanted: &ConversionSettings, report: &mut Report) -> Result<()> {
+    let mut repeats = wanted.repeated_user_check();
     load.settle(|settling, line| {
-        let (mut pending, text) = blocks::decode::<Pending>(&line.note)?;
+        let (mut pending, text) = blocks::decode::<PendingRecord>(&line.note)?;
         pending.text = text.to_vec();
         if settling.collides(&line) {
             (pending, _) = repeats((pending, line.decode_item()?));
         }
-        let result = if pending.is_wrong() {
+        let result = if pending.is_unparsable() {
             None
         } else {
             settling.line_result(line)?
         };
-        report.read(pending);
+        report.add_record(pending);
         Ok(match result {
-            Some(result) => report.settled(result),
+            Some(result) => report.add_result(result),
             None => report.take_failure().map_or(Ok(()), Err),
         }?)
     })
 }
 
-impl survey::Sort for Sorter {
+impl survey::ClaimSorter for Sorter {
     fn add(&mut self, claim: Claim) -> Result<(), holdfast_formats::Error> {
         self.add(claim.map(u64::to_be_bytes).as_flattened(), b"")
             .map_err(holdfast_formats::Error::internal)

@@ -12,19 +12,19 @@ use holdfast_storage::schema::{bootstrap, keys, passkey_sweep, realm, visit};
 use holdfast_types::{Family, RealmId, RealmNumber, Stamp};
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Order, Result};
+use crate::{Error, LoadParams, Result};
 
 /// The state before the first line. All its rows are in the family `Meta`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct InitialState {
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(crate) realm: RealmNumber,
-    /// The base stamp. The rows of a line get this stamp plus the line's index.
+    /// The base stamp (row version). The rows of a line get this stamp plus the line's index.
     pub(crate) stamp: Stamp,
 }
 
 impl InitialState {
-    pub(crate) fn new(order: &Order, stamp: Stamp) -> Result<Self> {
+    pub(crate) fn new(order: &LoadParams, stamp: Stamp) -> Result<Self> {
         let mut new = InitialState {
             rows: BTreeMap::new(),
             realm: bootstrap::DEFAULT,
@@ -69,7 +69,7 @@ impl InitialState {
     }
 
     /// Unwraps the data keys. Also returns the ID of the key that encrypts new rows.
-    pub(crate) fn open_keys(&self, order: &Order) -> Result<(Keyring, Option<u8>)> {
+    pub(crate) fn open_keys(&self, order: &LoadParams) -> Result<(Keyring, Option<u8>)> {
         let stored = keys::read(self)?.value;
         let ring = match (&order.root, stored.current()) {
             (Some(root), Some(_)) => order

@@ -6,7 +6,7 @@ use holdfast_client::v1;
 use holdfast_types::Usage;
 use prost::Message;
 
-use crate::evaluator::Verdict;
+use crate::evaluator::ItemOutcome;
 use crate::{Error, Result};
 
 /// The journal's compression level. A fast one suffices, because most of the gain comes from the
@@ -43,7 +43,7 @@ struct Entries {
 }
 
 impl Entry {
-    pub(crate) fn set_verdict(&mut self, verdict: Verdict) {
+    pub(crate) fn set_outcome(&mut self, verdict: ItemOutcome) {
         Usage {
             accounts: self.accounts,
             held_accounts: self.held_accounts,

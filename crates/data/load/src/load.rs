@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::evaluator::{Evaluator, SHARD, now, state_at};
 use crate::initial_state::InitialState;
 use crate::spill::{Spill, SpillLayout};
-use crate::{Error, Order, Result, blocks};
+use crate::{Error, LoadParams, Result, blocks};
 
 /// The settings and inputs that must not change when a load resumes, keyed by their names in error
 /// messages.
@@ -57,15 +57,15 @@ pub(crate) struct Position {
 
 /// A data directory that a load may fill.
 pub(crate) struct Directory<'o> {
-    order: &'o Order,
-    unfounded: LoadTarget,
+    order: &'o LoadParams,
+    target: LoadTarget,
     earlier: Option<Checkpoint>,
 }
 
 /// A load in progress.
 pub(crate) struct Load<'o> {
-    pub(crate) order: &'o Order,
-    unfounded: LoadTarget,
+    pub(crate) order: &'o LoadParams,
+    target: LoadTarget,
     pub(crate) checkpoint: Mutex<Checkpoint>,
     pub(crate) evaluator: Evaluator,
     pub(crate) spill: Spill,
@@ -77,8 +77,8 @@ const RELEASE: &str = env!("CARGO_PKG_VERSION");
 const KEY_ASSOCIATED_DATA: &[u8] = b"load";
 
 impl<'o> Directory<'o> {
-    pub(crate) fn open(order: &'o Order) -> Result<Self> {
-        let (unfounded, noted) = LoadTarget::open(order.engine.clone(), SHARD)?;
+    pub(crate) fn open(order: &'o LoadParams) -> Result<Self> {
+        let (target, noted) = LoadTarget::open(order.engine.clone(), SHARD)?;
         let decode = |noted: Vec<u8>| match blocks::decode::<&str>(&noted)? {
             (RELEASE, rest) => Ok(blocks::decode::<Checkpoint>(rest)?.0),
             (other, _) => Err(Error::Changed(format!("the release (it was {other})"))),
@@ -91,7 +91,7 @@ impl<'o> Directory<'o> {
             .filter(|earlier| earlier.read.bookmark.is_some());
         Ok(Directory {
             order,
-            unfounded,
+            target,
             earlier,
         })
     }
@@ -105,7 +105,7 @@ impl<'o> Directory<'o> {
     ) -> Result<Load<'o>> {
         let Directory {
             order,
-            unfounded,
+            target,
             earlier,
         } = self;
         facts.extend([
@@ -143,14 +143,14 @@ impl<'o> Directory<'o> {
         });
         let options = options.map_err(|why| holdfast_formats::Error::invalid(Problem::from(why).message))?;
         if is_new {
-            checkpoint.store(order, &unfounded)?;
+            checkpoint.store(order, &target)?;
             remove_temporary_files(order)?;
         } else {
             order.observer.say("resuming the load");
         }
         Ok(Load {
             order,
-            unfounded,
+            target,
             evaluator: Evaluator {
                 options,
                 state: state_at(checkpoint.initial_state.stamp),
@@ -165,7 +165,7 @@ impl<'o> Directory<'o> {
 }
 
 impl Checkpoint {
-    fn new(order: &Order, facts: ResumeParameters, input_bytes: Option<u64>) -> Result<Self> {
+    fn new(order: &LoadParams, facts: ResumeParameters, input_bytes: Option<u64>) -> Result<Self> {
         let layout = SpillLayout::new(input_bytes, order.limits.range_bytes);
         Ok(Checkpoint {
             facts,
@@ -181,10 +181,10 @@ impl Checkpoint {
         })
     }
 
-    fn store(&self, order: &Order, unfounded: &LoadTarget) -> Result<()> {
+    fn store(&self, order: &LoadParams, target: &LoadTarget) -> Result<()> {
         Ok(order
             .runtime
-            .block_on(unfounded.note(blocks::encode(&(RELEASE, self))))?)
+            .block_on(target.note(blocks::encode(&(RELEASE, self))))?)
     }
 }
 
@@ -193,7 +193,7 @@ impl Load<'_> {
     pub(crate) fn update_checkpoint(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<()> {
         let mut checkpoint = self.checkpoint.lock();
         change(&mut checkpoint);
-        checkpoint.store(self.order, &self.unfounded)
+        checkpoint.store(self.order, &self.target)
     }
 
     pub(crate) fn write(&self, stamp: Stamp, writes: &[Write]) -> Result<()> {
@@ -240,12 +240,12 @@ impl Load<'_> {
         };
         self.order
             .runtime
-            .block_on(self.unfounded.bootstrap(state, &self.order.cluster))?;
+            .block_on(self.target.bootstrap(state, &self.order.cluster))?;
         Ok(summary)
     }
 }
 
-fn remove_temporary_files(order: &Order) -> Result<()> {
+fn remove_temporary_files(order: &LoadParams) -> Result<()> {
     if order.folder.try_exists()? {
         std::fs::remove_dir_all(&order.folder)?;
         // Sync the removal. Erasure compaction would not find files that reappear after a power

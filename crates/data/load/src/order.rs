@@ -12,7 +12,7 @@ use holdfast_types::Realm;
 use tokio::runtime::Handle;
 
 /// The parameters of a load, including the cluster to create.
-pub struct Order {
+pub struct LoadParams {
     /// The engine on the data directory of the cluster's first node.
     pub engine: Arc<dyn Engine>,
     /// A folder for temporary files on the same disk. The load creates and removes it.

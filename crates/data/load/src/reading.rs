@@ -46,7 +46,7 @@ pub(crate) struct Batch<T> {
     pub(crate) bookmark: Vec<u8>,
     /// Whether the input may still turn out to differ from the earlier run's. If so, no checkpoint
     /// may include this batch.
-    pub(crate) is_doubtful: bool,
+    pub(crate) is_unverified: bool,
 }
 
 /// A view of the empty state that records which claims are read. Every claim that a line writes is
@@ -92,7 +92,8 @@ pub(crate) fn read_realm(
 }
 
 impl Load<'_> {
-    /// Reads the batches after the checkpoint. The input has about `total` units.
+    /// Evaluates and spills the input after the last checkpoint. `total` is the input's approximate
+    /// size, in bytes or users.
     pub(crate) fn read<T>(
         &self,
         total: Option<u64>,
@@ -131,7 +132,7 @@ impl Load<'_> {
             let round = std::iter::from_fn(|| {
                 let next = (!is_over).then(|| batches.next())?;
                 is_read = next.is_none();
-                is_over = matches!(&next, Some(Ok(batch)) if !batch.is_doubtful)
+                is_over = matches!(&next, Some(Ok(batch)) if !batch.is_unverified)
                     && Instant::now() >= end
                     && is_synced.load(Ordering::Relaxed);
                 next
@@ -184,8 +185,8 @@ impl Load<'_> {
         total: Option<u64>,
         tells: bool,
     ) -> Result<()> {
-        // Tables replace the row files. While a file is sorted, its runs and its tables need space
-        // too.
+        // The sorted tables replace the temporary row files. While a file is being sorted, its
+        // sorted runs and its tables need space too, so count the largest files twice more.
         let mut rows = lengths[self.layout.row_files()].to_vec();
         rows.sort_unstable();
         let spilled: u64 = lengths.iter().sum();
@@ -266,7 +267,7 @@ impl Load<'_> {
                 )?;
             }
         }
-        entry.set_verdict(verdict);
+        entry.set_outcome(verdict);
         Ok(entry)
     }
 }

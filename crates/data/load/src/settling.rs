@@ -17,7 +17,7 @@ use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};
 
 /// The state of the last stage, which reports each line's result in input order.
-pub(crate) struct Settling<'l> {
+pub(crate) struct FinalStage<'l> {
     load: &'l Load<'l>,
     collisions: Collisions,
     realm: Arc<Versioned<Realm>>,
@@ -26,9 +26,9 @@ pub(crate) struct Settling<'l> {
 }
 
 impl Load<'_> {
-    /// Runs the stages after `reading`. `each` must ask for the [result](Settling::line_result) of
-    /// every line, but may skip a line that duplicates the account of an earlier one.
-    pub(crate) fn settle(&self, mut each: impl FnMut(&mut Settling<'_>, Entry) -> Result<()>) -> Result<()> {
+    /// Runs the stages after `reading`. `each` must ask for the [result](FinalStage::line_result)
+    /// of every line, but may skip a line that duplicates the account of an earlier one.
+    pub(crate) fn settle(&self, mut each: impl FnMut(&mut FinalStage<'_>, Entry) -> Result<()>) -> Result<()> {
         let collisions = self.find_collisions()?;
         let tables = self.sort_row_files(&collisions.deferred)?;
         let (order, staging) = (self.order, self.order.engine.staging());
@@ -42,7 +42,7 @@ impl Load<'_> {
         order.runtime.block_on(staging.ingest(&tables))?;
         let initial_state = self.checkpoint.lock().initial_state.clone();
         order.engine.write(initial_state.batch())?;
-        let mut settling = Settling {
+        let mut settling = FinalStage {
             load: self,
             collisions,
             realm: read_realm(&initial_state, initial_state.realm, None)?,
@@ -66,7 +66,7 @@ impl Load<'_> {
     }
 }
 
-impl Settling<'_> {
+impl FinalStage<'_> {
     /// Whether another line accesses the same account or claim.
     pub(crate) fn collides(&self, line: &Entry) -> bool {
         self.collisions.deferred.has(line.index) || self.collisions.first.has(line.index)

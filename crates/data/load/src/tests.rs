@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_consensus::{NewCluster, PeerAddresses, Restoration, RestoreError};
-use holdfast_import::{Reading, Screen, Summary};
+use holdfast_import::{InputOptions, ReportDisplay, Summary};
 use holdfast_storage::schema::{account, bootstrap, realm, usage};
 use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, Family, RealmId, ShardId, SplitMix64};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::{Error, Limits, Observer, Order, Result, Stage, from_file};
+use crate::{Error, Limits, Observer, LoadParams, Result, Stage, from_file};
 
 /// An observer that simulates a power failure after a given number of steps of a stage.
 struct PowerCutObserver {
@@ -53,7 +53,7 @@ impl Observer for PowerCutObserver {
 
 struct SilentScreen;
 
-impl Screen for SilentScreen {
+impl ReportDisplay for SilentScreen {
     fn say(&self, _text: &str) {}
 
     fn table(&self, _head: &[&str], _rows: Vec<Vec<String>>) -> String {
@@ -102,7 +102,7 @@ impl LoadFixture {
 
     fn load(&self, cut: Option<(Stage, u64)>) -> Result<Summary> {
         let [peer, client, admin] = ["a:1", "a:2", "a:3"].map(str::to_owned);
-        let order = Order {
+        let order = LoadParams {
             engine: Arc::new(self.disk.open().unwrap()),
             folder: self.home.path().join("load"),
             cluster: NewCluster {
@@ -133,10 +133,10 @@ impl LoadFixture {
             }),
             runtime: self.runtime.handle().clone(),
         };
-        let reading = Reading {
+        let reading = InputOptions {
             file: self.home.path().join("input"),
             rejects: Some(self.home.path().join("rejects")),
-            ..Reading::default()
+            ..InputOptions::default()
         };
         from_file(&order, &reading, Box::new(SilentScreen), false)
     }

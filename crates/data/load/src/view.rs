@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::evaluator::CALLER;
 use crate::load::{Directory, Load};
 use crate::reading::{Batch, Line};
-use crate::{Order, Result, blocks};
+use crate::{LoadParams, Result, blocks};
 
 /// The approximate size of one user in an input file.
 const USER_BYTES: u64 = 700;
@@ -20,7 +20,7 @@ const QUEUE_BATCH_USERS: usize = 2_000;
 
 /// Loads the database view of a move, or resumes its load. `confirm` is the realm's ID, or empty.
 /// The ID allows the load to take the move over from another cluster.
-pub fn from_view(mut order: Order, moving: &Move, confirm: &str) -> Result<Summary> {
+pub fn from_view(mut order: LoadParams, moving: &Move, confirm: &str) -> Result<Summary> {
     let (runtime, generation) = (order.runtime.clone(), order.realm.revision);
     let cluster = order.cluster.cluster_id.to_string();
     let loader = runtime.block_on(moving.loader(&realms::to_message(&order.realm), &cluster))?;
@@ -75,7 +75,7 @@ fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
                 lines: (before, rows),
                 units,
                 bookmark: blocks::encode(&after),
-                is_doubtful: false,
+                is_unverified: false,
             }
         }))
     });
@@ -91,7 +91,8 @@ fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
     })
 }
 
-/// Returns the total number of users, and the number that were queued because of a problem.
+/// Queues the users that could not be loaded cleanly, for the live migration to handle. Returns the
+/// total number of users, and the number queued.
 fn queue_failed_users(load: &Load<'_>, loader: &Loader<'_>) -> Result<(u64, u64)> {
     let queue = |ids: Vec<String>| load.order.runtime.block_on(loader.queue(&ids));
     let (mut users, mut queued, mut waiting) = (0, 0, Vec::new());

@@ -66,7 +66,7 @@ impl Postgres {
         } = options;
         let table = address.take_option("table")?;
         let table = Table::parse(table.as_deref().unwrap_or("accounts"))?;
-        let server = Server::in_environment(address, password)?;
+        let server = Server::with_pg_environment(address, password)?;
         let (connection, cursor) = outage::retry_first_connect(&server.name, connect_timeout, notify, || {
             connect_and_prepare(&server, &table)
         })
@@ -126,12 +126,12 @@ impl Postgres {
         Ok(Written::Stored)
     }
 
-    /// Whether a stored cursor may be before the last one that this process has written. Another
-    /// process would have stored a later one.
+    /// Whether the stored cursor may be older than the last one that this process wrote, as after a
+    /// failover to a lagging standby. A competing process would have stored a newer cursor.
     fn is_earlier_cursor(&self, stored: &[u8]) -> bool {
         let position = |cursor: &[u8]| {
             let request = v1::WatchAccountsRequest {
-                // Only the filter is needed to read a cursor.
+                // Decoding a cursor needs only the stream's filter, so any realm name will do.
                 parent: "realms/default".into(),
                 states: self.states.iter().map(|state| (*state).into()).collect(),
                 start: Some(Start::Cursor(cursor.to_vec().into())),
@@ -145,7 +145,8 @@ impl Postgres {
         let Some((theirs, mine)) = position(stored).zip(position(&self.cursor)) else {
             return stored.is_empty();
         };
-        // The order of a snapshot's accounts is known only to the cluster.
+        // Two cursors inside one snapshot cannot be compared, because only the cluster knows the
+        // order of its accounts. So an unfinished snapshot counts as earlier.
         let order = (theirs.index, theirs.sequence).cmp(&(mine.index, mine.sequence));
         order.is_lt() || order.is_eq() && !theirs.accounts.is_complete()
     }

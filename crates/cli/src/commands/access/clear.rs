@@ -41,6 +41,6 @@ pub(super) async fn run(clear: &Clear, global: &Global) -> Result<(), Failure> {
     )
     .map_err(|failure| match clear.validate_only {
         true => failure,
-        false => failure.after("all rules were removed"),
+        false => failure.after_success("all rules were removed"),
     })
 }

@@ -127,7 +127,7 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
     );
     shown.map_err(|failure| match set.validate_only {
         true => failure,
-        false => failure.after("the rules were changed"),
+        false => failure.after_success("the rules were changed"),
     })
 }
 

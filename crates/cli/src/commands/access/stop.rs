@@ -54,5 +54,5 @@ pub(super) async fn run(stop: &Stop, global: &Global) -> Result<(), Failure> {
         false => format!("the writes of {name:?} are stopped"),
         true => format!("the writes of {name:?} are not stopped"),
     };
-    output::result(global.output, &document, || done.clone()).map_err(|failure| failure.after(&done))
+    output::result(global.output, &document, || done.clone()).map_err(|failure| failure.after_success(&done))
 }

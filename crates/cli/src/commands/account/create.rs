@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use holdfast_client::v1;
 use holdfast_formats::json::{
-    AccountJson, AttributeForm, IdentifierJson, RestrictionJson, Take, VerificationJson,
+    AccountJson, AttributeForm, IdentifierJson, RestrictionJson, ServerFields, VerificationJson,
 };
 use holdfast_formats::read::one_account;
 
@@ -86,7 +86,7 @@ pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     json.restrictions
         .extend(create.restriction.iter().map(RestrictionJson::new));
     let account_id = std::mem::take(&mut json.account_id);
-    let account = json.into_account(Take::State).map_err(Failure::usage)?;
+    let account = json.into_account(ServerFields::State).map_err(Failure::usage)?;
     if matches!(
         account.state(),
         v1::AccountState::PendingDeletion | v1::AccountState::Deleted

@@ -82,8 +82,8 @@ pub(crate) async fn show_held_account(held: &Held, global: &Global) -> Result<()
     show::print_account(global, response.account, &response.consistency_token)
 }
 
-/// Whether the account was updated after the legal hold was placed. If so, its fields are not the
-/// values that the hold preserves: the last change to those is the hold itself.
+/// Whether the account was updated after the legal hold was placed. If so, `account` is not the
+/// copy that the hold preserves, because that copy's last update is the hold itself.
 fn changed_since_hold(account: &v1::Account, case: &str) -> bool {
     let order = |time: Option<prost_types::Timestamp>| time.map(|time| (time.seconds, time.nanos));
     let mut holds = account.legal_holds.iter();

@@ -202,9 +202,9 @@ fn self_replacement(
     };
     let stored = &known[at];
     let mut old = typed.clone();
-    // The exact spelling is replaced by the stored canonical value, which the server always
-    // recognises. Another spelling is sent as typed, so that the server refuses it if it means
-    // another identifier.
+    // If the user typed the exact spelling, send the stored canonical value, which the server
+    // always recognises. Send any other spelling as typed, so that the server refuses it if it
+    // means another identifier.
     if has_exact_spelling(typed, stored) {
         old.value.clone_from(&stored.canonical_value);
     }

@@ -9,7 +9,7 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::fields::Fields;
 use crate::terminal::output::{self, Format};
 
-/// The fields of an account that the table of a [`AccountPrinter`] shows.
+/// The fields of an account that the table of an [`AccountPrinter`] shows.
 pub(super) const TABLE_FIELDS: [&str; 5] = ["account_id", "state", "etag", "display_name", "identifiers"];
 
 /// List accounts.
@@ -34,7 +34,7 @@ pub(crate) struct List {
 /// Runs the command.
 pub(crate) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let read_mask = list.fields.mask_of_table(global, &TABLE_FIELDS)?;
+    let read_mask = list.fields.table_read_mask(global, &TABLE_FIELDS)?;
     print_pages(
         global.output,
         list.limit,

@@ -21,7 +21,7 @@ pub(super) async fn run(
     global: &Global,
 ) -> Result<(), Failure> {
     let client = global.client()?;
-    let read_mask = fields.mask_of_table(global, &["account_id", "state", "display_name"])?;
+    let read_mask = fields.table_read_mask(global, &["account_id", "state", "display_name"])?;
     let (mut rows, mut missing) = (Vec::new(), 0);
     let mut left = wanted;
     while !left.is_empty() {

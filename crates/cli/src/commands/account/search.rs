@@ -65,7 +65,7 @@ impl Search {
 /// Runs the command.
 pub(crate) async fn run(search: &Search, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let read_mask = search.fields.mask_of_table(global, &TABLE_FIELDS)?;
+    let read_mask = search.fields.table_read_mask(global, &TABLE_FIELDS)?;
     print_pages(
         global.output,
         search.limit,

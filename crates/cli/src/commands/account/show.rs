@@ -31,7 +31,7 @@ pub(crate) fn print_changed(
     let id = changed.as_ref().map(|account| account.account_id.clone());
     let id = id.unwrap_or_default();
     print_account(global, changed, token)
-        .map_err(|failure| failure.after(format_args!("account {id} was {change}")))
+        .map_err(|failure| failure.after_success(format_args!("account {id} was {change}")))
 }
 
 /// Prints the result of a lookup, with the identifier that matched.

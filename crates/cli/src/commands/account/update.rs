@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use holdfast_client::{ClientError, Outcome, v1};
-use holdfast_formats::json::Take;
+use holdfast_formats::json::ServerFields;
 
 use super::create::parse_attributes;
 use super::show;
@@ -178,7 +178,7 @@ fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRe
     let mut set_attributes = std::collections::BTreeMap::new();
     for (name, form) in parse_attributes("set", &update.set)? {
         let attribute = form
-            .into_proto(Take::State)
+            .into_proto(ServerFields::State)
             .map_err(|why| Failure::usage(format!("attribute {name}: {why}")))?;
         set_attributes.insert(name, attribute);
     }

@@ -9,7 +9,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::scratch::Scratch;
-use super::{failed, open_engine, open_place, read_keys, with_advice};
+use super::{failed, open_engine, open_place, read_keys, with_disk_full_hint};
 use crate::commands::recover::{open_survivor, require_data_dir, require_stopped};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
@@ -41,7 +41,7 @@ pub(crate) struct Archive {
 pub(super) async fn run(archive: &Archive, global: &Global) -> Result<(), Failure> {
     require_data_dir(&archive.from)?;
     let ended = Box::pin(archive_data_dir(archive, global)).await;
-    // Reading the directory creates files there.
+    // Opening the data directory creates files in it, which must belong to the directory's owner.
     ended.and(data_dir::give_to_owner(&archive.from))
 }
 
@@ -49,10 +49,11 @@ async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Fail
     let (place, keys) = (open_place(&archive.place)?, read_keys(&archive.key_file, false)?);
     let (engine, survivor) = open_survivor(&archive.from).await?;
     require_stopped(&survivor).await?;
-    // On the same disk, the copy only links the tables.
+    // Put the checkpoint on the same disk, so that it hard-links the engine's tables instead of
+    // copying them.
     let scratch = Scratch::new(&archive.from).map_err(|error| Failure::io(archive.from.display(), &error))?;
     let copied = engine.checkpoint(&scratch.data()).await;
-    copied.map_err(|error| with_advice(Failure::new(Exit::Conflict, error.to_string())))?;
+    copied.map_err(|error| with_disk_full_hint(Failure::new(Exit::Conflict, error.to_string())))?;
     let copy = open_engine(&scratch.data()).await?;
     let restore = archive.new_cluster.map(|id| id.to_string()).unwrap_or_default();
     let archived = Box::pin(archive_rest(&place, &survivor, copy, &keys, &restore)).await;
@@ -74,5 +75,5 @@ async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Fail
             survivor.node_id
         )
     })
-    .map_err(|failure| failure.after("the log is archived"))
+    .map_err(|failure| failure.after_success("the log is archived"))
 }

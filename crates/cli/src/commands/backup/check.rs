@@ -35,9 +35,10 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
     let (place, keys) = (open_place(&check.selected.place)?, check.selected.keys()?);
     let new_id = check.new_cluster.map(|id| id.to_string());
     let generations = Generations::read(vec![place.clone()], keys, new_id.clone()).await;
-    let (generations, wanted) = (generations.map_err(failed)?, check.selected.wanted());
+    let (generations, wanted) = (generations.map_err(failed)?, check.selected.backup_query());
     let newest = Box::pin(newest_cluster(generations, &place, &wanted)).await;
-    // Code 4 is reserved for missing writes, because scripts wait for the archive after it.
+    // Report a conflict as a usage error. Exit code 4 must mean only that writes may be missing,
+    // because scripts then wait for the log archive.
     let newest = newest.map_err(|error| {
         let mut failure = failed(error);
         if failure.exit == Exit::Conflict {
@@ -73,7 +74,8 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
     })
 }
 
-/// The last generation that has run, and why later generations may be unknown.
+/// The newest cluster that has run, among the backup's cluster and its restored successors. Also
+/// returns the reasons why later successors may be unknown.
 async fn newest_cluster(
     mut generations: Generations,
     place: &Place,

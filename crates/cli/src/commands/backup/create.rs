@@ -126,7 +126,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
             place.shown()
         )
     })
-    .map_err(|failure| failure.after(format_args!("the backup {name} is complete")))
+    .map_err(|failure| failure.after_success(format_args!("the backup {name} is complete")))
 }
 
 /// The progress of the interrupted backup that `--resume` continues.
@@ -220,8 +220,8 @@ async fn copy_with_retries<'r>(
         if failure.exit != Exit::Unavailable || attempt == ATTEMPTS_MAX {
             break (failure, true);
         }
-        // Do not ask the node to keep another state: if it has released the earlier one, it is
-        // short of disk space and would do so again.
+        // Do not ask the node to keep a new snapshot for resuming. If it has released the earlier
+        // snapshot, it is short of disk space and would release the new one too.
         let earlier = match nodes.open(Some(writer.progress()), false).await {
             Ok(again) => std::mem::replace(opened, again),
             Err(failure) => break (failure, true),

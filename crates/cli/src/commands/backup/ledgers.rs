@@ -53,8 +53,8 @@ impl LedgerArgs {
 }
 
 /// The hint that tells the operator how to resolve an error in the erasure ledgers.
-pub(super) fn problem_hint(doubt: &LedgerProblem) -> String {
-    match doubt {
+pub(super) fn problem_hint(problem: &LedgerProblem) -> String {
+    match problem {
         LedgerProblem::Unrelated(_) => "check the id, and add --ledger PLACE if its ledger is elsewhere".into(),
         LedgerProblem::Unencrypted => "if you trust it, add --allow-unencrypted; a cluster without [backup] encrypts its ledger \
                                once it has erasure.ledger_key_file"
@@ -70,10 +70,10 @@ pub(super) fn problem_hint(doubt: &LedgerProblem) -> String {
     }
 }
 
-pub(super) fn problem_failure(doubt: &LedgerProblem) -> Failure {
-    let exit = match doubt {
+pub(super) fn problem_failure(problem: &LedgerProblem) -> Failure {
+    let exit = match problem {
         LedgerProblem::Unrelated(_) => Exit::Usage,
         LedgerProblem::Unencrypted | LedgerProblem::Gaps(_) | LedgerProblem::Undecided(_) => Exit::Conflict,
     };
-    Failure::new(exit, doubt.to_string()).hint(problem_hint(doubt))
+    Failure::new(exit, problem.to_string()).hint(problem_hint(problem))
 }

@@ -150,8 +150,9 @@ impl LeftOut {
     }
 }
 
-/// The shell commands that re-apply a finding. An account that is pending deletion may be
-/// undeleted. It accepts only restrictions, and only with its etag.
+/// The shell commands that re-apply a change made after the restored point in time. An account that
+/// is pending deletion needs them too, because it may be undeleted. Such an account accepts only
+/// restrictions, and only with its etag.
 fn reapply_command(finding: &Finding) -> Option<String> {
     let repair = finding.repair(Millis(0))?;
     let name = single_quote(&format!(

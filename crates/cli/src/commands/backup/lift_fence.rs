@@ -53,5 +53,5 @@ pub(super) async fn run(lift: &LiftFence, global: &Global) -> Result<(), Failure
         Some(new) => format!("cluster {old} takes writes again within seconds; cluster {new} now counts as a copy, so keep clients away from it"),
         None => format!("cluster {old} has no fence"),
     })
-    .map_err(|failure| failure.after("the fence is lifted"))
+    .map_err(|failure| failure.after_success("the fence is lifted"))
 }

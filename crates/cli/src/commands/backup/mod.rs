@@ -100,7 +100,7 @@ impl StateArgs {
         read_keys(&self.key_file, self.allow_unencrypted)
     }
 
-    fn wanted(&self) -> BackupQuery {
+    fn backup_query(&self) -> BackupQuery {
         BackupQuery {
             name: self.name.clone(),
             cluster_id: self.cluster.map(|cluster| cluster.to_string()),
@@ -126,7 +126,7 @@ pub(super) fn read_keys(files: &[PathBuf], allow_unencrypted: bool) -> Result<Ke
 }
 
 /// Warns if no digest has verified a restored state.
-fn warn_if_unproven(is_proven: bool) {
+fn warn_if_no_digest(is_proven: bool) {
     if !is_proven {
         note!(
             "warning: the archived log has no digest of the cluster's state at or after that point in time, so only the \
@@ -153,7 +153,7 @@ pub(super) fn failed(error: BackupError) -> Failure {
         | BackupError::OfOriginal { .. }
         | BackupError::Unencrypted(_)
         | BackupError::NewerFormat { .. } => Exit::Usage,
-        BackupError::LedgerProblem(doubt) => return ledgers::problem_failure(doubt),
+        BackupError::LedgerProblem(problem) => return ledgers::problem_failure(problem),
         BackupError::Refused(refusal) => match refusal.obstacle {
             RefusalKind::Input => Exit::Usage,
             RefusalKind::State => Exit::Conflict,
@@ -189,7 +189,7 @@ pub(super) fn failed(error: BackupError) -> Failure {
         | BackupError::Restore(_)
         | BackupError::Replay(_) => Exit::Internal,
     };
-    let failure = with_advice(Failure::new(exit, error.to_string()));
+    let failure = with_disk_full_hint(Failure::new(exit, error.to_string()));
     match error {
         BackupError::Refused(refusal) if !refusal.advice.is_empty() => failure.hint(refusal.advice),
         BackupError::Key(_) => failure.hint(
@@ -220,7 +220,7 @@ fn unreadable(error: EngineError) -> Failure {
 }
 
 /// Adds a hint if the failure is a full disk.
-pub(super) fn with_advice(failure: Failure) -> Failure {
+pub(super) fn with_disk_full_hint(failure: Failure) -> Failure {
     if says_disk_full(&failure.message) {
         failure.hint("free some disk space, or choose another disk, and run the command again")
     } else {
@@ -243,7 +243,7 @@ pub(super) async fn open_engine_with(
     let opened = opened.map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
     let engine = opened.map_err(|error| {
         let why = format!("{} cannot be used: {error}", directory.display());
-        with_advice(Failure::new(Exit::Conflict, why))
+        with_disk_full_hint(Failure::new(Exit::Conflict, why))
     })?;
     Ok(Arc::new(engine))
 }

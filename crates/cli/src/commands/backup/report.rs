@@ -10,7 +10,7 @@ use holdfast_types::{Millis, counted};
 use serde_json::{Value, json};
 
 use super::TerminalHost;
-use crate::commands::reach::{STAMP_NOTE, SessionOwner};
+use crate::commands::reach::{SESSION_STAMP_NOTE, SessionOwner};
 
 const ACCESS_WARNING: &str = "certificates that were revoked after the restored time work again; revoke them anew, and \
                       redo later changes of roles and stops of callers";
@@ -23,9 +23,9 @@ pub(crate) struct RenderedReport {
 
 impl RenderedReport {
     /// Renders a restore report, and prints its warnings.
-    pub(crate) fn of(report: &Report, desk: &TerminalHost) -> Self {
+    pub(crate) fn of(report: &Report, host: &TerminalHost) -> Self {
         let (erasures, erased) = render_erasures(&report.erased);
-        let (left_out, named) = render_changes(&report.changes, &desk.left_out.path.to_string_lossy());
+        let (left_out, named) = render_changes(&report.changes, &host.left_out.path.to_string_lossy());
         let (purpose, meant) = render_purpose(report);
         let (collections, about_sessions) = render_sessions(report.ended.as_ref());
         let fate = report.ended.as_ref().map_or("kept", |_| "ended");
@@ -73,7 +73,8 @@ pub(super) fn render_archive_end(report: &Report, directory: &Path, now: Millis)
             directory.display()
         ),
     };
-    // A complete archive must not be mistaken for a complete restore.
+    // Say so if the restored state is older than the end of the log archive. Otherwise "the archive
+    // is complete" could be read as "all writes were restored".
     if report.log_time < report.changes.known_until {
         let restored = time_text(report.log_time);
         text += &format!(
@@ -109,7 +110,7 @@ fn render_sessions(ended: Option<&EndedSessions>) -> (Value, String) {
         });
         document[&name] = whose.document(reach);
     }
-    lines.push(STAMP_NOTE.to_owned());
+    lines.push(SESSION_STAMP_NOTE.to_owned());
     lines.push(
         "one-time codes have ended, apart from those that only verify an address, so links to sign up, log in or \
          reset a password must be sent again; codes that are kept as items survive, also used ones"

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::report::render_archive_end;
 use super::{
     RenderedReport, RestoreArgs, StateArgs, TerminalHost, failed, open_engine_with, open_place,
-    warn_if_unproven,
+    warn_if_no_digest,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
@@ -68,7 +68,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let config = settings::configuration(&restore.config)?;
     let place = open_place(&restore.selected.place)?;
     let mut generations = restoring.read_generations(Some(&place), keys, &config).await?;
-    let chosen = Box::pin(generations.choose(&place, &restore.selected.wanted()))
+    let chosen = Box::pin(generations.choose(&place, &restore.selected.backup_query()))
         .await
         .map_err(failed)?;
     let (manifest, keys) = (&chosen.manifest, generations.keys());
@@ -104,7 +104,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         .map_err(failed)?;
     data_dir::give_to_owner(directory)?;
 
-    warn_if_unproven(report.is_proven);
+    warn_if_no_digest(report.is_proven);
     let (told, log_time) = (RenderedReport::of(&report, &desk), time_text(report.log_time));
     let (end, first_line) = render_archive_end(&report, directory, desk.now());
     let mut document = json!({
@@ -129,5 +129,5 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
             restore.config.display()
         )
     })
-    .map_err(|failure| failure.after("the backup was restored"))
+    .map_err(|failure| failure.after_success("the backup was restored"))
 }

@@ -226,8 +226,8 @@ impl RestoreArgs {
         match config.ledger_place().map(open_place) {
             Some(Ok(place)) => places.push(place),
             Some(Err(failure)) if places.is_empty() => return Err(failure),
-            // Only warn, because the configured location may be meant only for the new cluster. A
-            // ledger that is missed shows up as a gap.
+            // Only warn, because the configured backup location may be meant only for the new
+            // cluster. If it does hold a needed erasure ledger, the ledger check reports a gap.
             Some(Err(failure)) => {
                 note!(
                     "warning: no ledger was read from the backup location in the configuration: {}",

@@ -67,9 +67,9 @@ impl SourceNodes<'_> {
         let keep = loop {
             let failure = match self.open_node(&node, &rest).await {
                 Ok(opened) if earlier.is_of(&opened.source) => return Ok(opened),
-                // The node sent a different state, so the backup cannot be resumed. If that state
-                // has the same name, as in a copied data directory, the stream even lacks its first
-                // rows.
+                // The node sent a different snapshot, so the backup cannot be resumed. Do not use
+                // this stream: if that snapshot has the same name, as in a copied data directory,
+                // the stream lacks its first rows.
                 Ok(_) => break keep_again,
                 Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::NotFound) => failure,
                 Err(failure) => return Err(failure),
@@ -90,7 +90,7 @@ impl SourceNodes<'_> {
         let address = nodes::resolve_address(self.client, self.global, node).await?;
         let node = self.client.node(&address)?;
         match node
-            .export_state(request.clone(), &self.global.newcomer_call())
+            .export_state(request.clone(), &self.global.new_node_call())
             .await
         {
             Ok(export) => self.wrap_stream(export, address),
@@ -111,7 +111,7 @@ impl SourceNodes<'_> {
             let node = client.node(&address)?;
             // Use a long timeout, because the node flushes to disk before it keeps its state for
             // the backup.
-            let error = match node.export_state(request.clone(), &global.newcomer_call()).await {
+            let error = match node.export_state(request.clone(), &global.new_node_call()).await {
                 Ok(export) => return self.wrap_stream(export, address),
                 Err(error) => error,
             };
@@ -143,7 +143,7 @@ impl SourceNodes<'_> {
         })
     }
 
-    /// Tells the node that its state is no longer needed.
+    /// Tells the node to release the snapshot that it kept for this backup.
     pub(super) async fn release_state(&self, opened: &StateStream) {
         let (Some(kept_state), Ok(node)) = (
             opened.source.kept_state.clone(),

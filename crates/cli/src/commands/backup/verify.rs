@@ -16,7 +16,7 @@ use super::copy_progress::CopyProgress;
 use super::ledgers::{LedgerArgs, problem_failure, problem_hint};
 use super::scratch::Scratch;
 use super::secrets::{self, RootKeyArgs};
-use super::{StateArgs, document, failed, open_engine, open_place, unreadable, warn_if_unproven};
+use super::{StateArgs, document, failed, open_engine, open_place, unreadable, warn_if_no_digest};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -81,7 +81,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let mut generations = Generations::read(places, keys.clone(), None)
         .await
         .map_err(failed)?;
-    let chosen = Box::pin(generations.choose(&named, &verify.selected.wanted()))
+    let chosen = Box::pin(generations.choose(&named, &verify.selected.backup_query()))
         .await
         .map_err(failed)?;
     let (place, manifest) = (&chosen.place, &chosen.manifest);
@@ -99,7 +99,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let restored = restore(place, manifest, chosen.until, &keys, engine, copied)
         .await
         .map_err(failed)?;
-    warn_if_unproven(restored.is_proven);
+    warn_if_no_digest(restored.is_proven);
     let (position, is_proven) = (restored.position, restored.is_proven);
     let state = restored.restored.state();
     let log_time = time_text(state.stamp.millis());
@@ -149,13 +149,13 @@ async fn check_ledgers(
     match later.doubt(verify.accept_missing_erasures) {
         // The backup is valid whether or not another cluster's erasures apply to it, but
         // `--list-erased` needs that decision.
-        Some(doubt @ LedgerProblem::Undecided(_)) if verify.list_erased.is_none() => {
+        Some(problem @ LedgerProblem::Undecided(_)) if verify.list_erased.is_none() => {
             note!(
-                "warning: a restore needs a decision: {doubt}; {}",
-                problem_hint(&doubt)
+                "warning: a restore needs a decision: {problem}; {}",
+                problem_hint(&problem)
             );
         }
-        Some(doubt) => return Err(problem_failure(&doubt)),
+        Some(problem) => return Err(problem_failure(&problem)),
         None => {}
     }
     for gap in &later.gaps {

@@ -51,5 +51,5 @@ pub(super) fn run(create: &CreateCa, format: Format) -> Result<(), Failure> {
             toml_quote(&files.certificate)
         )
     })
-    .map_err(|failure| failure.after("the CA was created"))
+    .map_err(|failure| failure.after_success("the CA was created"))
 }

@@ -49,5 +49,5 @@ pub(super) fn run(create: &CreateClient, format: Format) -> Result<(), Failure> 
             shell_quote(&issued.files.key)
         )
     })
-    .map_err(|failure| failure.after("the certificate was created"))
+    .map_err(|failure| failure.after_success("the certificate was created"))
 }

@@ -62,5 +62,5 @@ pub(super) fn run(create: &CreateNode, format: Format) -> Result<(), Failure> {
             toml_quote(&issued.ca)
         )
     })
-    .map_err(|failure| failure.after("the certificate was created"))
+    .map_err(|failure| failure.after_success("the certificate was created"))
 }

@@ -65,7 +65,7 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
         false => format!("the certificate with the serial number {serial} is revoked"),
         true => format!("the certificate with the serial number {serial} is not revoked"),
     };
-    output::result(global.output, &document, || done.clone()).map_err(|failure| failure.after(&done))
+    output::result(global.output, &document, || done.clone()).map_err(|failure| failure.after_success(&done))
 }
 
 /// The serial number of the first certificate in a file.

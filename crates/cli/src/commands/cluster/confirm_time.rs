@@ -49,5 +49,5 @@ pub(crate) async fn run(confirm: &ConfirmTime, global: &Global) -> Result<(), Fa
             None => what,
         }
     })
-    .map_err(|failure| failure.after("the time is confirmed"))
+    .map_err(|failure| failure.after_success("the time is confirmed"))
 }

@@ -47,5 +47,5 @@ pub(super) async fn run(drain: &Drain, global: &Global) -> Result<(), Failure> {
     output::result(global.output, &document, || {
         format!("node {} is {}", status.node_id, serving.to_lowercase())
     })
-    .map_err(|failure| failure.after("the change was made"))
+    .map_err(|failure| failure.after_success("the change was made"))
 }

@@ -41,5 +41,5 @@ pub(super) async fn run(change: &LogLevel, global: &Global) -> Result<(), Failur
         .level;
     let document = json!({ "node": address, "level": level });
     output::result(global.output, &document, || format!("{address} logs {level}"))
-        .map_err(|failure| failure.after("the change was made"))
+        .map_err(|failure| failure.after_success("the change was made"))
 }

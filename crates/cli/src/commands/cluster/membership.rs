@@ -90,7 +90,7 @@ pub(super) fn print_membership(
     })
     .map_err(|failure| match validate_only {
         true => failure,
-        false => failure.after("the membership was changed"),
+        false => failure.after_success("the membership was changed"),
     })
 }
 

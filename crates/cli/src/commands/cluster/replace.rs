@@ -38,7 +38,7 @@ pub(super) async fn run(replace: &Replace, global: &Global) -> Result<(), Failur
     };
     let response = global
         .client()?
-        .replace_member(request, &global.newcomer_call())
+        .replace_member(request, &global.new_node_call())
         .await?;
     membership::print_membership(global, response.membership, replace.guarded.validate_only)
 }

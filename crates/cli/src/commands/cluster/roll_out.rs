@@ -176,8 +176,9 @@ impl RolloutJob<'_> {
         ended
     }
 
-    /// The drain also acts as a lock. If the jobs of two regions each drain a node and then poll
-    /// again, at least one of them sees the other's drained node, and waits.
+    /// Drains the pod's node, and then evicts the pod. The drain also acts as a lock: if the jobs
+    /// of two regions each drain a node and then poll again, at least one of them sees the other's
+    /// drained node, and waits.
     async fn drain_and_evict(&mut self, chosen: &Pod, admin: &str) -> Result<(), Failure> {
         self.drain(admin, false).await?;
         for _ in 0..DRAINED_POLLS_MAX {

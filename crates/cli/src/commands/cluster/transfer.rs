@@ -35,5 +35,5 @@ pub(super) async fn run(transfer: &Transfer, global: &Global) -> Result<(), Fail
             response.leader_node_id, response.term
         )
     })
-    .map_err(|failure| failure.after("leadership was transferred"))
+    .map_err(|failure| failure.after_success("leadership was transferred"))
 }

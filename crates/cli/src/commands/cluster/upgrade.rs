@@ -134,8 +134,8 @@ fn print_completion(global: &Global, leader: Option<&v1::ShardStatus>) -> Result
 async fn finalize(upgrade: &Upgrade, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
     let found = nodes::query_all(&client, global).await?;
-    // Check the releases here, because a leader with the old release would not know that there is a
-    // newer one.
+    // Compare the nodes' releases in this command, because a leader with the old release would not
+    // know that there is a newer one.
     if let Some(node_id) = next::find_outdated_node(&found, &next::newest_release(&found)) {
         return Err(
             Failure::new(Exit::Conflict, format!("node {node_id} runs an older release"))
@@ -152,5 +152,5 @@ async fn finalize(upgrade: &Upgrade, global: &Global) -> Result<(), Failure> {
     output::result(global.output, &json!({ "feature_level": level }), || {
         format!("the upgrade is final: the cluster has feature level {level}")
     })
-    .map_err(|failure| failure.after("the upgrade is final"))
+    .map_err(|failure| failure.after_success("the upgrade is final"))
 }

@@ -71,5 +71,5 @@ pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
         "consistency_token": token_text(&response.consistency_token),
     });
     output::result(global.output, &document, || show::credential_text(&credential))
-        .map_err(|failure| failure.after(format_args!("credential {} was added", credential.credential_id)))
+        .map_err(|failure| failure.after_success(format_args!("credential {} was added", credential.credential_id)))
 }

@@ -40,5 +40,5 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
         "consistency_token": token_text(&response.consistency_token),
     });
     output::result(global.output, &document, || "revoked".to_owned())
-        .map_err(|failure| failure.after("the credential was revoked"))
+        .map_err(|failure| failure.after_success("the credential was revoked"))
 }

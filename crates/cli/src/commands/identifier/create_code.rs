@@ -70,5 +70,5 @@ pub(super) async fn run(create: &CreateCode, global: &Global) -> Result<(), Fail
             ("expires", expire_time.clone().unwrap_or_default()),
         ])
     })
-    .map_err(|failure| failure.after("the code was created"))
+    .map_err(|failure| failure.after_success("the code was created"))
 }

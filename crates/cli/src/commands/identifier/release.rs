@@ -47,5 +47,5 @@ pub(super) async fn run(release: &Release, global: &Global) -> Result<(), Failur
         "consistency_token": token_text(&response.consistency_token),
     });
     output::result(global.output, &document, || "released".to_owned())
-        .map_err(|failure| failure.after("the identifier was released"))
+        .map_err(|failure| failure.after_success("the identifier was released"))
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use holdfast_client::{Client, ImportEvent, ImportOptions, new_request_id, v1};
-use holdfast_import::BARRED;
+use holdfast_import::ACCOUNT_BLOCKED_NOTE;
 use holdfast_types::AccountId;
 use parking_lot::Mutex;
 
@@ -79,7 +79,7 @@ impl AccountBlocker {
             };
             if let ImportEvent::Result(barred) = event.map_err(failed)? {
                 result.message = match barred.code {
-                    0 => format!("{}. {BARRED}", result.message),
+                    0 => format!("{}. {ACCOUNT_BLOCKED_NOTE}", result.message),
                     _ => format!(
                         "{}. The account stays as it was: {}",
                         result.message, barred.message

@@ -34,11 +34,11 @@ pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> R
     let progress = import.progress(&input, global);
     let saved = SavedProgress::open(import_id, &[]);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
-    let mut report = report.of_dry_run();
-    let wanted = import.wanted_fields(&mut input, global)?;
+    let mut report = report.for_dry_run();
+    let wanted = import.conversion_settings(&mut input, global)?;
     let checking = tokio::task::spawn_blocking(move || {
         report.begin(0)?;
-        let records = input.records(|meanings| report.columns(meanings, true))?;
+        let records = input.records(|meanings| report.set_column_meanings(meanings, true))?;
         let existing =
             existing.map(|existing| move |items: Vec<&v1::ImportItem>| existing.read(items.into_iter()));
         check_all(records, wanted, rules, existing, &mut report)?;

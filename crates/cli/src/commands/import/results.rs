@@ -44,7 +44,7 @@ pub(super) async fn collect_results(
                 if let Err(failure) = barring.block_if_rejected(&mut result).await {
                     break Some(failure);
                 }
-                let settled = lock().settled(result);
+                let settled = lock().add_result(result);
                 if let Err(failure) = settled {
                     break Some(failure.into());
                 }

@@ -168,7 +168,7 @@ fn print_stored_item(
     let shown = output::result(global.output, &document, || {
         format!("stored with etag {etag}{until}")
     });
-    shown.map_err(|failure| failure.after("the item was stored"))
+    shown.map_err(|failure| failure.after_success("the item was stored"))
 }
 
 /// Reads an item value from a file. Reading stops as soon as the size limit is exceeded.
@@ -249,7 +249,7 @@ impl Delete {
         };
         let document = json!({ "consistency_token": token_text(&token) });
         output::result(global.output, &document, || "deleted".to_owned())
-            .map_err(|failure| failure.after("it was deleted"))
+            .map_err(|failure| failure.after_success("it was deleted"))
     }
 }
 
@@ -276,7 +276,7 @@ impl Take {
         let response = global.client()?.take_item(request, &global.call()).await?;
         let state = (self.item.account == "-").then(|| response.account_state());
         print_item(global, response.item, state, &response.consistency_token)
-            .map_err(|failure| failure.after(again))
+            .map_err(|failure| failure.after_success(again))
     }
 }
 
@@ -332,6 +332,6 @@ impl Add {
             "consistency_token": token_text(&response.consistency_token),
         });
         let shown = output::result(global.output, &document, || response.value.to_string());
-        shown.map_err(|failure| failure.after("the counter was changed"))
+        shown.map_err(|failure| failure.after_success("the counter was changed"))
     }
 }

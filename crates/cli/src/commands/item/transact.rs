@@ -84,7 +84,7 @@ impl Transact {
             document["taken"] = json!(taken);
         }
         let shown = output::result(global.output, &document, || lines.join("\n"));
-        shown.map_err(|failure| failure.after("the transaction took effect"))
+        shown.map_err(|failure| failure.after_success("the transaction took effect"))
     }
 
     fn read_request(&self) -> Result<v1::TransactRequest, Failure> {

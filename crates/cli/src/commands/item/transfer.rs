@@ -282,8 +282,8 @@ impl Import {
             }
         };
         request.context = self.why.context();
-        // The cluster's clock decides whether an item has expired. It refuses an expiry time this
-        // close to now only if that time has passed.
+        // The cluster's clock decides whether an item has expired, so send the item anyway. If the
+        // cluster refuses an expiry time that is less than an hour ahead, that time has passed.
         let is_near =
             (request.expire_time).is_some_and(|end| end.seconds < jiff::Timestamp::now().as_second() + 3_600);
         let Err(error) = client.put_item(request, &global.call()).await else {

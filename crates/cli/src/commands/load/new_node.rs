@@ -6,14 +6,14 @@ use std::sync::Arc;
 use clap::Args;
 use holdfast_consensus::RestoreError;
 use holdfast_import::Summary;
-use holdfast_load::{Error, Limits, Order};
+use holdfast_load::{Error, Limits, LoadParams};
 use holdfast_storage::engine::says_disk_full;
 use holdfast_types::Realm;
 use serde_json::json;
 
 use super::progress::StageProgress;
 use super::rules;
-use crate::commands::backup::{check_id_is_new, failed, new_cluster, open_engine_with, with_advice};
+use crate::commands::backup::{check_id_is_new, failed, new_cluster, open_engine_with, with_disk_full_hint};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
@@ -54,7 +54,7 @@ impl NewNode {
         &self,
         global: &Global,
         realm: Realm,
-        load: impl FnOnce(Order) -> Result<Summary, Error> + Send + 'static,
+        load: impl FnOnce(LoadParams) -> Result<Summary, Error> + Send + 'static,
     ) -> Result<u64, Failure> {
         let config = settings::configuration(&self.config)?;
         let (cluster, directory) = (new_cluster(&config, "")?, &config.node.data_dir);
@@ -67,7 +67,7 @@ impl NewNode {
         data_dir::keep_new_files_private();
         data_dir::create(directory)?;
         let stages = Arc::new(StageProgress::new(global.output, self.no_progress));
-        let order = Order {
+        let order = LoadParams {
             engine: open_engine_with(directory, ENGINE_MEMORY_BYTES).await?,
             folder: directory.join("load"),
             cluster,
@@ -101,7 +101,7 @@ impl NewNode {
             )
         };
         output::result(global.output, &document, text)
-            .map_err(|failure| failure.after("the load is complete"))?;
+            .map_err(|failure| failure.after_success("the load is complete"))?;
         Ok(rejected)
     }
 }
@@ -111,7 +111,7 @@ fn to_failure(error: Error, directory: &Path) -> Failure {
         error.to_string(),
         format!("empty {} to begin anew", directory.display()),
     );
-    with_advice(match error {
+    with_disk_full_hint(match error {
         _ if says_disk_full(&why) => Failure::new(Exit::Conflict, why),
         Error::Input(error) => error.into(),
         Error::Source(error) => error.into(),

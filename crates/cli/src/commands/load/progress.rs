@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_import::Screen;
+use holdfast_import::ReportDisplay;
 use holdfast_load::{Observer, Stage};
 use holdfast_types::span_text;
 use indicatif::ProgressBar;
@@ -110,7 +110,7 @@ impl Observer for StageProgress {
 /// Prints the import report's messages above the progress bar.
 pub(super) struct MessagePrinter(pub(super) Arc<dyn Observer>);
 
-impl Screen for MessagePrinter {
+impl ReportDisplay for MessagePrinter {
     fn say(&self, text: &str) {
         self.0.say(text);
     }

@@ -181,5 +181,5 @@ fn print_change(global: &Global, state: &str, realm: Option<v1::Realm>, token: &
     let shown = output::result(global.output, &document, || {
         format!("{done}{}", purge.unwrap_or_default())
     });
-    shown.map_err(|failure| failure.after(done))
+    shown.map_err(|failure| failure.after_success(done))
 }

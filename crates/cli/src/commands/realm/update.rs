@@ -171,7 +171,7 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
     )
     .map_err(|failure| match update.validate_only {
         true => failure,
-        false => failure.after("the rules were changed"),
+        false => failure.after_success("the rules were changed"),
     })
 }
 

@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
 use super::sources::connect_cluster;
-use crate::commands::reach::{CODES_NOTE, STAMP_NOTE, SessionOwner};
+use crate::commands::reach::{CODES_NOTE, SESSION_STAMP_NOTE, SessionOwner};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
@@ -153,7 +153,7 @@ impl WriteArgs {
                 (names, false) => format!("--apply would end the sessions of {accounts} in: {names}"),
             });
             lines.extend(whose.unended_session_lines(reach));
-            lines.extend([CODES_NOTE, STAMP_NOTE].map(String::from));
+            lines.extend([CODES_NOTE, SESSION_STAMP_NOTE].map(String::from));
         }
         if !open.is_empty() {
             lines.push(format!(

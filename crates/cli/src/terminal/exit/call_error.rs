@@ -10,8 +10,9 @@ use crate::terminal::sent;
 
 impl From<ClientError> for Failure {
     fn from(mut error: ClientError) -> Self {
-        // The client reports an unknown outcome for any request ID that it was given. But this ID
-        // was generated here, so no earlier call has used it.
+        // The client reports an unknown outcome for any request ID that it was given, because an
+        // earlier call may have used that ID. This command has just generated the ID, so there was
+        // no earlier call.
         if error.request_id.as_deref().is_some_and(sent::is_new) && error.had_no_effect() {
             error.outcome = Outcome::NotApplied;
         }

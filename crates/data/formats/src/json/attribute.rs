@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use v1::attribute::Value as TypedValue;
 
 use super::time::{time, time_text};
-use super::{Take, numbers, strict};
+use super::{ServerFields, numbers, strict};
 
 /// An attribute with its type, or a bare value whose type follows from JSON.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -141,7 +141,7 @@ impl AttributeForm {
     }
 
     /// Converts the attribute to its API message.
-    pub fn into_proto(self, take: Take) -> Result<v1::Attribute, String> {
+    pub fn into_proto(self, take: ServerFields) -> Result<v1::Attribute, String> {
         let bare = |value| v1::Attribute {
             value: Some(value),
             ..v1::Attribute::default()

@@ -3,7 +3,7 @@
 use holdfast_wire::v1;
 use serde::{Deserialize, Serialize};
 
-use super::{Take, strict, time, time_text};
+use super::{ServerFields, strict, time, time_text};
 
 /// A restriction as JSON, with the fields of [`v1::Restriction`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ impl RestrictionJson {
 
     /// Converts the restriction at this JSON path. Every import keeps `expire_time`, even if `take`
     /// ignores times, because the restriction would otherwise never end.
-    pub(super) fn into_proto(self, path: &str, take: Take) -> Result<v1::Restriction, String> {
+    pub(super) fn into_proto(self, path: &str, take: ServerFields) -> Result<v1::Restriction, String> {
         let expire_time = match self.expire_time {
             Some(text) => Some(time(&text).map_err(|why| format!("{path}.expire_time: {why}"))?),
             None => None,
@@ -85,7 +85,7 @@ impl From<v1::Restriction> for RestrictionJson {
 
 impl LegalHoldJson {
     /// Converts the legal hold to its API message. `path` is its JSON path, for errors.
-    pub(super) fn into_proto(self, path: &str, take: Take) -> Result<v1::LegalHold, String> {
+    pub(super) fn into_proto(self, path: &str, take: ServerFields) -> Result<v1::LegalHold, String> {
         Ok(v1::LegalHold {
             case_reference: self.case_reference,
             actor: self.actor,
@@ -119,10 +119,10 @@ mod tests {
             let json: AccountJson = serde_json::from_str(line).unwrap();
             json.into_account(take).unwrap()
         };
-        let ordinary = &read(Take::State).restrictions[0];
+        let ordinary = &read(ServerFields::State).restrictions[0];
         assert!(ordinary.create_time.is_none() && ordinary.expire_time.is_some());
-        let restored = read(Take::All);
-        let again = AccountJson::restorable(restored.clone()).into_account(Take::All);
+        let restored = read(ServerFields::All);
+        let again = AccountJson::restorable(restored.clone()).into_account(ServerFields::All);
         assert_eq!(again, Ok(restored));
     }
 }

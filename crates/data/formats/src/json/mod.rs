@@ -3,9 +3,9 @@
 //!
 //! The field names are those of the API. An exported line can be imported again. Of the fields that
 //! the service sets, an ordinary import uses only the state and the canonical values of
-//! identifiers. A restore also uses the times ([`Take`]). The resource name supplies a missing
-//! account id. An unknown field is an error, because a misspelt field would otherwise be lost
-//! silently. `null` means that a field is absent.
+//! identifiers. A restore also uses the times ([`ServerFields`]). The resource name supplies a
+//! missing account id. An unknown field is an error, because a misspelt field would otherwise be
+//! lost silently. `null` means that a field is absent.
 //!
 //! An attribute is a bare value if JSON determines its type (string, integer, number, boolean,
 //! array of strings) and it has no source. Otherwise it is an object that names the type, such as
@@ -34,14 +34,14 @@ pub use self::change::{ChangeJson, account_id};
 pub use self::item::ItemJson;
 pub use self::lifecycle::{LegalHoldJson, RestrictionJson};
 pub use self::names::{change_kind, kind, kind_name, state, state_name};
-pub use self::read::of_field;
+pub use self::read::field_error;
 pub(crate) use self::read::{account as read, list, object};
 pub(crate) use self::secrets::CredentialJson;
 pub use self::time::{time, time_text};
 
 /// Which of the fields that the server sets (state and timestamps) an import takes from its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Take {
+pub enum ServerFields {
     /// The state, but no times. The state of a deleted account keeps it from being created again.
     State,
     /// The state and all times, to restore the account exactly.
@@ -173,7 +173,7 @@ fn is_zero_u32(number: &u32) -> bool {
 impl AccountJson {
     /// Converts the account to its API message, or returns the error of a field. `account_id` is
     /// not part of the message, because requests contain it separately.
-    pub fn into_account(mut self, take: Take) -> Result<v1::Account, String> {
+    pub fn into_account(mut self, take: ServerFields) -> Result<v1::Account, String> {
         if self.take_secrets()?.is_some() {
             return Err(
                 "credentials: only `holdfast import` stores credentials, logins and consents".to_owned(),
@@ -257,11 +257,11 @@ impl AccountJson {
     }
 }
 
-impl Take {
+impl ServerFields {
     /// Parses a timestamp that the server has set. `None` unless the import is a restore.
     fn parse_time(self, path: &str, text: Option<String>) -> Result<Option<Timestamp>, String> {
         match (self, text) {
-            (Take::All, Some(text)) => time(&text).map(Some).map_err(|why| format!("{path}: {why}")),
+            (ServerFields::All, Some(text)) => time(&text).map(Some).map_err(|why| format!("{path}: {why}")),
             _ => Ok(None),
         }
     }
@@ -307,7 +307,7 @@ impl From<v1::Account> for AccountJson {
 }
 
 impl IdentifierJson {
-    fn into_proto(self, take: Take) -> Result<v1::Identifier, String> {
+    fn into_proto(self, take: ServerFields) -> Result<v1::Identifier, String> {
         let verification = self.verification.map(VerificationJson::into_proto).transpose()?;
         Ok(v1::Identifier {
             kind: kind(&self.kind).map_err(|why| format!("kind: {why}"))?.into(),
@@ -392,7 +392,7 @@ mod tests {
     fn a_line_is_converted_to_its_message() {
         let json: AccountJson = serde_json::from_str(ACCOUNT_LINE).unwrap();
         assert_eq!(json.account_id, "a-1");
-        let account = json.into_account(Take::State).unwrap();
+        let account = json.into_account(ServerFields::State).unwrap();
         assert_eq!(account.display_name, "Zoë");
         assert_eq!(account.identifiers[0].kind(), v1::IdentifierKind::Email);
         assert_eq!(account.identifiers[0].login_enabled, None);
@@ -417,7 +417,7 @@ mod tests {
     fn what_was_exported_can_be_imported() {
         let account = serde_json::from_str::<AccountJson>(ACCOUNT_LINE)
             .unwrap()
-            .into_account(Take::State)
+            .into_account(ServerFields::State)
             .unwrap();
         let exported = v1::Account {
             name: "realms/default/accounts/a-1".into(),
@@ -439,9 +439,9 @@ mod tests {
             ("a-1", "SUSPENDED")
         );
         assert_eq!(again.create_time.as_deref(), Some("2023-11-14T22:13:20.005Z"));
-        let restored = again.clone().into_account(Take::All).unwrap();
+        let restored = again.clone().into_account(ServerFields::All).unwrap();
         assert_eq!(restored.create_time.unwrap().nanos, 5_000_000);
-        let imported = again.into_account(Take::State).unwrap();
+        let imported = again.into_account(ServerFields::State).unwrap();
         assert_eq!(imported.state(), v1::AccountState::Suspended);
         assert_eq!(v1::Account { state: 0, ..imported }, account);
     }
@@ -451,7 +451,7 @@ mod tests {
         let line = r#"{"attributes":{"plan":"gold","score":{"double":3},"at":{"string":"x","update_time":"2026-01-31T12:00:00Z"}}}"#;
         let account = serde_json::from_str::<AccountJson>(line)
             .unwrap()
-            .into_account(Take::All);
+            .into_account(ServerFields::All);
         let account = account.unwrap();
         let complete = serde_json::to_value(AccountJson::restorable(account.clone())).unwrap();
         assert_eq!(complete["attributes"]["plan"]["string"], "gold");
@@ -460,7 +460,7 @@ mod tests {
             "2026-01-31T12:00:00Z"
         );
         let again: AccountJson = serde_json::from_value(complete).unwrap();
-        assert_eq!(again.into_account(Take::All).unwrap(), account);
+        assert_eq!(again.into_account(ServerFields::All).unwrap(), account);
     }
 
     #[test]
@@ -469,7 +469,7 @@ mod tests {
             "attributes":{"plan":null,"tier":{"string":"gold","source":null}},"labels":{"team":null},
             "restrictions":null,"create_time":null}"#;
         let json: AccountJson = serde_json::from_str(line).unwrap();
-        let account = json.into_account(Take::All).unwrap();
+        let account = json.into_account(ServerFields::All).unwrap();
         assert_eq!(account.attributes.keys().collect::<Vec<_>>(), ["tier"]);
         assert!(account.labels.is_empty() && account.create_time.is_none());
         let line = r#"{"identifiers":[{"kind":"email","issuer":null,"value":"a@b.example","primary":null,"verification":null}]}"#;
@@ -480,7 +480,7 @@ mod tests {
     fn a_number_with_its_type_may_be_text() {
         let line = r#"{"attributes":{"a":{"int64":"9223372036854775807"},"b":{"double":"3"},"c":"3"}}"#;
         let json: AccountJson = serde_json::from_str(line).unwrap();
-        let account = json.into_account(Take::State).unwrap();
+        let account = json.into_account(ServerFields::State).unwrap();
         let value = |name: &str| account.attributes[name].value.clone().unwrap();
         assert_eq!(value("a"), TypedValue::Int64Value(i64::MAX));
         assert_eq!(value("b"), TypedValue::DoubleValue(3.0));
@@ -491,7 +491,7 @@ mod tests {
     fn a_state_that_would_be_lost_is_refused() {
         let state = |line: &str| {
             let json: AccountJson = serde_json::from_str(line).unwrap();
-            json.into_account(Take::State).map(|account| account.state())
+            json.into_account(ServerFields::State).map(|account| account.state())
         };
         assert_eq!(state(r#"{"state":"DELETED"}"#), Ok(v1::AccountState::Deleted));
         assert_eq!(
@@ -510,7 +510,7 @@ mod tests {
     fn errors_contain_the_path_of_the_field() {
         let wrong = |text: &str| match serde_json::from_str::<AccountJson>(text) {
             Err(error) => error.to_string(),
-            Ok(json) => json.into_account(Take::State).unwrap_err(),
+            Ok(json) => json.into_account(ServerFields::State).unwrap_err(),
         };
         assert!(wrong(r#"{"displayname":"x"}"#).contains("displayname"));
         assert!(wrong(r#"{"identifiers":[{"kind":"fax","value":"1"}]}"#).starts_with("identifiers[0].kind"));

@@ -13,10 +13,10 @@ pub(crate) fn account(text: &str) -> Result<AccountJson, String> {
     if !text.trim_start().starts_with('{') {
         return Err("this is not a JSON object, as in {\"account_id\":\"ada\"}".to_owned());
     }
-    numbers::check_account(text).map_err(|why| of_field(&why))?;
+    numbers::check_account(text).map_err(|why| field_error(&why))?;
     // Tracking the JSON path copies each field name, so it is used only after a parse error.
     let mut account = serde_json::from_str(text).or_else(|_| parse_with_paths(text))?;
-    check_resource_name(&mut account).map_err(|why| of_field(&why))?;
+    check_resource_name(&mut account).map_err(|why| field_error(&why))?;
     Ok(account)
 }
 
@@ -112,7 +112,7 @@ fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>, hides_v
             describe_expected(expected),
             describe_found(found)
         ),
-        None => of_field(&format!("{path}: {message}")),
+        None => field_error(&format!("{path}: {message}")),
     }
 }
 
@@ -124,7 +124,7 @@ fn syntax_error_message(error: &serde_json::Error) -> String {
 }
 
 /// Formats `path: why` as an error of a field.
-pub fn of_field(why: &str) -> String {
+pub fn field_error(why: &str) -> String {
     match why.split_once(": ") {
         Some((path, why)) if !path.is_empty() => format!("field `{path}`: {why}"),
         _ => why.trim_start_matches(": ").to_owned(),
@@ -176,7 +176,7 @@ fn describe_found(found: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::Take;
+    use crate::json::ServerFields;
 
     /// Lines that are refused, and how the message begins.
     const INVALID_LINES: &[(&str, &str)] = &[
@@ -271,7 +271,7 @@ mod tests {
         for (line, words) in INVALID_LINES {
             let why = match account(line) {
                 Err(why) => why,
-                Ok(account) => of_field(&account.into_account(Take::State).unwrap_err()),
+                Ok(account) => field_error(&account.into_account(ServerFields::State).unwrap_err()),
             };
             assert!(why.starts_with(words), "{line}\n{why}\n{words}");
             assert!(!why.contains("line 1") && !why.contains("struct"), "{why}");

@@ -314,7 +314,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::json::{Take, read};
+    use crate::json::{ServerFields, read};
 
     #[test]
     fn every_field_comes_back() {
@@ -340,7 +340,7 @@ mod tests {
         });
         let mut account = read(&line.to_string()).unwrap();
         assert!(
-            account.clone().into_account(Take::All).is_err(),
+            account.clone().into_account(ServerFields::All).is_err(),
             "secrets are never dropped"
         );
         let secrets = account.take_secrets().unwrap().unwrap();

@@ -37,7 +37,7 @@ const MAPPING_FILE_HEADER: &str = "\
 ";
 
 /// Statistics on what a mapping does to each column of the rows so far.
-pub struct Census {
+pub struct MappingStats {
     mapping: Arc<Mapping>,
     /// The columns, followed by the nested fields that need a line in the mapping file.
     entries: Vec<FieldStats>,
@@ -59,7 +59,7 @@ struct FieldStats {
     /// For a nested field: the position of the column that contains it.
     found_in: Option<usize>,
     /// Why the user must choose this field's meaning.
-    doubt: Option<String>,
+    ambiguity: Option<String>,
 }
 
 /// Classifies a value as empty, true, false or other. The statistics see nothing else of it.
@@ -90,9 +90,10 @@ impl OutcomeCounts {
 
 impl FieldStats {
     fn new(name: &str, meaning: Meaning) -> Self {
-        // The mapping will also apply to future rows, so a suspicious name suffices without values.
+        // Judge the column by its name alone. It may have no suspicious value yet, but the mapping
+        // will also apply to future rows.
         let suspicion = suspect::classify_name(name).filter(|_| matches!(meaning, Meaning::Unknown(_)));
-        let doubt = suspicion.filter(|suspicion| *suspicion != Suspicion::Secret);
+        let ambiguity = suspicion.filter(|suspicion| *suspicion != Suspicion::Secret);
         let has_others = name.ends_with(CATCH_ALL_SUFFIX) && matches!(meaning, Meaning::Unknown(_));
         FieldStats {
             found_in: None,
@@ -100,14 +101,14 @@ impl FieldStats {
             meaning,
             facts: OutcomeCounts::default(),
             is_secret: suspicion == Some(Suspicion::Secret),
-            doubt: doubt
+            ambiguity: ambiguity
                 .map(|suspicion| AmbiguousField::from_suspicion(name, suspicion).what)
                 .or_else(|| has_others.then(|| HIDDEN_KEYS_NOTE.to_owned())),
         }
     }
 }
 
-impl Census {
+impl MappingStats {
     pub(super) fn new(mapping: Arc<Mapping>, names: &[String], meanings: &[Meaning]) -> Self {
         let inner = mapping
             .nested_fields(names)
@@ -116,7 +117,7 @@ impl Census {
         let entries = all
             .map(|(name, meaning)| FieldStats::new(name, meaning.clone()))
             .collect();
-        Census {
+        MappingStats {
             entries,
             columns: names.len(),
             rows: 0,
@@ -147,15 +148,15 @@ impl Census {
                 Suspicion::Secret | Suspicion::Password if entry.name == *field => entry.is_secret = true,
                 _ => drop(
                     entry
-                        .doubt
+                        .ambiguity
                         .get_or_insert_with(|| AmbiguousField::from_suspicion(field, *suspicion).what),
                 ),
             }
         }
-        for doubt in &rest.doubts {
-            if let Some(entry) = self.entry_for(&doubt.field) {
+        for ambiguity in &rest.ambiguous_fields {
+            if let Some(entry) = self.entry_for(&ambiguity.field) {
                 entry.facts.add("the meaning is in doubt");
-                entry.doubt = Some(doubt.what.clone());
+                entry.ambiguity = Some(ambiguity.what.clone());
             }
         }
         for remark in &rest.remarks {
@@ -229,7 +230,7 @@ impl Census {
     }
 
     /// The columns whose guessed meaning would restrict most users.
-    pub fn doubts(&self) -> impl Iterator<Item = AmbiguousField> {
+    pub fn ambiguous_fields(&self) -> impl Iterator<Item = AmbiguousField> {
         self.entries
             .iter()
             .filter_map(|entry| self.mass_restriction_warning(entry))
@@ -252,22 +253,22 @@ impl Census {
                 Some(column) => hidden
                     .entry(column)
                     .or_insert_with(BTreeSet::new)
-                    .extend(entry.doubt.as_deref()),
+                    .extend(entry.ambiguity.as_deref()),
                 None => shown.push((at, entry)),
             }
         }
         shown.into_iter().map(move |(at, entry)| {
-            let doubt = entry
-                .doubt
+            let ambiguity = entry
+                .ambiguity
                 .clone()
                 .or_else(|| Some(self.mass_restriction_warning(entry)?.what));
             let Some(inner) = hidden.get(&at) else {
-                return (entry, doubt);
+                return (entry, ambiguity);
             };
             let all: BTreeSet<&str> = inner
                 .iter()
                 .copied()
-                .chain(doubt.as_deref())
+                .chain(ambiguity.as_deref())
                 .chain([HIDDEN_KEYS_NOTE])
                 .collect();
             (entry, Some(Vec::from_iter(all).join(". It ")))
@@ -276,7 +277,7 @@ impl Census {
 
     /// The columns that the drafted mapping file marks as undecided.
     pub fn undecided(&self) -> Vec<&str> {
-        let entries = self.visible_entries().filter(|(_, doubt)| doubt.is_some());
+        let entries = self.visible_entries().filter(|(_, ambiguity)| ambiguity.is_some());
         entries.map(|(entry, _)| entry.name.as_str()).collect()
     }
 
@@ -303,11 +304,11 @@ impl Census {
             };
         }
         text += "\n[columns]\n";
-        for (entry, doubt) in self.visible_entries().filter(|(entry, _)| !entry.name.is_empty()) {
+        for (entry, ambiguity) in self.visible_entries().filter(|(entry, _)| !entry.name.is_empty()) {
             let guess = entry.meaning.name();
-            let (why, meaning) = match doubt {
-                Some(doubt) => (
-                    toml_comment(&format!("It {doubt}. The guess is {guess}")),
+            let (why, meaning) = match ambiguity {
+                Some(ambiguity) => (
+                    toml_comment(&format!("It {ambiguity}. The guess is {guess}")),
                     UNDECIDED,
                 ),
                 None if entry.is_secret => (

@@ -46,11 +46,11 @@ pub(super) struct AccountDraft {
     /// already supplies that password, second factor or restriction.
     suspects: Vec<(String, Suspicion)>,
     /// The fields that restrict the account.
-    signs: Vec<restrictions::RestrictionField>,
+    restriction_fields: Vec<restrictions::RestrictionField>,
     /// A field which says that the user logs in at another provider.
     provider: Option<String>,
     /// True while the current value has a mapped meaning, so its content is not treated as suspect.
-    is_trusting: bool,
+    is_value_mapped: bool,
 }
 
 impl AccountDraft {
@@ -212,9 +212,9 @@ impl AccountDraft {
             .restrictions
             .iter()
             .any(|one| one.expire_time.is_none());
-        // Check the suspicious fields before a lost second factor adds its restriction. That
-        // restriction is meant to be lifted, so it does not excuse a field that may block the
-        // login.
+        // A permanent restriction makes it harmless that an unknown field may block logins. The
+        // restriction for a lost second factor must not count as one, because it is meant to be
+        // lifted. So `is_barred` is computed before this call adds that restriction.
         let settled = self.finish_credentials();
         self.finish_restrictions();
         for (field, suspicion) in &self.suspects {
@@ -222,7 +222,7 @@ impl AccountDraft {
                 settled.contains(suspicion) || (is_barred && *suspicion == Suspicion::LoginBlock);
             if !is_settled {
                 self.rest
-                    .doubts
+                    .ambiguous_fields
                     .push(AmbiguousField::from_suspicion(field, *suspicion));
             }
         }

@@ -3,7 +3,7 @@
 use holdfast_wire::v1;
 
 use super::{Credential, ExtraData};
-use crate::json::{AccountJson, Take};
+use crate::json::{AccountJson, ServerFields};
 
 impl ExtraData {
     /// Builds the import item, with the index 0, and moves the credentials into it. `mirrors` says
@@ -14,7 +14,7 @@ impl ExtraData {
     pub fn item(
         &mut self,
         mut account: AccountJson,
-        take: Take,
+        take: ServerFields,
         mirrors: bool,
     ) -> Result<v1::ImportItem, String> {
         let account_id = std::mem::take(&mut account.account_id);
@@ -29,8 +29,9 @@ impl ExtraData {
         }
         self.store_create_time(&mut account, take);
         item.secrets = account.take_secrets()?;
-        // `item.secrets` needs an additional role, but only it keeps the ids and timestamps of
-        // credentials, and which recovery codes were used.
+        // Use `item.secrets` only where needed, because it requires an additional role. Unlike
+        // `item.credentials`, it keeps the ids and timestamps of credentials, and which recovery
+        // codes were used.
         let place = match mirrors
             || item.secrets.is_some()
             || self.credentials.iter().any(|one| one.past.is_some())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::census::{Census, classify_value};
+use super::census::{MappingStats, classify_value};
 use super::draft::AccountDraft;
 use super::left_out::ExtraData;
 use super::mapping::{Mapping, is_nested_in};
@@ -98,8 +98,8 @@ impl Layout {
         self.names.iter().position(|known| known == name)
     }
 
-    pub(crate) fn census(&self) -> Census {
-        Census::new(self.mapping.clone(), &self.names, &self.meanings)
+    pub(crate) fn census(&self) -> MappingStats {
+        MappingStats::new(self.mapping.clone(), &self.names, &self.meanings)
     }
 
     /// What each column becomes.

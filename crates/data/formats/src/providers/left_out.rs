@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::credential::Credential;
 use super::fields::is_empty;
 use super::suspect::{AmbiguousField, Suspicion, is_secret};
-use crate::json::{AccountJson, AttributeForm, Take};
+use crate::json::{AccountJson, AttributeForm, ServerFields};
 
 /// The default reason why a value is left out.
 pub(super) const NO_FIELD_REASON: &str = "Holdfast has no field for it";
@@ -53,7 +53,7 @@ pub struct ExtraData {
     /// The credentials that cannot be stored, by their fields.
     pub lost: Vec<FieldViolation>,
     /// The ambiguous fields, which keep the account from being imported until they are mapped.
-    pub doubts: Vec<AmbiguousField>,
+    pub ambiguous_fields: Vec<AmbiguousField>,
     /// What was left out or changed.
     pub remarks: Vec<Remark>,
     /// The claim (canonical bytes) of each identifier of the account, in the same order. Equal
@@ -131,11 +131,11 @@ impl ExtraData {
     }
 
     /// Adds the time of creation to the account: as an attribute, unless the import is a restore.
-    pub(super) fn store_create_time(&mut self, account: &mut AccountJson, take: Take) {
+    pub(super) fn store_create_time(&mut self, account: &mut AccountJson, take: ServerFields) {
         match (self.create_time.take(), take) {
             (None, _) => {}
-            (Some(time), Take::All) => account.create_time = Some(time),
-            (Some(time), Take::State) => {
+            (Some(time), ServerFields::All) => account.create_time = Some(time),
+            (Some(time), ServerFields::State) => {
                 let created = account.attributes.entry("created_at".to_owned());
                 created.or_insert(AttributeForm::timestamp(time));
             }
@@ -289,10 +289,10 @@ mod tests {
             ..ExtraData::default()
         };
         let mut account = AccountJson::default();
-        rest().store_create_time(&mut account, Take::All);
+        rest().store_create_time(&mut account, ServerFields::All);
         assert_eq!(account.create_time.as_deref(), Some("2020-10-06T15:35:35Z"));
         let mut account = AccountJson::default();
-        rest().store_create_time(&mut account, Take::State);
+        rest().store_create_time(&mut account, ServerFields::State);
         assert!(account.attributes.contains_key("created_at") && account.create_time.is_none());
     }
 }

@@ -113,8 +113,9 @@ impl LoginBlock {
                     known => known,
                 }
             }
-            // An empty value means no expiry. Reuse the check for restrictions that have already
-            // ended.
+            // The account has expired if the column has a time that has passed. `restrict_until`
+            // returns no effect for such a time, and `parse_flag` excludes an empty value, which
+            // means no expiry.
             LoginBlock::ActiveUntil => when(
                 restrict_until("expired", text)? == LoginEffect::None && parse_flag(text)?,
                 restrict("expired"),

@@ -119,7 +119,7 @@ impl Mapping {
 
     /// A mapped field that is allowed only for tables, because a provider's export has a fixed
     /// field for it.
-    pub fn field_of_tables(&self) -> Option<String> {
+    pub fn table_only_field(&self) -> Option<String> {
         let is_of_tables = |meaning: &&Meaning| match meaning {
             Meaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
             meaning => matches!(meaning, Meaning::VerifiedList(_) | Meaning::Identifiers),
@@ -236,8 +236,9 @@ impl Mapping {
             let guessed = of_program
                 .or(of_view)
                 .or_else(|| guess_in_table(name, has("account_id"), has("state")));
-            // A mapped column never displaces a guessed one that blocks logins. Otherwise mapping
-            // one such column would let in the users that another one blocks.
+            // Drop a guess if another column already has that meaning. A guess that blocks logins
+            // stays even then. Otherwise mapping one such column would let in the users that
+            // another column blocks.
             let is_free = |guessed: &Meaning| {
                 let displaces = |(given, _): &(Meaning, String)| {
                     given.collides(guessed) || (matches!(given, Meaning::Field(_)) && given == guessed)

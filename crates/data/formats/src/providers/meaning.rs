@@ -74,7 +74,7 @@ impl Meaning {
             "second_factor_status" => Meaning::FactorStatus,
             "verified_emails" => Meaning::VerifiedList("email"),
             "verified_phones" => Meaning::VerifiedList("phone"),
-            _ => Meaning::Field(Column::documented(field).map_err(|_| {
+            _ => Meaning::Field(Column::parse_exact(field).map_err(|_| {
                 format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {EXTRA_MAP_FIELDS}")
             })?),
         })

@@ -1,16 +1,16 @@
 //! Users in the files of other services: Auth0, Amazon Cognito, Firebase Authentication, Keycloak,
 //! and tables of any program.
 //!
-//! Each service has a file that takes the `Fields` of a user and builds a `AccountDraft` of an
+//! Each service has a file that takes the `Fields` of a user and builds an `AccountDraft` of an
 //! account. A `Layout` does the same for the rows of any other table, whose columns get their
 //! meaning from the user's [`Mapping`], from a known [`Program`] or from their names. [`ExtraData`]
 //! has the user's other data, such as credentials.
 //!
-//! [`Objects`] reads any JSON as such a table, and [`View`] the rows of a database. A [`Census`]
-//! drafts a mapping file. Once a person has confirmed that, nothing is guessed.
+//! [`Objects`] reads any JSON as such a table, and [`View`] the rows of a database. A
+//! [`MappingStats`] drafts a mapping file. Once a person has confirmed that, nothing is guessed.
 //!
 //! Imports fail closed. A field that may stop a login or hold a credential is understood, or it is
-//! a [`AmbiguousField`] that stops the import. All that is left out or changed is counted
+//! an [`AmbiguousField`] that stops the import. All that is left out or changed is counted
 //! ([`RemarkTally`]).
 
 mod auth0;
@@ -46,7 +46,7 @@ use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::table::cell::Content;
 
-pub use self::census::Census;
+pub use self::census::MappingStats;
 pub use self::credential::Credential;
 pub use self::layout::ColumnMeanings;
 pub(crate) use self::layout::Layout;
@@ -187,7 +187,7 @@ impl Service {
     ) -> Result<(AccountJson, ExtraData), String> {
         let mut draft = AccountDraft::new(mapping.clone());
         self.read(&mut draft, fields)
-            .map_err(|why| json::of_field(&why))?;
+            .map_err(|why| json::field_error(&why))?;
         Ok(draft.finish())
     }
 
@@ -282,7 +282,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::json::Take;
+    use crate::json::ServerFields;
 
     /// The account of a user as JSON, and the user's other data.
     pub(super) fn read(service: Service, user: Value) -> (Value, Vec<String>) {
@@ -311,12 +311,12 @@ mod tests {
     /// The account as JSON, and a list of the fields that were left out, the kinds of the
     /// credentials, the lost ones and the doubts.
     pub(super) fn describe_result((mut account, mut rest): (AccountJson, ExtraData)) -> (Value, Vec<String>) {
-        rest.store_create_time(&mut account, Take::State);
+        rest.store_create_time(&mut account, ServerFields::State);
         let left_out = rest.remarks.iter().filter(|one| one.example.is_some());
         let mut besides: Vec<String> = left_out.map(|one| one.field.clone()).collect();
         besides.extend(rest.credentials.iter().map(Credential::kind));
         besides.extend(rest.lost.iter().map(|lost| format!("lost {}", lost.field)));
-        besides.extend(rest.doubts.iter().map(|doubt| format!("doubt {}", doubt.field)));
+        besides.extend(rest.ambiguous_fields.iter().map(|ambiguity| format!("doubt {}", ambiguity.field)));
         besides.dedup();
         (serde_json::to_value(&account).unwrap(), besides)
     }

@@ -115,7 +115,8 @@ impl Objects {
                 .any(|outer| is_nested_in(path, outer) && !is_ignored(outer))
         };
         let mut paths: Vec<String> = all.iter().copied().filter(is_column).map(str::to_owned).collect();
-        // Of several names for the account's id, the first one counts.
+        // Sort the path `id` first. If several paths may be the account's id, the first one is
+        // used.
         paths.sort_by_key(|path| names::normalize(path) != "id");
         let place = |(at, path): (usize, &String)| {
             (
@@ -146,15 +147,15 @@ impl Objects {
     pub(crate) fn account(&self, object: Map<String, Value>) -> Result<(AccountJson, ExtraData), String> {
         let row = self.to_row(object);
         let unknown = row.unknown.iter().filter(|(_, has_value)| *has_value);
-        let doubt = |(path, _): &(String, bool)| {
+        let ambiguity = |(path, _): &(String, bool)| {
             AmbiguousField::new(path, "is not in the mapping", "Give it a meaning there")
         };
-        let doubts: Vec<AmbiguousField> = unknown.map(doubt).collect();
-        if !doubts.is_empty() {
+        let ambiguous_fields: Vec<AmbiguousField> = unknown.map(ambiguity).collect();
+        if !ambiguous_fields.is_empty() {
             return Ok((
                 AccountJson::default(),
                 ExtraData {
-                    doubts,
+                    ambiguous_fields,
                     ..ExtraData::default()
                 },
             ));

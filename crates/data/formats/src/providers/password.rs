@@ -153,8 +153,8 @@ impl HashParts {
                 invalid_hash("is a bcrypt hash, but its algorithm says that the password was changed before")
             }
             Reading::Whole(_) | Reading::Unlisted => {
-                // The default settings describe the file's legacy digests, not this self-describing
-                // hash.
+                // Ignore the default password encoding from `--hash`. It describes the file's plain
+                // digests, not a hash that names its own algorithm.
                 if own_algorithm.is_empty() && self.is_plain_digest() {
                     self.0.remove("encoding");
                 }

@@ -1,7 +1,7 @@
 //! Finds fields of unknown meaning that must not simply become attributes.
 //!
 //! Attributes are shown and exported, and never block a login. So a secret is left out. A field
-//! that may stop a login, hold the password or be a second factor is a [`AmbiguousField`], which
+//! that may stop a login, hold the password or be a second factor is an [`AmbiguousField`], which
 //! stops the import until the user says what it is. Both the name and the value count.
 
 use std::cell::RefCell;
@@ -261,7 +261,7 @@ pub(super) fn is_secret(name: &str) -> bool {
     NameTraits::cached(name).is_secret()
 }
 
-/// Whether a field with this name is suspect even if each value inside it is harmless.
+/// Whether a list or object with this name is suspicious even if each value inside it is harmless.
 pub(super) fn is_suspect_as_a_whole(name: &str) -> bool {
     let traits = NameTraits::cached(name);
     traits.is_secret()

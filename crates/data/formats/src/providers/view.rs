@@ -7,14 +7,14 @@ use holdfast_types::{FieldViolation, Secret};
 use holdfast_wire::v1;
 use serde_json::Value;
 
-use super::census::{Census, classify_value};
+use super::census::{MappingStats, classify_value};
 use super::layout::Layout;
 use super::left_out::{ExtraData, IGNORED_REASON};
 use super::login_block::LoginBlock;
 use super::mapping::Mapping;
 use super::meaning::Meaning;
 use crate::Error;
-use crate::json::{AccountJson, Take};
+use crate::json::{AccountJson, ServerFields};
 
 /// The columns of a view, with their meanings.
 #[derive(Debug)]
@@ -79,12 +79,12 @@ impl View {
     }
 
     /// Empty statistics for the view's columns.
-    pub fn census(&self) -> Census {
+    pub fn census(&self) -> MappingStats {
         self.0.census()
     }
 
-    /// Like [`View::convert`], and counts the row.
-    pub fn count(&self, census: &mut Census, row: &[Option<&str>]) -> Result<Converted, String> {
+    /// Like [`View::convert`], and adds the row to the column statistics in `census`.
+    pub fn count(&self, census: &mut MappingStats, row: &[Option<&str>]) -> Result<Converted, String> {
         let mut read = self.0.convert_values(json_values(row).collect());
         if let Ok((_, rest)) = &mut read {
             rest.shapes = json_values(row).map(|value| classify_value(&value)).collect();
@@ -99,8 +99,8 @@ impl View {
         read: Result<(AccountJson, ExtraData), String>,
     ) -> Result<Converted, String> {
         let (account, mut rest) = read.map_err(redact_value)?;
-        if let Some(doubt) = rest.doubts.first() {
-            return Err(format!("{}: {}", doubt.field, doubt.what));
+        if let Some(ambiguity) = rest.ambiguous_fields.first() {
+            return Err(format!("{}: {}", ambiguity.field, ambiguity.what));
         }
         if account.account_id.is_empty() {
             return Err("account_id: has no value".to_owned());
@@ -113,7 +113,7 @@ impl View {
         {
             return Err(format!("{}: is not a valid identifier", invalid.kind));
         }
-        let item = rest.item(account, Take::All, true).map_err(redact_value)?;
+        let item = rest.item(account, ServerFields::All, true).map_err(redact_value)?;
         let (mut remarks, lost_credentials) = (Vec::new(), rest.lost.len());
         for remark in rest.remarks.iter().filter(|remark| remark.why != IGNORED_REASON) {
             let list = if remark.is_loss {

@@ -160,7 +160,8 @@ fn detect_line_format(head: &[u8], all: bool, origin: &Origin) -> Option<TextFor
             return Some(TextFormat::Lines);
         }
         if let Some(table) = Table::parse_header(line, origin) {
-            // Without a header, the lines above may be the parts of a broken row.
+            // Skip the lines above a header. If the table has no header, keep them, because they
+            // may be the parts of a broken row.
             return Some(TextFormat::Table(if table.has_header() { at } else { 0 }, table));
         }
         seen += usize::from(!content.is_empty());

@@ -15,7 +15,7 @@ use super::users;
 use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::providers::{
-    self, Census, ColumnMeanings, ExtraData, JsonPaths, Layout, MAPPED_COLUMNS_MAX, Mapping, Objects, Origin,
+    self, MappingStats, ColumnMeanings, ExtraData, JsonPaths, Layout, MAPPED_COLUMNS_MAX, Mapping, Objects, Origin,
     Service, USERS_IN_HINT,
 };
 use crate::text::encoding::{NamedEncoding, TextReader};
@@ -104,7 +104,7 @@ impl Records {
 
     /// The service that seems to have written a file, judging by the fields of its first user.
     /// `None` also if the file cannot be read.
-    pub fn writer(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
+    pub fn guess_service(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
         let (name, input) = open(path).ok()?;
         // Any provider works here, because the users are located in the same way for all.
         let origin = Origin::Service(Service::Auth0, Arc::default());
@@ -245,13 +245,13 @@ impl Records {
         user.into_iter().flatten().map(|(name, _)| name).collect()
     }
 
-    /// The meaning of each column. `None` if the meanings are certain.
+    /// The guessed or mapped meaning of each column. `None` if the format has fixed fields.
     pub fn meanings(&self) -> Option<ColumnMeanings> {
         self.layout().map(Layout::column_meanings)
     }
 
-    /// Empty statistics for the columns. `None` if their meanings are certain.
-    pub fn census(&self) -> Option<Census> {
+    /// Empty statistics for the columns. `None` if the format has fixed fields.
+    pub fn census(&self) -> Option<MappingStats> {
         self.layout().map(Layout::census)
     }
 
@@ -294,7 +294,7 @@ impl Records {
     }
 
     /// Whether records are numbered separately, because the text is not one record per line.
-    pub fn are_items(&self) -> bool {
+    pub fn has_item_numbers(&self) -> bool {
         self.parser.form == TextFormat::Items
     }
 

@@ -130,7 +130,7 @@ impl Column {
     }
 
     /// The column that has exactly this name in the documentation.
-    pub fn documented(text: &str) -> Result<Column, String> {
+    pub fn parse_exact(text: &str) -> Result<Column, String> {
         let text = text.trim();
         let column = Column::parse(text).ok();
         column
@@ -226,7 +226,7 @@ mod tests {
         let names = names.split(" (").next().unwrap().replace(" and ", ", ");
         assert_eq!(names.split(", ").count(), 25);
         for name in names.split(", ") {
-            let column = Column::documented(name).unwrap();
+            let column = Column::parse_exact(name).unwrap();
             assert!(column.name().eq_ignore_ascii_case(name), "{name}: {column:?}");
         }
     }
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn an_export_does_not_guess_which_column_is_meant() {
         for name in ["", "nonsense", "email 2", "attributes.a:float"] {
-            let why = Column::documented(name).unwrap_err();
+            let why = Column::parse_exact(name).unwrap_err();
             assert!(why.contains("account_id, state"), "{name}: {why}");
         }
     }

@@ -11,7 +11,7 @@ use crate::table::{Column, cell, restriction_ends};
 /// The default columns. An import of such a table reads the main fields again. `restrictions` is
 /// among them because an import rejects a suspended account that has none. `restriction_ends` keeps
 /// an import from making them permanent.
-pub const USUAL_COLUMNS: &str = "account_id, state, restrictions, display_name, email, email_verified, phone, \
+pub const DEFAULT_COLUMNS: &str = "account_id, state, restrictions, display_name, email, email_verified, phone, \
                                 phone_verified, username, locale, time_zone, revision, create_time, update_time, \
                                 restriction_ends";
 
@@ -27,9 +27,9 @@ impl Columns {
     pub fn new(mut columns: Vec<Column>) -> Self {
         if columns.is_empty() {
             columns.extend(
-                USUAL_COLUMNS
+                DEFAULT_COLUMNS
                     .split(',')
-                    .filter_map(|name| Column::documented(name).ok()),
+                    .filter_map(|name| Column::parse_exact(name).ok()),
             );
         }
         let left_out = vec![0; columns.len()];
@@ -146,7 +146,7 @@ fn cast_value(value: Value, of_type: &str) -> Option<Value> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::json::{self, Take};
+    use crate::json::{self, ServerFields};
 
     /// An account in the form of the API, with these attributes in JSON.
     pub(in crate::write) fn account(attributes: &str) -> v1::Account {
@@ -165,7 +165,7 @@ pub(super) mod tests {
             account_id: "zoe".to_owned(),
             state: v1::AccountState::Suspended.into(),
             revision: 3,
-            ..json::read(&line).unwrap().into_account(Take::All).unwrap()
+            ..json::read(&line).unwrap().into_account(ServerFields::All).unwrap()
         }
     }
 
@@ -173,7 +173,7 @@ pub(super) mod tests {
         Columns::new(
             names
                 .split(',')
-                .map(|name| Column::documented(name).unwrap())
+                .map(|name| Column::parse_exact(name).unwrap())
                 .collect(),
         )
     }
@@ -236,7 +236,7 @@ pub(super) mod tests {
     fn a_table_has_the_usual_columns_if_none_are_named() {
         let columns = Columns::new(Vec::new());
         let names: Vec<String> = columns.columns.iter().map(Column::name).collect();
-        assert_eq!(names.join(", "), USUAL_COLUMNS);
+        assert_eq!(names.join(", "), DEFAULT_COLUMNS);
     }
 
     #[test]

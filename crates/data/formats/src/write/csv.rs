@@ -73,7 +73,7 @@ mod tests {
 
     use super::super::columns::tests::{account, columns};
     use super::*;
-    use crate::json::Take;
+    use crate::json::ServerFields;
     use crate::read::Records;
 
     /// The accounts that an import reads from a file.
@@ -86,7 +86,7 @@ mod tests {
         while let Some(record) = records.next_record().unwrap() {
             let account = record.account.unwrap();
             let id = account.account_id.clone();
-            accounts.push((id, account.into_account(Take::State).unwrap()));
+            accounts.push((id, account.into_account(ServerFields::State).unwrap()));
         }
         accounts
     }

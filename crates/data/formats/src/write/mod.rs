@@ -15,7 +15,7 @@ use self::parquet::Parquet;
 use crate::Error;
 use crate::json::AccountJson;
 
-pub use self::columns::{Columns, USUAL_COLUMNS};
+pub use self::columns::{Columns, DEFAULT_COLUMNS};
 
 /// Turns accounts into the bytes of a file.
 pub struct Encoder(Format);
@@ -54,7 +54,7 @@ impl Encoder {
     }
 
     /// Ends the file, and returns its remaining bytes.
-    pub fn rest(&mut self) -> Result<Vec<u8>, Error> {
+    pub fn finish(&mut self) -> Result<Vec<u8>, Error> {
         match &mut self.0 {
             Format::Json { .. } => Ok(Vec::new()),
             Format::Csv(csv) => Ok(csv.take_output()),

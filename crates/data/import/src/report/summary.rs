@@ -20,8 +20,8 @@ pub struct Summary {
 
 impl Report {
     /// Ends the report. `show` gets the summary and a phrase such as "the import is complete". If
-    /// it fails, the progress stays saved. If `again`, the same import may be run once more, and
-    /// that run gets the counts.
+    /// `show` fails, the saved progress is kept. With `again`, it is also kept if records were
+    /// rejected, so that a rerun of the same import can report their counts.
     pub fn finish<E: From<Error>>(
         &mut self,
         again: bool,

@@ -7,7 +7,7 @@ use super::*;
 
 struct SilentScreen;
 
-impl Screen for SilentScreen {
+impl ReportDisplay for SilentScreen {
     fn say(&self, _text: &str) {}
 
     fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> String {
@@ -19,8 +19,8 @@ fn finish_report(report: &mut Report, again: bool) -> u64 {
     report.finish::<Error>(again, |_, _| Ok(())).unwrap().rejected
 }
 
-fn pending(line: u64, wrong: Option<&str>) -> Pending {
-    Pending {
+fn pending(line: u64, wrong: Option<&str>) -> PendingRecord {
+    PendingRecord {
         index: line,
         line,
         is_item: false,
@@ -80,13 +80,13 @@ fn rejections_are_listed_in_the_order_of_the_file() {
     let path = directory.path().join("rejects.jsonl");
     let mut report = report(holdfast_client::new_request_id(), Some(&path));
     report.begin(0).unwrap();
-    report.read(pending(1, Some("no JSON")));
-    report.read(pending(2, None));
-    report.read(pending(3, Some("no JSON either")));
-    report.read(pending(4, None));
-    report.settled(result(2, 6)).unwrap();
-    report.settled(result(4, 0)).unwrap();
-    assert!(report.settled(result(4, 0)).is_err(), "no line has two results");
+    report.add_record(pending(1, Some("no JSON")));
+    report.add_record(pending(2, None));
+    report.add_record(pending(3, Some("no JSON either")));
+    report.add_record(pending(4, None));
+    report.add_result(result(2, 6)).unwrap();
+    report.add_result(result(4, 0)).unwrap();
+    assert!(report.add_result(result(4, 0)).is_err(), "no line has two results");
     assert_eq!(finish_report(&mut report, false), 3);
     let text = std::fs::read_to_string(&path).unwrap();
     let entries: Vec<Value> = text
@@ -117,11 +117,11 @@ fn a_rejection_that_could_not_be_listed_is_reported_again_by_the_next_run() {
     let full = Some(PathBuf::from("/dev/full"));
     let mut report = Report::new(import_id, "line", full, saved, Box::new(SilentScreen));
     report.begin(0).unwrap();
-    report.read(pending(1, None));
+    report.add_record(pending(1, None));
     let earlier = report.saved.noted.checked_sub(Duration::from_secs(1));
     report.saved.noted = earlier.unwrap();
     assert!(report.saved.is_due());
-    assert!(report.settled(result(1, 6)).is_err());
+    assert!(report.add_result(result(1, 6)).is_err());
     let next = SavedProgress::open(import_id, &[&file]);
     assert_eq!(next.indexes(), Some(vec![0]));
 }
@@ -131,11 +131,11 @@ fn without_a_file_only_the_first_rejections_are_printed() {
     let mut report = report(holdfast_client::new_request_id(), None);
     report.begin(0).unwrap();
     for line in 1..=PRINTED_REJECTS_MAX {
-        report.read(pending(line, Some("no JSON")));
+        report.add_record(pending(line, Some("no JSON")));
     }
     assert_eq!(report.unlisted_rejects_note(), None);
     for line in 1..=1_234 {
-        report.read(pending(PRINTED_REJECTS_MAX + line, Some("no JSON")));
+        report.add_record(pending(PRINTED_REJECTS_MAX + line, Some("no JSON")));
     }
     let more = report.unlisted_rejects_note().unwrap();
     assert_eq!(more, "… and 1,234 more; use --rejects FILE to list all of them");
@@ -149,15 +149,15 @@ fn a_forgotten_result_is_not_a_rejection() {
     let mut report = report(holdfast_client::new_request_id(), None);
     report.begin(0).unwrap();
     for line in 1..=3 {
-        report.read(pending(line, None));
+        report.add_record(pending(line, None));
     }
     let forgotten = v1::ImportItemResult {
         reason: v1::Reason::RequestIdExpired.into(),
         ..result(1, 3)
     };
-    report.settled(forgotten).unwrap();
-    report.settled(result(2, 6)).unwrap();
-    report.settled(result(3, 0)).unwrap();
+    report.add_result(forgotten).unwrap();
+    report.add_result(result(2, 6)).unwrap();
+    report.add_result(result(3, 0)).unwrap();
     assert!(report.summary(1, 1).contains("lines up to 1 were completed"));
     assert_eq!(finish_report(&mut report, true), 1);
 }
@@ -175,7 +175,7 @@ fn a_single_credential_is_singular() {
 /// The account is imported without the credential, unless it existed and the import skipped it.
 #[test]
 fn a_record_with_an_invalid_credential_is_rejected_after_its_account_was_imported() {
-    let invalid = |line| Pending {
+    let invalid = |line| PendingRecord {
         lost_credentials: vec![FieldViolation::new("credentials[0]", "is cut off")],
         ..pending(line, None)
     };
@@ -185,12 +185,12 @@ fn a_record_with_an_invalid_credential_is_rejected_after_its_account_was_importe
     };
     for (mode, expected) in [(Mode::Skip, 2), (Mode::Patch, 3), (Mode::Mirror, 3)] {
         let report = report(holdfast_client::new_request_id(), None);
-        let mut report = report.of_mode(mode);
+        let mut report = report.with_mode(mode);
         report.begin(0).unwrap();
-        (1..=3).for_each(|line| report.read(invalid(line)));
-        report.settled(result(1, 0)).unwrap();
-        report.settled(skipped(2)).unwrap();
-        report.settled(result(3, 6)).unwrap();
+        (1..=3).for_each(|line| report.add_record(invalid(line)));
+        report.add_result(result(1, 0)).unwrap();
+        report.add_result(skipped(2)).unwrap();
+        report.add_result(result(3, 6)).unwrap();
         assert_eq!(report.rejected.values().sum::<u64>(), expected);
         assert_eq!(
             report.rejected["IDENTIFIER_UNAVAILABLE"], 1,
@@ -208,9 +208,9 @@ fn rejections_of_earlier_runs_are_counted() {
     let import_id = holdfast_client::new_request_id();
     let mut first = report(import_id, Some(&path));
     first.begin(0).unwrap();
-    first.read(pending(1, Some("no JSON")));
-    first.read(pending(2, None));
-    first.settled(result(2, 0)).unwrap();
+    first.add_record(pending(1, Some("no JSON")));
+    first.add_record(pending(2, None));
+    first.add_result(result(2, 0)).unwrap();
     assert_eq!(finish_report(&mut first, true), 1);
 
     for _ in 0..2 {

@@ -1,14 +1,15 @@
 //! Deletes the earlier messages of a person, once the stream has stored the purge.
 //!
-//! Each account has a subject of its own for that. The purge does not name the accounts that were
-//! merged into the purged one, but the earlier messages do. Such an account keeps the message of
-//! its merge, from which a consumer that is behind learns that the account is gone.
+//! For this, each account has its own NATS subject. The purge message does not name the accounts
+//! that were merged into the purged account, but the earlier messages do. A merged account keeps
+//! its merge message, from which a lagging consumer learns that the account is gone.
 //!
 //! Messages are deleted one by one, for two reasons. The server then overwrites them in its files.
 //! And a purge of a subject moves the consumers of some releases of the server past other messages.
 //!
-//! The work can be repeated after any interruption. Merged accounts come first, while the messages
-//! that name them exist. Older messages come first, so a merge never outlasts its undoing.
+//! The deletion can be repeated after any interruption. The messages of merged accounts are deleted
+//! first, while the messages that name those accounts still exist. Older messages are deleted
+//! first, so a merge message never remains after the message that undid the merge is gone.
 
 use std::collections::BTreeSet;
 

@@ -56,11 +56,11 @@ impl Server {
         let renamed = |error: Error| Error::invalid(error.message.replace("--to", setting));
         let mut address = Address::parse(url).map_err(renamed)?;
         let password = address.password.take();
-        Self::in_environment(address, password)
+        Self::with_pg_environment(address, password)
     }
 
     /// A server at `address`, completed from this process's `PG*` environment variables.
-    pub(super) fn in_environment(address: Address, password: Option<String>) -> Result<Self, Error> {
+    pub(super) fn with_pg_environment(address: Address, password: Option<String>) -> Result<Self, Error> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let password = password.or_else(|| std::env::var("PGPASSWORD").ok());
         Self::new(address, password, variable)

@@ -91,7 +91,8 @@ impl ClusterView {
             NextRestart::Wait(_) | NextRestart::Done => self.next_restart_among(|pod| pod.is_outdated),
         };
         match step {
-            // The blocker may be an outdated pod that can rejoin only with the new revision.
+            // The restart may be blocked by an outdated pod that can rejoin the cluster only with
+            // the new revision. Replace such a pod instead of waiting.
             NextRestart::Wait(why) => match self
                 .pods
                 .iter()
@@ -268,8 +269,8 @@ fn check_remaining_voters(leader: &v1::ShardStatus, layout: &PodLayout) -> Resul
         )
         .hint("first add the new nodes as spares, in an upgrade of their own"));
     }
-    // The leader still has the old `automation.voters`, so it would promote standbys, and a
-    // promotion cannot be undone.
+    // Refuse to remove voters while standbys exist. The leader still has the old
+    // `automation.voters`, so it would promote the standbys, and a promotion cannot be undone.
     let may_vote = |member: &&v1::Member| !member.location.as_ref().is_some_and(|at| at.read_replica);
     if now > wanted && members(leader).iter().filter(stays).filter(may_vote).count() > wanted {
         return Err(

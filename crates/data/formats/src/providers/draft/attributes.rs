@@ -65,9 +65,9 @@ impl AccountDraft {
     /// value is not checked for secrets.
     pub(super) fn extract_mapped(&mut self, name: &str, mut value: Value) -> Result<Value, String> {
         if self.mapping.maps_nested_field(name) {
-            let before = std::mem::replace(&mut self.is_trusting, true);
+            let before = std::mem::replace(&mut self.is_value_mapped, true);
             self.screen_value(name, &mut value)?;
-            self.is_trusting = before;
+            self.is_value_mapped = before;
         }
         Ok(value)
     }
@@ -85,7 +85,8 @@ impl AccountDraft {
                 .map_err(|why| format!("{name}: {why}"))?;
             self.rest.leave_out(&name, &value, NO_FIELD_REASON);
         }
-        // A random-looking value needs no decision, because it is not stored.
+        // Do not report random-looking values as ambiguous here, because these fields are not
+        // stored.
         let new = self.suspects.split_off(known);
         let new = new
             .into_iter()
@@ -171,7 +172,7 @@ impl AccountDraft {
     }
 
     fn screen_scalar(&mut self, name: &str, value: &mut Value) {
-        if self.is_trusting {
+        if self.is_value_mapped {
             return;
         }
         let text = fields::scalar_text(value).unwrap_or_default();

@@ -285,10 +285,11 @@ impl AccountDraft {
         if parts.get("hash").is_none() {
             return;
         }
-        // With a salt or algorithm column, a missing setting affects all users of the file.
+        // If the file has a salt or algorithm column, a missing hash setting affects all its users,
+        // not only this one.
         let has_parts = parts.get("salt").or(parts.get("algorithm")).is_some();
-        // A move writes the hash back to the old database, where Spring needs its `{bcrypt}`
-        // prefix.
+        // For a database view, keep a prefix such as `{bcrypt}`. A live migration writes the hash
+        // back to the old database, where Spring needs that prefix.
         let text = parts
             .get("hash")
             .filter(|_| self.mapping.is_view)
@@ -303,7 +304,7 @@ impl AccountDraft {
                 if has_parts && !self.mapping.without_credentials && !self.mapping.is_view =>
             {
                 let what = "cannot be checked without knowing how it was made";
-                self.rest.doubts.push(AmbiguousField::new(
+                self.rest.ambiguous_fields.push(AmbiguousField::new(
                     &field,
                     what,
                     &format!("Add --hash {setting}"),

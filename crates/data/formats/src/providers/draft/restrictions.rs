@@ -62,7 +62,7 @@ impl AccountDraft {
 
     fn add_restriction_field(&mut self, field: &str, code: &str, is_end: bool, time: Option<String>) {
         let (field, code) = (field.to_owned(), code.to_owned());
-        self.signs.push(RestrictionField {
+        self.restriction_fields.push(RestrictionField {
             field,
             code,
             is_end,
@@ -77,11 +77,11 @@ impl AccountDraft {
 
     /// Turns the restriction fields collected so far into restrictions.
     pub(super) fn finish_restrictions(&mut self) {
-        let signs = std::mem::take(&mut self.signs);
-        for sign in &signs {
+        let restriction_fields = std::mem::take(&mut self.restriction_fields);
+        for sign in &restriction_fields {
             let end = match sign.is_end {
                 true => sign.time.clone(),
-                false => self.flag_end_time(sign, &signs),
+                false => self.flag_end_time(sign, &restriction_fields),
             };
             let is_over = end.as_deref().is_some_and(login_block::has_passed);
             if !is_over {
@@ -99,8 +99,8 @@ impl AccountDraft {
 
     /// The end time that `banned_until` gives a flag such as `banned`. Locks are excluded: many
     /// programs have a flag that an operator sets, and an unrelated lockout after failed logins.
-    fn flag_end_time(&mut self, flag: &RestrictionField, signs: &[RestrictionField]) -> Option<String> {
-        let ends = signs
+    fn flag_end_time(&mut self, flag: &RestrictionField, restriction_fields: &[RestrictionField]) -> Option<String> {
+        let ends = restriction_fields
             .iter()
             .filter(|one| one.is_end && one.code == flag.code && one.code != "locked");
         let last = ends.max_by_key(|one| (one.time.is_none(), &one.time))?;
@@ -111,7 +111,7 @@ impl AccountDraft {
             None if login_block::has_passed(&end) && self.mapping.assigned_meaning(&last.field).is_none() => {
                 let what = format!("has passed, but `{}` still bars the login", flag.field);
                 let guess = LoginBlock::Until(flag.code.clone()).name();
-                self.rest.doubts.push(AmbiguousField::from_guess(
+                self.rest.ambiguous_fields.push(AmbiguousField::from_guess(
                     &last.field,
                     &what,
                     &guess,

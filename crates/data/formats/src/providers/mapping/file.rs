@@ -1,5 +1,5 @@
-//! Reads a mapping file, which a [`Census`](crate::providers::Census) has drafted and a person has
-//! confirmed.
+//! Reads a mapping file, which [`MappingStats`](crate::providers::MappingStats) has drafted and a
+//! person has confirmed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
