@@ -69,7 +69,7 @@ impl VersionCache {
         self.0[number as usize].load(Ordering::Relaxed)
     }
 
-    fn observe(&self, number: u64, version: u64) {
+    fn record_version(&self, number: u64, version: u64) {
         self.0[number as usize].fetch_max(version, Ordering::Relaxed);
     }
 }
@@ -159,7 +159,7 @@ impl<S: Session> Actor<S> {
             };
             let current = match self.session.update(change).await? {
                 Updated::To(version) => {
-                    world.versions.observe(number, version);
+                    world.versions.record_version(number, version);
                     return Ok(());
                 }
                 Updated::Conflict { current } => current,
@@ -175,7 +175,7 @@ impl<S: Session> Actor<S> {
                         .version
                 }
             };
-            world.versions.observe(number, current);
+            world.versions.record_version(number, current);
         }
         Err(Failure::new(
             Class::Contended,
@@ -200,7 +200,7 @@ impl<S: Session> Actor<S> {
             _ => self.session.get(&id).await?,
         };
         let version = verify_account(found, &id, self.world.plan.population.payload_bytes)?;
-        self.world.versions.observe(number, version);
+        self.world.versions.record_version(number, version);
         Ok(())
     }
 
@@ -209,7 +209,7 @@ impl<S: Session> Actor<S> {
         let number = self.world.keys.next(&mut self.random);
         let found = self.session.lookup(&population.email(number)).await?;
         let version = verify_account(found, &population.id(number), population.payload_bytes)?;
-        self.world.versions.observe(number, version);
+        self.world.versions.record_version(number, version);
         Ok(())
     }
 

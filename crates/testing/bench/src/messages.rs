@@ -88,7 +88,8 @@ pub fn search(parent: &str, prefix: &str) -> v1::SearchAccountsRequest {
     }
 }
 
-/// Converts the response to an update. An etag mismatch is a conflict, not a failure.
+/// Converts an UpdateAccount response to the benchmark's result. An etag mismatch is a conflict,
+/// not a failure.
 pub fn updated(response: Result<v1::UpdateAccountResponse, ClientError>) -> Result<Updated, Failure> {
     match response {
         Ok(response) => Ok(Updated::To(response.revision)),
@@ -102,7 +103,7 @@ pub fn updated(response: Result<v1::UpdateAccountResponse, ClientError>) -> Resu
     }
 }
 
-/// Converts the response to a read. `None` if the account does not exist.
+/// Converts the response of a read to the benchmark's result. `None` if the account does not exist.
 pub fn found(response: Result<Option<v1::Account>, ClientError>) -> Result<Option<Found>, Failure> {
     let account = match response {
         Ok(account) => account,

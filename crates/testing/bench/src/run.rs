@@ -108,7 +108,8 @@ pub async fn prepare_logins<S: Store>(
     prepare_in_batches(Preparation::Logins, store, options, numbers, watch).await
 }
 
-/// Gives each of these accounts, which have logged in before, a session that outlasts all runs.
+/// Gives each account with these numbers a session that outlasts all runs. The accounts must have
+/// logged in before.
 pub async fn prepare_sessions<S: Store>(
     store: &S,
     options: &Options,

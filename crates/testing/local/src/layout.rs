@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 /// The default number of nodes that bootstrap a cluster.
-pub const FOUNDERS: u64 = 3;
+pub const INITIAL_MEMBERS_DEFAULT: u64 = 3;
 
 /// The base port that gives the nodes their default ports.
 pub const BASE_PORT_DEFAULT: u16 = 7100;
@@ -60,7 +60,7 @@ impl Layout {
             host: Ipv4Addr::LOCALHOST,
             base_port,
             cluster_id: cluster_id.to_owned(),
-            founders: FOUNDERS,
+            founders: INITIAL_MEMBERS_DEFAULT,
         }
     }
 
@@ -121,7 +121,7 @@ metrics = "{metrics}"
 
 /// A port that three nodes would use with this base port, but that is taken by another program.
 pub fn taken_port(base: u16) -> Option<u16> {
-    (1..=FOUNDERS)
+    (1..=INITIAL_MEMBERS_DEFAULT)
         .flat_map(|node| Endpoint::ALL.map(|endpoint| endpoint.port(base, node)))
         .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err())
 }

@@ -108,7 +108,8 @@ impl Sessions {
         };
         let id = request.name.rsplit('/').next().map(str::to_owned);
         let etag = client.complete_login(request, options).await?.session_etag;
-        // An etag that is not a number gives version 0, so later slides of the session fail.
+        // An etag that is not a number gives version 0, so later attempts to extend the session
+        // fail.
         let version = etag.parse().unwrap_or_default();
         Ok(id.map(|account| LoggedIn { account, version }))
     }
@@ -157,8 +158,8 @@ impl Sessions {
         }
     }
 
-    /// Whether the cluster can slide these sessions. Release 0.6.0 cannot, and lacks GetCollection
-    /// too.
+    /// Whether the cluster supports SlideSession (sliding expiry) for these sessions. Release 0.6.0
+    /// does not, and lacks GetCollection too.
     pub(super) async fn can_slide(
         self,
         client: &Client,
