@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{
-    AtOnce, Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View, Written,
+    NonBlockingRead, Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View, Written,
 };
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
@@ -250,7 +250,8 @@ struct FailStopView {
 }
 
 impl FailStopView {
-    /// `absent` is what the read returns for rows that do not exist.
+    /// Reports a failed read as fatal. `absent` is the result for a missing row; only a
+    /// planted bug uses it.
     fn report_error<T>(
         &self,
         read: Result<T, EngineError>,
@@ -269,8 +270,8 @@ impl View for FailStopView {
         self.report_error(self.view.get(family, key), || None)
     }
 
-    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
-        self.report_error(self.view.get_at_once(family, key), || AtOnce::Known(None))
+    fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
+        self.report_error(self.view.get_non_blocking(family, key), || NonBlockingRead::Known(None))
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {

@@ -67,7 +67,7 @@ pub use error::{
 pub use fail_stop::FailStop;
 pub use fatal::FatalSink;
 pub use group::peer_service::PeerService;
-pub use group::{Group, LogKept, NotRehearsed, PeerServer};
+pub use group::{Group, LogPurgeBlocker, NotRehearsed, PeerServer};
 pub use log::writer::LogWriter;
 pub use metric_definitions::describe_metrics;
 pub use restore::amend::Amending;

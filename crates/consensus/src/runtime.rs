@@ -34,7 +34,7 @@ use crate::fatal::FatalSink;
 /// The generated server around a service on the peer port.
 #[cfg(not(madsim))]
 pub(crate) type PeerServerOf<S> = PeerServiceServer<S>;
-/// The simulator's server also names its interceptor.
+/// The generated peer server in simulations, where its type has an interceptor parameter too.
 #[cfg(madsim)]
 pub(crate) type PeerServerOf<S> = PeerServiceServer<S, tonic::codegen::IdentityInterceptor>;
 
@@ -110,7 +110,7 @@ impl<T> SharedQueue<T> {
     /// Like [`take`](Self::take), but lets other tasks run after the first item has arrived, so
     /// that they can add more. The queue stays locked until then, because another consumer would
     /// take the new items.
-    pub(crate) async fn take_after_others(&self) -> Option<Vec<T>> {
+    pub(crate) async fn take_after_yield(&self) -> Option<Vec<T>> {
         let mut queue = self.0.lock().await;
         let first = queue.recv().await?;
         yield_to_others().await;
@@ -528,7 +528,7 @@ mod tests {
         // A waiting consumer gets all items that arrive next, and other consumers get none of them.
         let second = tokio::spawn({
             let shared = shared.clone();
-            async move { shared.take_after_others().await }
+            async move { shared.take_after_yield().await }
         });
         tokio::task::yield_now().await;
         put(3);

@@ -49,7 +49,7 @@ pub struct LogPosition {
 }
 
 impl GroupStatus {
-    /// Whether a membership change is half done: two sets of voters are in force.
+    /// Whether a membership change is in joint consensus: two sets of voters are in force.
     pub fn membership_changing(&self) -> bool {
         self.voter_sets.len() > 1
     }
@@ -182,8 +182,8 @@ pub struct GroupStatus {
     pub membership_id: String,
     /// Whether the membership is known to be committed, so that no new leader can undo it.
     pub membership_committed: bool,
-    /// The sets of voters. A majority of each must agree. There is one set, or two while a
-    /// membership change is half done.
+    /// The sets of voters. A majority of each must agree. There is one set, or two during joint
+    /// consensus.
     pub voter_sets: Vec<Vec<NodeId>>,
     /// Duration of the running sync so far, milliseconds.
     pub sync_age_ms: Option<u64>,

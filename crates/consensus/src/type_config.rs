@@ -99,7 +99,7 @@ impl LogEntry {
     }
 }
 
-/// The same as its `Display`, which leaves out the command.
+/// Prints the entry as `Display` does, which leaves out the command.
 impl fmt::Debug for LogEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

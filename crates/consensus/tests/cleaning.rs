@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use holdfast_consensus::{Group, LogKept};
+use holdfast_consensus::{Group, LogPurgeBlocker};
 use holdfast_storage::rewriting::Pass;
 use tokio::time::Instant;
 
 use crate::support::{Cluster, soon};
 
 /// Asks for the purge until the answer is the expected one.
-async fn purge_until(group: &Group, index: u64, expected: Result<(), LogKept>) {
+async fn purge_until(group: &Group, index: u64, expected: Result<(), LogPurgeBlocker>) {
     let until = soon();
     group.wait_applied(index, until).await.unwrap();
     loop {
@@ -69,9 +69,9 @@ async fn the_log_is_still_kept_for_an_absent_member_and_for_the_archive() {
     let index = cluster.write("ada", "erased").await;
 
     let group = cluster.group(leader).clone();
-    purge_until(&group, index, Err(LogKept::ForArchive)).await;
+    purge_until(&group, index, Err(LogPurgeBlocker::ForArchive)).await;
     group.applied_log().set_archived(index);
-    purge_until(&group, index, Err(LogKept::ForMember(absent))).await;
+    purge_until(&group, index, Err(LogPurgeBlocker::ForMember(absent))).await;
     assert_eq!(group.status().purged, None);
     cluster.start(absent).await;
     purge_until(&group, index, Ok(())).await;

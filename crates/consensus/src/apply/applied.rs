@@ -16,8 +16,8 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 use crate::apply::catch_up::WaitGuard;
-use crate::apply::doubts::Doubts;
-use crate::apply::hot_rows::{HotRows, HotView};
+use crate::apply::doubts::StateConfirmation;
+use crate::apply::hot_rows::{HotRows, RowCacheView};
 use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::apply::suspicion::Suspicion;
 use crate::disk::codec::{self};
@@ -38,15 +38,15 @@ pub(crate) struct Applied {
     hot: Arc<HotRows>,
     /// The digests that the state had after recent entries.
     pub(super) digests: Mutex<RecentDigests>,
-    /// The state digests from the last dry run of unapplied entries. They are shared with other
-    /// members, because of two members whose states differ, one may have entries that the other
-    /// lacks.
+    /// The state digests from the last dry run of unapplied entries. They are sent to other members
+    /// too: two members can compare states only at the same log index, and one of them may lack the
+    /// entries to reach it.
     rehearsed: Mutex<Vec<StateDigest>>,
     events: Mutex<ChangeCount>,
     log_count: Mutex<LogCount>,
     /// The last log entry whose writes are flushed to table files.
     flushed: Mutex<Option<LogId>>,
-    pub(crate) doubts: Doubts,
+    pub(crate) doubts: StateConfirmation,
     pub(crate) suspicion: Suspicion,
     pub(crate) incoming: Incoming,
 }
@@ -62,11 +62,11 @@ struct IndexedView {
 /// The view of the state that readers share.
 #[derive(Default)]
 struct SharedView {
-    /// The current view, until something else is applied. Readers share it, because opening a view
+    /// The current view, until the next batch is applied. Readers share it, because opening a view
     /// of the engine costs more than most reads.
     last: Option<IndexedView>,
-    /// True while a snapshot is being installed. Until it is complete, readers get the state before
-    /// it.
+    /// True while a snapshot is being installed. Until it is complete, readers get the state from
+    /// before the installation.
     frozen: bool,
     /// Incremented by each write that becomes visible. A new view records this number, so that
     /// [`HotRows`] can tell which cached rows are valid for the view.
@@ -97,7 +97,7 @@ impl Applied {
             log_count: Mutex::default(),
             // The engine flushes the writes that it recovers at startup.
             flushed: Mutex::new(stored.last),
-            doubts: Doubts::starting_at(last),
+            doubts: StateConfirmation::starting_at(last),
         };
         applied.publish(&stored.state, stored.last);
         if let Some(last) = last
@@ -138,8 +138,8 @@ impl Applied {
         if let Some(picture) = &self.read_view().last {
             return picture.clone();
         }
-        // Locked while the view is taken. So the view is at least as new as the write that removed
-        // the previous one, and no install can begin in between.
+        // The lock is held while the view is opened. So the view is at least as new as the write
+        // that removed the previous one, and no install can begin in between.
         let mut shared = self.lock_view();
         let generation = shared.generation;
         let picture = shared.last.get_or_insert_with(|| self.take_view(generation));
@@ -176,7 +176,7 @@ impl Applied {
     }
 
     fn take_view(&self, generation: u64) -> IndexedView {
-        let view = HotView {
+        let view = RowCacheView {
             view: self.engine.view(),
             hot: self.hot.clone(),
             generation,
@@ -252,13 +252,13 @@ impl Applied {
     }
 
     /// Keeps the digests from a dry run of committed entries that are not applied yet.
-    pub(crate) fn note_rehearsed(&self, digests: Vec<StateDigest>) {
+    pub(crate) fn store_dry_run_digests(&self, digests: Vec<StateDigest>) {
         *self.rehearsed.lock() = digests;
     }
 
     /// Whether another member has confirmed the state, and no voter disputes it.
     pub(crate) fn is_trusted(&self) -> bool {
-        self.doubts.are_settled() && !self.suspicion.is_raised()
+        self.doubts.is_current_state_confirmed() && !self.suspicion.is_raised()
     }
 
     /// The number of changes in the log. Applying an entry waits until the guard is dropped.

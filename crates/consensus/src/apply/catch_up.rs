@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 tokio::task_local! {
-    /// The read that the current task works for.
+    /// The catch-up timer of the read that the current task serves.
     static CURRENT_READ: CatchUp;
 }
 
-/// Since when a read has been waiting for this node to apply the log.
+/// A timer: since when a read has been waiting for this node to apply the log.
 #[derive(Debug, Clone, Default)]
 pub struct CatchUp(Arc<Mutex<Option<Instant>>>);
 
@@ -22,7 +22,8 @@ impl CatchUp {
         CURRENT_READ.scope(self.clone(), read)
     }
 
-    /// Returns once the observed read has waited for `patience`. Otherwise it never returns.
+    /// Completes once the read passed to [`Self::observe`] has waited `patience` for this node to
+    /// apply the log. Otherwise it stays pending.
     pub async fn takes(&self, patience: Duration) {
         loop {
             let waited = self.0.lock().map_or(Duration::ZERO, |since| since.elapsed());

@@ -17,34 +17,35 @@ use crate::apply::catch_up::WaitGuard;
 /// The log positions up to which the state is unverified, and up to which another member has
 /// confirmed it. Each is a log index plus one, or 0 for none.
 #[derive(Debug, Default, Clone, Copy)]
-struct DoubtIndexes {
+struct ConfirmationIndexes {
     doubted: u64,
     confirmed: u64,
 }
 
 /// Tracks whether this replica's state still needs confirmation by another member.
 #[derive(Debug, Default)]
-pub(crate) struct Doubts {
+pub(crate) struct StateConfirmation {
     /// The index after the last entry that was applied at startup, or 0 for none.
     start: u64,
-    marks: watch::Sender<DoubtIndexes>,
+    marks: watch::Sender<ConfirmationIndexes>,
     /// Notified when there is a reason to compare this replica with the others.
     pub(crate) compare: Notify,
 }
 
-impl Doubts {
-    /// Creates the tracker at startup, without doubts. `last` is the last applied entry.
+impl StateConfirmation {
+    /// Creates the tracker at startup, with nothing awaiting confirmation. `last` is the last
+    /// applied entry.
     pub(crate) fn starting_at(last: Option<u64>) -> Self {
-        Doubts {
+        StateConfirmation {
             start: last.map_or(0, |index| index + 1),
-            ..Doubts::default()
+            ..StateConfirmation::default()
         }
     }
 
     /// Whether another member has confirmed the state that this process started with. This differs
-    /// from [`Self::are_settled`] only at feature level 1. At that level a start raises no doubt,
-    /// because members on release 0.1.0 cannot confirm a state. Reads are served, but log archiving
-    /// must still wait.
+    /// from [`Self::is_current_state_confirmed`] only at feature level 1. At that level a start
+    /// needs no confirmation, because members on release 0.1.0 cannot confirm a state. Reads are
+    /// served, but log archiving must still wait.
     pub(crate) fn is_start_confirmed(&self) -> bool {
         self.marks.borrow().confirmed >= self.start
     }
@@ -65,7 +66,7 @@ impl Doubts {
         });
     }
 
-    pub(crate) fn are_settled(&self) -> bool {
+    pub(crate) fn is_current_state_confirmed(&self) -> bool {
         let marks = *self.marks.borrow();
         marks.confirmed >= marks.doubted
     }
@@ -73,7 +74,7 @@ impl Doubts {
     /// Waits until another member has confirmed the current state. Later calls of `raise` do not
     /// prolong the wait.
     pub(crate) async fn settled(&self) {
-        let DoubtIndexes { doubted, confirmed } = *self.marks.borrow();
+        let ConfirmationIndexes { doubted, confirmed } = *self.marks.borrow();
         if confirmed < doubted {
             let _waiting = WaitGuard::begin();
             let mut marks = self.marks.subscribe();
@@ -91,26 +92,26 @@ mod tests {
 
     #[test]
     fn only_a_state_that_includes_the_doubted_entry_ends_the_doubt() {
-        let doubts = Doubts::default();
-        assert!(doubts.are_settled());
+        let doubts = StateConfirmation::default();
+        assert!(doubts.is_current_state_confirmed());
         doubts.raise(7);
         let mut reader = doubts.settled().boxed();
         doubts.confirm(6);
-        assert!(!doubts.are_settled() && (&mut reader).now_or_never().is_none());
+        assert!(!doubts.is_current_state_confirmed() && (&mut reader).now_or_never().is_none());
         doubts.raise(9);
         doubts.confirm(7);
         assert!(reader.now_or_never().is_some(), "it began before entry 9");
-        assert!(!doubts.are_settled());
+        assert!(!doubts.is_current_state_confirmed());
         doubts.confirm(10);
-        assert!(doubts.are_settled());
+        assert!(doubts.is_current_state_confirmed());
     }
 
     #[test]
     fn a_start_without_a_doubt_is_still_unconfirmed() {
-        assert!(Doubts::starting_at(None).is_start_confirmed());
-        let doubts = Doubts::starting_at(Some(7));
+        assert!(StateConfirmation::starting_at(None).is_start_confirmed());
+        let doubts = StateConfirmation::starting_at(Some(7));
         doubts.confirm(6);
-        assert!(doubts.are_settled() && !doubts.is_start_confirmed());
+        assert!(doubts.is_current_state_confirmed() && !doubts.is_start_confirmed());
         doubts.confirm(7);
         assert!(doubts.is_start_confirmed());
     }

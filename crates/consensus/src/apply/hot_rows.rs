@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::sizes::HOT_ROW_MARKS;
 use holdfast_markers::{planted, reached, unlucky};
-use holdfast_storage::engine::{AtOnce, Batch, Direction, EngineError, Footprint, Op, Row, View};
+use holdfast_storage::engine::{NonBlockingRead, Batch, Direction, EngineError, Footprint, Op, Row, View};
 use holdfast_storage::schema::claim;
 use holdfast_types::{Family, RowKind};
 use parking_lot::Mutex;
@@ -47,7 +47,7 @@ fn is_cached(family: Family) -> bool {
 
 /// Whether a row is cached as soon as it is written. Session rows are, because session checks
 /// follow soon. Other small items match too, but the cache soon evicts rows that are never read.
-fn is_read_soon(family: Family, key: &[u8], value: &[u8]) -> bool {
+fn is_cached_on_write(family: Family, key: &[u8], value: &[u8]) -> bool {
     let is_kind = |kind: RowKind| kind.family() == family && kind.has_key(key);
     let is_of_item = is_kind(RowKind::Item) || is_kind(RowKind::Inventory);
     value.len() <= SESSION_BYTES_MAX
@@ -73,8 +73,9 @@ fn hash(family: Family, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, family as u64)
 }
 
-/// The index of a key's mark (its last written generation) in the table of marks.
-fn mark_index(family: Family, key: &[u8]) -> u32 {
+/// The slot for a key in the table that records the write generation in which each key last
+/// changed.
+fn generation_slot(family: Family, key: &[u8]) -> u32 {
     (hash(family, key) % HOT_ROW_MARKS as u64) as u32
 }
 
@@ -100,7 +101,7 @@ impl Hasher for IdentityHasher {
 struct HotRow {
     generation: u64,
     value: Option<Bytes>,
-    /// See [`View::attach`].
+    /// Derived data that a reader has cached with this row. See [`View::attach`].
     attached: Option<Bytes>,
 }
 
@@ -131,7 +132,7 @@ pub(crate) struct HotRows {
     /// Held while a key's write generation is recorded, and from checking that generation until the
     /// row is inserted into the cache.
     locks: [Mutex<()>; LOCK_STRIPES],
-    /// For each family, a generation in which all its keys count as written.
+    /// For each family, the write generation in which all its rows were last invalidated at once.
     floors: [AtomicU64; Family::ALL.len()],
 }
 
@@ -155,9 +156,10 @@ impl HotRows {
         }
     }
 
-    /// A key's mark (its last written generation), and the lock that guards it.
+    /// The counter with the generation in which a key was last written, and the lock that guards
+    /// it.
     fn mark(&self, family: Family, key: &[u8]) -> (&AtomicU64, &Mutex<()>) {
-        let at = mark_index(family, key) as usize;
+        let at = generation_slot(family, key) as usize;
         (&self.marks[at], &self.locks[at % LOCK_STRIPES])
     }
 
@@ -168,12 +170,12 @@ impl HotRows {
 
     /// An upper bound on the generation in which the row was last written.
     fn last_written(&self, family: Family, key: &[u8]) -> u64 {
-        self.last_marked(family, mark_index(family, key))
+        self.last_written_in_slot(family, generation_slot(family, key))
     }
 
     /// An upper bound on the generation in which any row whose key hashes to the slot `mark` was
     /// last written.
-    fn last_marked(&self, family: Family, mark: u32) -> u64 {
+    fn last_written_in_slot(&self, family: Family, mark: u32) -> u64 {
         let mark = self.marks[mark as usize].load(Ordering::Acquire);
         mark.max(self.floor(family).load(Ordering::Acquire))
     }
@@ -194,16 +196,17 @@ impl HotRows {
         let (mark, lock) = self.mark(family, key);
         let _lock = lock.lock();
         mark.store(generation, Ordering::Release);
-        // The planted bug excludes `Meta`: every call reads it, so stale rows there would be too
-        // easy to detect.
+        // The planted bug (a fault that the simulator must find) excludes `Meta`: every call reads
+        // it, so stale rows there would be too easy to detect.
         if !is_cached(family) || (planted!("hot-row-outlives-its-write") && family != Family::Meta) {
             return;
         }
         let Some(value) = value else {
             return drop(self.rows.remove(&Key(family, key)));
         };
-        // Caching other rows on write would only evict rows that are being read.
-        if is_read_soon(family, key, value) || self.rows.contains_key(&Key(family, key)) {
+        // Cache a written row only if it is cached already or will be read soon. Any other row
+        // would only evict rows that are being read.
+        if is_cached_on_write(family, key, value) || self.rows.contains_key(&Key(family, key)) {
             // Copy the value, because a slice would keep the whole log entry in memory.
             let hot = HotRow::new(generation, Some(Bytes::copy_from_slice(value)));
             self.rows.insert(Key(family, key.into()), hot);
@@ -223,18 +226,18 @@ impl HotRows {
 }
 
 /// A view of the engine that reads recently used rows from memory instead.
-pub(crate) struct HotView {
+pub(crate) struct RowCacheView {
     pub(crate) view: Box<dyn View>,
     pub(crate) hot: Arc<HotRows>,
     /// The generation of the newest batch that the view certainly includes.
     pub(crate) generation: u64,
 }
 
-impl HotView {
+impl RowCacheView {
     /// The row, if it is in memory and valid for this view.
     fn cached_row(&self, family: Family, key: &[u8]) -> Option<HotRow> {
         let hot = is_cached(family).then(|| self.hot.rows.get(&Key(family, key)))??;
-        // Simulated stores are so small that no row would ever be evicted.
+        // Simulations inject cache misses, because their stores are too small to evict a row.
         if hot.generation > self.generation || unlucky!("hot.row-was-pushed-out") {
             return None;
         }
@@ -258,7 +261,7 @@ impl HotView {
 }
 
 #[async_trait]
-impl View for HotView {
+impl View for RowCacheView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if let Some(hot) = self.cached_row(family, key) {
             return Ok(hot.value);
@@ -268,20 +271,20 @@ impl View for HotView {
         Ok(value)
     }
 
-    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+    fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         if let Some(hot) = self.cached_row(family, key) {
-            return Ok(AtOnce::Known(hot.value));
+            return Ok(NonBlockingRead::Known(hot.value));
         }
-        let found = self.view.get_at_once(family, key)?;
-        if let AtOnce::Known(value) = &found {
+        let found = self.view.get_non_blocking(family, key)?;
+        if let NonBlockingRead::Known(value) = &found {
             self.cache_row(family, key, value.as_ref());
         }
         Ok(found)
     }
 
-    fn get_if_cached(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+    fn get_if_cached(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         let kept = self.cached_row(family, key);
-        Ok(kept.map_or(AtOnce::NeedsFile, |hot| AtOnce::Known(hot.value)))
+        Ok(kept.map_or(NonBlockingRead::NeedsFile, |hot| NonBlockingRead::Known(hot.value)))
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
@@ -303,15 +306,16 @@ impl View for HotView {
         Some(Footprint {
             generation: self.generation,
             marks: rows
-                .map(|(family, key)| (family, mark_index(family, key)))
+                .map(|(family, key)| (family, generation_slot(family, key)))
                 .collect(),
         })
     }
 
     fn is_unchanged(&self, rows: &Footprint) -> bool {
-        // The footprint may come from a view that is older or newer than this one.
+        // The rows may have been read from an older or a newer view, so compare with the earlier of
+        // the two generations.
         let (both, mut marks) = (rows.generation.min(self.generation), rows.marks.iter());
-        marks.all(|(family, mark)| self.hot.last_marked(*family, *mark) <= both)
+        marks.all(|(family, mark)| self.hot.last_written_in_slot(*family, *mark) <= both)
     }
 
     fn attached(&self, family: Family, key: &[u8]) -> Option<Bytes> {
@@ -324,7 +328,7 @@ impl View for HotView {
         let hot = self.hot.rows.peek(&Key(family, key));
         if let Some(hot) = hot.filter(|hot| hot.generation <= self.generation) {
             let attached = Some(made);
-            // The row may just have been evicted.
+            // A failure is ignored: the row may just have been evicted.
             drop(
                 self.hot
                     .rows
@@ -379,8 +383,8 @@ mod tests {
             }
         }
 
-        fn view(&self) -> HotView {
-            HotView {
+        fn view(&self) -> RowCacheView {
+            RowCacheView {
                 view: self.engine.view(),
                 hot: self.hot.clone(),
                 generation: self.generation,
@@ -401,7 +405,7 @@ mod tests {
         }
     }
 
-    fn read(view: &HotView) -> Bytes {
+    fn read(view: &RowCacheView) -> Bytes {
         view.get(Family::Account, b"k").unwrap().unwrap()
     }
 
@@ -480,7 +484,7 @@ mod tests {
     #[test]
     fn a_footprint_holds_only_in_views_with_the_same_rows() {
         let mut store = Store::new();
-        let footprint = |view: &HotView| {
+        let footprint = |view: &RowCacheView| {
             view.footprint(&mut [(Family::Account, &b"k"[..])].into_iter())
                 .unwrap()
         };
@@ -500,7 +504,7 @@ mod tests {
     #[test]
     fn views_with_one_version_of_a_row_have_one_value() {
         let mut store = Store::new();
-        let version = |view: &HotView| view.version(Family::Account, b"k");
+        let version = |view: &RowCacheView| view.version(Family::Account, b"k");
         store.write("1");
         let first = store.view();
         let before = version(&first);
@@ -518,7 +522,7 @@ mod tests {
     #[test]
     fn an_attachment_belongs_to_one_value_of_its_row() {
         let mut store = Store::new();
-        let attached = |view: &HotView| view.attached(Family::Account, b"k");
+        let attached = |view: &RowCacheView| view.attached(Family::Account, b"k");
         store.write("1");
         let first = store.view();
         assert_eq!(read(&first), "1");

@@ -35,21 +35,21 @@ use holdfast_markers::{crash_point, planted, reached};
 use holdfast_metrics::handle;
 use holdfast_storage::command;
 use holdfast_storage::engine::{Batch, Engine, EngineError, View};
-use holdfast_storage::overlay::{InOrder, Staged};
+use holdfast_storage::overlay::{WriteOnlyOverlay, Staged};
 use holdfast_types::{Family, Millis, ShardId};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 
 use crate::apply::applied::{Applied, StoredState};
 use crate::apply::recent_digests::RecentDigests;
-use crate::disk::codec::{self, InstallingTables, LegacyInstallMarker};
+use crate::disk::codec::{self, SnapshotInstallMarker, LegacyInstallMarker};
 use crate::disk::keys;
 use crate::fatal::FatalSink;
 use crate::log::store::LogStore;
 use crate::log::writer::wait_for_stall_end;
 use crate::metric_definitions::{APPLY_SECONDS, RAFT_SNAPSHOTS_INSTALLED_TOTAL};
 use crate::snapshot::staging::Stager;
-use crate::snapshot::{RowWalk, SnapshotBuilder, SnapshotData, install};
+use crate::snapshot::{ChunkedRowScan, SnapshotBuilder, SnapshotData, install};
 use crate::trace;
 use crate::type_config::{
     ApplyReply, LogEntry, LogId, Membership, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
@@ -93,8 +93,8 @@ impl EntryContent {
         }
     }
 
-    /// Whether applying the entry may read rows. A sequenced command reads some only if it has
-    /// changes to check.
+    /// Whether applying the entry may read rows. A command that the leader has already evaluated (a
+    /// sequenced one) reads rows only if it has changes to check.
     fn reads_rows(&self) -> bool {
         match self {
             EntryContent::Blank | EntryContent::Membership(_) => false,
@@ -129,10 +129,11 @@ struct BatchResult {
     /// reason is nearly always that its leader lost an entry. It may also be that this replica
     /// differs from the leader's.
     other_state: bool,
-    /// The index of the last sequenced command from another node that had no effect.
+    /// The index of the last entry from another node that was skipped, because that node had
+    /// evaluated it on a different state.
     skipped: Option<u64>,
-    /// The index of the last sequenced command from another node that took effect. This proves that
-    /// the two nodes had the same state.
+    /// The index of the last command that another node evaluated and that took effect here. This
+    /// proves that the two nodes had the same state.
     shared: Option<u64>,
 }
 
@@ -148,8 +149,8 @@ pub(crate) struct StateMachine {
     fatal: FatalSink,
     shared: Arc<Applied>,
     stored: StoredState,
-    /// The last log index at startup. This node may have proposed the entries up to it, so they do
-    /// not confirm its state.
+    /// The last log index at startup. This node may have proposed the entries up to it, so applying
+    /// them does not prove that another member has the same state.
     tail: Option<u64>,
 }
 
@@ -280,7 +281,7 @@ impl StateMachine {
             .map(|(entry, responder)| Ok((entry.log_id, EntryContent::decode_entry(entry)?, responder)))
             .collect::<io::Result<Vec<_>>>()?;
         if !entries.iter().any(|(_, content, _)| content.reads_rows()) {
-            let mut rows = InOrder::default();
+            let mut rows = WriteOnlyOverlay::default();
             let executed = self.execute_on(&mut rows, entries, batch)?;
             rows.drain(batch);
             return Ok(executed);
@@ -296,8 +297,7 @@ impl StateMachine {
         Ok(executed)
     }
 
-    /// Executes decoded entries on these tables. Rows that do not belong to the machine go into
-    /// `batch`.
+    /// Executes decoded entries on these tables. Rows that consensus itself keeps go into `batch`.
     fn execute_on(
         &mut self,
         tables: &mut impl Tables<Error = EngineError>,
@@ -381,7 +381,7 @@ impl StateMachine {
     /// passes a snapshot without a network.
     async fn stage_rows(&self, view: Box<dyn View>) -> Result<u64, EngineError> {
         let mut stager = Stager::resume(self.engine.clone(), "a view").await?;
-        let mut walk = RowWalk::new(view, self.shard);
+        let mut walk = ChunkedRowScan::new(view, self.shard);
         while let Some((family, rows)) = walk.next_chunk()? {
             stager.add(family, rows).await?;
         }
@@ -397,7 +397,7 @@ impl StateMachine {
             membership: meta.last_membership.clone(),
         };
         let (mark, progress) = (
-            InstallingTables { snapshot, tables },
+            SnapshotInstallMarker { snapshot, tables },
             &self.shared.incoming.progress,
         );
         let marked = install::write_install_marker(&*self.engine, self.shard, &mark, progress).await;

@@ -15,7 +15,8 @@ const DIGESTS_MAX: usize = 4_096;
 const NEWEST_SAMPLES: u64 = 16;
 /// The index distance between the earlier entries whose digests are sent.
 const SAMPLE_STRIDE: u64 = 64;
-/// Number of earlier entries whose digests are sent. At peak load they span a fraction of a second.
+/// Number of older digests, one per `SAMPLE_STRIDE` entries, that are sent to other members. At
+/// peak load they span a fraction of a second.
 const OLDER_SAMPLES: u64 = 32;
 
 /// The digest of everything that was applied up to a log entry.

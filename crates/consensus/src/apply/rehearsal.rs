@@ -20,11 +20,12 @@ use crate::apply::applied::StoredState;
 use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::type_config::{LogEntry, Payload};
 
-/// Maximum size of the written rows that are kept, bytes. Only the guards of an unfinished upgrade
-/// from release 0.1.0 read them. Other entries can be rehearsed in any number.
+/// Maximum size of the written rows that a dry run keeps in memory, bytes. They are read only to
+/// check the guards of entries from an unfinished upgrade from release 0.1.0. So the limit does not
+/// restrict a dry run of other entries.
 const ROWS_BYTES_MAX: usize = 64 << 20;
 
-/// Why entries cannot be rehearsed.
+/// Why a dry run of log entries failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RehearsalError {
     #[error("the entries read more rows of each other than fit into memory")]
@@ -37,7 +38,7 @@ fn rehearsal_error(error: impl std::fmt::Display) -> RehearsalError {
     RehearsalError::Failed(error.to_string())
 }
 
-/// A state in memory that is ahead of the applied one.
+/// A dry run of unapplied log entries: an in-memory state that is ahead of the applied state.
 pub(crate) struct Rehearsal<'v> {
     rows: RehearsalRows<'v>,
     state: State,

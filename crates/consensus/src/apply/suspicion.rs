@@ -32,12 +32,13 @@ pub(crate) struct Suspicion {
     engine: Arc<dyn Engine>,
     shard: ShardId,
     disputes: Mutex<Disputes>,
-    /// Whether there are any disputes. It is atomic, because every request checks it.
+    /// Whether any state mismatch with another voter is unresolved. It is atomic, because every
+    /// request checks it.
     is_raised: AtomicBool,
 }
 
 impl Suspicion {
-    /// Reads the stored disputes.
+    /// Reads the stored state mismatches with other voters.
     pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
         let mut disputes = Disputes::new();
         let (from, to) = keys::dispute_range(shard);
@@ -71,14 +72,15 @@ impl Suspicion {
         self.disputes.lock().clone()
     }
 
-    /// Replaces the disputes in memory. Returns whether they have changed, and so must be stored.
+    /// Replaces the unresolved state mismatches in memory. Returns whether they have changed, and
+    /// so must be stored.
     pub(crate) fn replace(&self, disputes: Disputes) -> bool {
         let mut known = self.disputes.lock();
         self.is_raised.store(!disputes.is_empty(), Ordering::Release);
         std::mem::replace(&mut *known, disputes) != *known
     }
 
-    /// Stores the disputes. They are durable when this returns.
+    /// Stores the unresolved state mismatches. They are durable when this returns.
     pub(crate) async fn store(&self) -> Result<(), EngineError> {
         wait_for_stall_end(&*self.engine).await;
         let mut batch = Batch::default();

@@ -81,7 +81,7 @@ pub(crate) struct OtherClusters {
 impl OtherClusters {
     pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Self, EngineError> {
         let stored = engine.view().get(Family::RaftMeta, &keys::earlier_bootstrap())?;
-        // `Directories::open` refuses a row of another length.
+        // Another length cannot occur here, because `Directories::open` refuses such a row.
         let earlier = stored.and_then(|stored| {
             Some(BootstrapId {
                 time: Millis(u64::from_be_bytes(*stored.first_chunk()?)),

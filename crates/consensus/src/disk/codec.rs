@@ -257,13 +257,13 @@ impl Stored for LegacyInstallMarker {
 
 /// The marker of a snapshot that is being installed. All its rows are in staged tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct InstallingTables {
+pub(crate) struct SnapshotInstallMarker {
     pub(crate) snapshot: LegacyInstallMarker,
     /// The number of tables.
     pub(crate) tables: u64,
 }
 
-impl Stored for InstallingTables {
+impl Stored for SnapshotInstallMarker {
     const DESCRIPTION: &'static str = LegacyInstallMarker::DESCRIPTION;
     type Record = (InstallingRecord, u64);
 
@@ -273,13 +273,13 @@ impl Stored for InstallingTables {
 
     fn from_record((snapshot, tables): Self::Record) -> Result<Self, String> {
         let snapshot = LegacyInstallMarker::from_record(snapshot)?;
-        Ok(InstallingTables { snapshot, tables })
+        Ok(SnapshotInstallMarker { snapshot, tables })
     }
 }
 
 /// The metadata stored with a staged table.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct TableNote {
+pub(crate) struct StagedTableMetadata {
     /// Names the snapshot or the backup that the rows come from.
     pub(crate) source: String,
     /// The number of rows in this table and those before it.
@@ -288,7 +288,7 @@ pub(crate) struct TableNote {
     pub(crate) last_key: Vec<u8>,
 }
 
-impl Stored for TableNote {
+impl Stored for StagedTableMetadata {
     const DESCRIPTION: &'static str = "the note of a staged table";
     type Record = Self;
 
@@ -347,9 +347,9 @@ impl Stored for Identity {
 
 /// The number of the last erasure for which this node has completed an erasure compaction.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Cleaned(pub(crate) u64);
+pub(crate) struct LastCompactedErasure(pub(crate) u64);
 
-impl Stored for Cleaned {
+impl Stored for LastCompactedErasure {
     const DESCRIPTION: &'static str = "the mark of the last erasure compaction";
     type Record = u64;
 
@@ -358,7 +358,7 @@ impl Stored for Cleaned {
     }
 
     fn from_record(record: u64) -> Result<Self, String> {
-        Ok(Cleaned(record))
+        Ok(LastCompactedErasure(record))
     }
 }
 
@@ -395,7 +395,7 @@ mod tests {
         assert_stored_form(Vote::new_committed(300, 2), &[1, 251, 44, 1, 2, 1]);
         assert_stored_form(Vote::new(1, 7), &[1, 1, 7, 0]);
         assert_stored_form(log_id(3, 1_000), &[1, 3, 251, 232, 3]);
-        assert_stored_form(Cleaned(300), &[1, 251, 44, 1]);
+        assert_stored_form(LastCompactedErasure(300), &[1, 251, 44, 1]);
         let members = [
             2, 2, 1, 2, 1, 2, 2, 1, 2, b'p', b'1', 1, b'c', 0, 0, 2, 2, b'p', b'2', 1, b'c', 0, 1, 8, 8, 8,
             8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8, 8,
@@ -410,12 +410,12 @@ mod tests {
             membership: StoredMembership::default(),
         };
         assert_stored_form(snapshot.clone(), &[1, 0, 0, 0, 0]);
-        assert_stored_form(InstallingTables { snapshot, tables: 9 }, &[1, 0, 0, 0, 0, 9]);
+        assert_stored_form(SnapshotInstallMarker { snapshot, tables: 9 }, &[1, 0, 0, 0, 0, 9]);
         assert!(
             decode::<LegacyInstallMarker>(&[1, 0, 0, 0, 0, 9]).is_err(),
             "earlier releases refuse it"
         );
-        let note = TableNote {
+        let note = StagedTableMetadata {
             source: "s".into(),
             rows: 5,
             last_key: vec![7, 8],

@@ -107,7 +107,8 @@ async fn create(
 pub struct Owner {
     /// The node and the directory's name. `None`: the directory has never been used.
     pub identity: Option<(NodeId, Directory)>,
-    /// Whether the directory has no vote, no log and no state, so its node has promised nothing.
+    /// Whether the directory has no vote, no log and no state, so its node has never voted or
+    /// acknowledged an entry.
     pub is_empty: bool,
 }
 
@@ -285,7 +286,7 @@ impl Directories {
         Ok(Ok(()))
     }
 
-    /// Stores the directories of the cluster's founders durably.
+    /// Stores the directories of the cluster's initial members durably.
     pub(crate) async fn store_founders(
         &self,
         founders: BTreeMap<NodeId, Directory>,

@@ -51,7 +51,7 @@ struct MemberLogs {
     held: BTreeMap<NodeId, u64>,
     /// The part of `held` that is stored.
     stored: BTreeMap<NodeId, u64>,
-    /// Whether a call is storing `held` now.
+    /// Whether a call is writing the members' log positions (`held`) to disk now.
     storing: bool,
 }
 
@@ -201,8 +201,8 @@ impl RollbackGuard {
     /// Stores the members' log positions that have changed, unless another call is already doing
     /// so.
     ///
-    /// Nothing is locked while it writes, because every message needs these facts and the engine
-    /// may block a write for seconds.
+    /// Nothing is locked while it writes, because every message needs these positions and the
+    /// engine may block a write for seconds.
     pub(crate) fn store(&self) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         let changed: Vec<(NodeId, u64)> = {
@@ -235,7 +235,7 @@ impl RollbackGuard {
 /// Finds out whether the receiver of a message lacks entries that it has acknowledged. If so,
 /// returns the index that its log should reach. The receiver's log reaches `last`, and its vote has
 /// the term `term`.
-pub(crate) fn lost_index(header: &wire::PeerHeader, last: Option<u64>, term: u64) -> Option<u64> {
+pub(crate) fn missing_acknowledged_index(header: &wire::PeerHeader, last: Option<u64>, term: u64) -> Option<u64> {
     let held = header
         .held
         .iter()
@@ -286,10 +286,10 @@ mod tests {
         let known = RollbackGuard::open(engine.clone(), SHARD).unwrap();
         known.matched(3, 2, 10);
         assert_eq!(known.index_held_by(2), None, "not committed");
-        assert_eq!(lost_index(&header(&known, 2), Some(9), 3), Some(10));
-        assert_eq!(lost_index(&header(&known, 2), Some(10), 3), None);
+        assert_eq!(missing_acknowledged_index(&header(&known, 2), Some(9), 3), Some(10));
+        assert_eq!(missing_acknowledged_index(&header(&known, 2), Some(10), 3), None);
         assert_eq!(
-            lost_index(&header(&known, 2), Some(4), 4),
+            missing_acknowledged_index(&header(&known, 2), Some(4), 4),
             None,
             "the leader of term 4 may have cut it off"
         );
@@ -303,8 +303,8 @@ mod tests {
 
         known.committed(3, 7);
         assert_eq!(known.index_held_by(2), Some(7));
-        assert_eq!(lost_index(&header(&known, 2), Some(6), 4), Some(7));
-        assert_eq!(lost_index(&header(&known, 2), None, 4), Some(7));
+        assert_eq!(missing_acknowledged_index(&header(&known, 2), Some(6), 4), Some(7));
+        assert_eq!(missing_acknowledged_index(&header(&known, 2), None, 4), Some(7));
 
         // Matched indexes do not carry over to the next term, and late answers from an old term are
         // ignored.
@@ -321,8 +321,8 @@ mod tests {
         let other: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
         let third = RollbackGuard::open(other, SHARD).unwrap();
         third.read_header(&header(&later, 3));
-        assert_eq!(lost_index(&header(&third, 2), Some(6), 9), Some(7));
-        assert_eq!(lost_index(&header(&third, 3), Some(0), 9), None);
+        assert_eq!(missing_acknowledged_index(&header(&third, 2), Some(6), 9), Some(7));
+        assert_eq!(missing_acknowledged_index(&header(&third, 3), Some(0), 9), None);
     }
 
     #[cfg(not(madsim))]

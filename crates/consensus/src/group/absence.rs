@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::config::ConsensusConfig;
 
-/// The log may grow to the size of the state divided by this.
+/// For a member that is down, the log may grow to the size of the state divided by this number.
 const LOG_SIZE_DIVISOR: u64 = 10;
 /// A member that makes no progress for this long gets a snapshot. The log has the rows of accounts
 /// that were purged since, so it must not be kept for weeks.
@@ -24,13 +24,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides whether the log is worth keeping for a member that is down.
 #[derive(Default)]
-pub(super) struct AbsenceRetention {
+pub(super) struct DownMemberLogRetention {
     looked: Option<(Instant, bool)>,
     /// The log index at which the slowest member is stuck, and since when.
     stuck: Option<(u64, Instant)>,
 }
 
-impl AbsenceRetention {
+impl DownMemberLogRetention {
     /// The index after which the log is kept. `needed`: the last log index of the member that is
     /// furthest behind, if this node leads.
     pub(super) fn retain_after(
@@ -66,7 +66,8 @@ fn is_log_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
         sizes.map(|(_, bytes)| bytes).sum()
     };
     let (state, log) = (size_of(&Family::STATE), size_of(&[Family::RaftLog]));
-    // The node refuses new accounts below a reserve that also grows with the state.
+    // The required free space grows with the state, as does the disk reserve below which the node
+    // refuses new accounts.
     let free_min = config.log_disk_free_bytes_min.max(state / (2 * LOG_SIZE_DIVISOR));
     let has_space = usage.disk_free_bytes.is_none_or(|free| free >= free_min);
     state > LARGE_STATE_BYTES && log < state / LOG_SIZE_DIVISOR && has_space
@@ -91,7 +92,7 @@ mod tests {
                 disk_free_bytes: Some(free_gib << 30),
                 ..Usage::default()
             };
-            AbsenceRetention::default().retain_after(needed, 50, &config, usage)
+            DownMemberLogRetention::default().retain_after(needed, 50, &config, usage)
         };
         assert_eq!(awaited(Some(50), [1_000, 99, 500]), Some(50));
         assert_eq!(
@@ -112,7 +113,7 @@ mod tests {
             families: vec![(Family::Account, 1 << 40)],
             ..Usage::default()
         };
-        let mut absence = AbsenceRetention::default();
+        let mut absence = DownMemberLogRetention::default();
         for (needed, awaited) in [(50, Some(50)), (60, Some(60)), (60, Some(60)), (60, None)] {
             assert_eq!(absence.retain_after(Some(needed), 50, &config, usage), awaited);
             tokio::time::sleep(ABSENCE_MAX / 2).await;

@@ -33,8 +33,7 @@ impl Group {
         })
     }
 
-    /// A node that called recently as a member of a cluster that has this ID, but that this node
-    /// does not belong to.
+    /// A node that recently contacted this one from a different cluster with the same cluster ID.
     pub fn called_by_member(&self) -> Option<NodeId> {
         self.inner
             .directories

@@ -13,13 +13,13 @@ use holdfast_types::{Family, NodeId, ShardId};
 use parking_lot::Mutex;
 
 use super::Group;
-use crate::disk::codec::{self, Cleaned};
+use crate::disk::codec::{self, LastCompactedErasure};
 use crate::disk::keys;
 use crate::error::StartError;
 
 /// Why the log is not purged yet. It is displayed as part of a message for operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum LogKept {
+pub enum LogPurgeBlocker {
     /// Nothing holds the log back, so it will be purged shortly.
     #[error("the log is being purged")]
     Purging,
@@ -47,7 +47,7 @@ struct PurgeRequest {
     /// The highest index up to which a purge was requested.
     wanted: u64,
     /// The index after which the log must be retained, and the reason.
-    kept: Option<(u64, LogKept)>,
+    kept: Option<(u64, LogPurgeBlocker)>,
     /// A purged index, and the ticket of the log writer's request after which that purge is
     /// written.
     queued: (u64, u64),
@@ -56,19 +56,19 @@ struct PurgeRequest {
 impl ErasureState {
     pub(super) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
         let stored = engine.view().get(Family::RaftMeta, &keys::cleaned(shard))?;
-        let stored = stored.map(|bytes| codec::decode::<Cleaned>(&bytes)).transpose();
+        let stored = stored.map(|bytes| codec::decode::<LastCompactedErasure>(&bytes)).transpose();
         let stored = stored.map_err(|error| StartError::Damaged(error.to_string()))?;
         Ok(ErasureState {
             engine,
             shard,
-            cleaned: stored.map_or(0, |Cleaned(number)| number).into(),
+            cleaned: stored.map_or(0, |LastCompactedErasure(number)| number).into(),
             purge: Mutex::default(),
         })
     }
 
     /// The index up to which a requested purge may run now, ignoring the usual retention. `kept`:
     /// the index after which the log must be retained, and why.
-    pub(super) fn purge_target(&self, kept: Option<(u64, LogKept)>) -> Option<u64> {
+    pub(super) fn purge_target(&self, kept: Option<(u64, LogPurgeBlocker)>) -> Option<u64> {
         let mut purge = self.purge.lock();
         purge.kept = kept;
         Some(purge.wanted).filter(|wanted| kept.is_none_or(|(after, _)| *wanted <= after))
@@ -79,7 +79,7 @@ impl Group {
     /// Requests a purge of the log up to `index`, ignoring the usual retention. `index` must be
     /// applied here. A snapshot is taken if one is needed. The call does not wait: retry until it
     /// returns `Ok`, which means that the entries are deleted in the engine.
-    pub fn purge_log_through(&self, index: u64) -> Result<(), LogKept> {
+    pub fn purge_log_through(&self, index: u64) -> Result<(), LogPurgeBlocker> {
         let inner = &self.inner;
         let mut purge = inner.cleaning.purge.lock();
         purge.wanted = purge.wanted.max(index);
@@ -90,10 +90,10 @@ impl Group {
         match (purge.queued, purge.kept) {
             ((purged, ticket), _) if purged >= index => match inner.writer.written() >= ticket {
                 true => Ok(()),
-                false => Err(LogKept::Purging),
+                false => Err(LogPurgeBlocker::Purging),
             },
             (_, Some((after, why))) if after < index => Err(why),
-            _ => Err(LogKept::Purging),
+            _ => Err(LogPurgeBlocker::Purging),
         }
     }
 
@@ -109,7 +109,7 @@ impl Group {
         let cleaning = &self.inner.cleaning;
         let mut batch = Batch::default();
         let key = keys::cleaned(cleaning.shard);
-        batch.put(Family::RaftMeta, key, codec::encode(&Cleaned(number)));
+        batch.put(Family::RaftMeta, key, codec::encode(&LastCompactedErasure(number)));
         cleaning.engine.write(batch)?;
         cleaning.engine.sync().await?;
         cleaning.cleaned.store(number, Ordering::SeqCst);

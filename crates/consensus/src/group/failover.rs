@@ -27,7 +27,7 @@ use crate::apply::Raft;
 use crate::log::store::LogStore;
 use crate::members::quorum::is_majority;
 use crate::network::convert;
-use crate::network::peers::{Peers, Purpose};
+use crate::network::peers::{Peers, ChannelKind};
 use crate::runtime::timeout;
 use crate::type_config::{StoredMembership, Vote};
 
@@ -141,14 +141,15 @@ impl Failover {
         let ttl = Duration::from_millis(self.peers.config.rpc_timeout_ms);
         let answer = async {
             let member = membership.get_node(&leader)?;
-            let mut client = self.peers.client(&member.peer, Purpose::Heartbeat).ok()?;
+            let mut client = self.peers.client(&member.peer, ChannelKind::Heartbeat).ok()?;
             let request = wire::SnapshotProgressRequest {
                 header: Some(self.peers.header(leader, member.directory, ttl)),
                 offer: None,
             };
             let answer = timeout(ttl, client.snapshot_progress(request)).await.ok()?;
             if answer.is_ok() {
-                // The leader is only slow, and more calls would make it slower.
+                // The connection was not refused, so the leader is only slow, and more calls would
+                // make it slower.
                 sleep(Duration::from_millis(self.peers.config.heartbeat_interval_ms) * 2).await;
             }
             answer.err()
@@ -171,7 +172,7 @@ impl Failover {
                     leader_is_gone: true,
                     ..convert::vote_request_to_wire(request, header)
                 };
-                let mut client = self.peers.client(&member.peer, Purpose::Common).ok()?;
+                let mut client = self.peers.client(&member.peer, ChannelKind::Common).ok()?;
                 let reply = timeout(ttl, client.pre_vote(request)).await.ok()?.ok()?;
                 reply.into_inner().granted.then_some(voter)
             }

@@ -16,8 +16,8 @@ use openraft::{ChangeMembers, Precondition, RaftMetrics};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::absence::AbsenceRetention;
-use super::erasure::{ErasureState, LogKept};
+use super::absence::DownMemberLogRetention;
+use super::erasure::{ErasureState, LogPurgeBlocker};
 use crate::apply::Raft;
 use crate::config::ConsensusConfig;
 use crate::fatal::FatalSink;
@@ -52,8 +52,8 @@ const SPACE_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// How often the rollback guard stores how much of the log each member holds.
 const POSITION_STORE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps [`Leadership`] up to date. A leader is `ready` once a barrier of its own term has been
-/// passed.
+/// Keeps [`Leadership`] up to date. A leader is `ready` once a read barrier has succeeded in its
+/// term.
 pub(crate) async fn watch_leadership(
     raft: Raft,
     barrier: Barrier,
@@ -177,7 +177,7 @@ pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
     loop {
         tokio::time::sleep(every).await;
         if barrier.staleness().is_none_or(|age| age >= every) {
-            // An error is ignored: without a leader the maximum age grows, which is correct.
+            // An error is ignored: without a leader the staleness bound grows, which is correct.
             drop(barrier.pass(Instant::now() + every.max(PROBE_TIMEOUT_MIN)).await);
         }
     }
@@ -205,12 +205,12 @@ pub(crate) struct Maintenance {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-/// The state that [`Maintenance::shorten_log`] keeps between two calls.
+/// The state that [`Maintenance::snapshot_and_purge_log`] keeps between two calls.
 #[derive(Default)]
 struct PurgeState {
     turns: SnapshotSchedule,
     room: DiskSpace,
-    absence: AbsenceRetention,
+    absence: DownMemberLogRetention,
     snapshot_asked_at: Option<u64>,
     purge_asked_at: Option<u64>,
 }
@@ -241,26 +241,26 @@ impl Maintenance {
                 return;
             }
             *self.peers.caught_up.lock() = caught_up(&metrics, quorum_timeout(&self.peers));
-            self.shorten_log(&metrics, &mut purges).await;
+            self.snapshot_and_purge_log(&metrics, &mut purges).await;
             applied.release_view();
             self.note_own_position(&metrics);
             self.note_quorum(&metrics);
             if stored_at.elapsed() >= POSITION_STORE_INTERVAL && self.fatal.reason().is_none() {
                 stored_at = Instant::now();
-                self.store_acknowledged();
+                self.store_member_log_positions();
                 applied.incoming.discard_outdated(applied.next_index());
             }
             if metrics.current_leader != Some(metrics.id) {
                 joint_since = None;
                 continue;
             }
-            self.hand_over_if_stuck(&metrics, &mut handed_over_at).await;
+            self.hand_over_if_disk_stalls(&metrics, &mut handed_over_at).await;
             self.finish_joint_consensus(&metrics, &mut joint_since);
         }
     }
 
     /// Takes a snapshot and purges the log, if either is due or an erasure compaction waits for it.
-    async fn shorten_log(&self, metrics: &RaftMetrics<TypeConfig>, purges: &mut PurgeState) {
+    async fn snapshot_and_purge_log(&self, metrics: &RaftMetrics<TypeConfig>, purges: &mut PurgeState) {
         let (applied, config) = (&self.peers.applied, &*self.config);
         let usage = || applied.usage();
         let mut at = self.positions(metrics);
@@ -276,7 +276,7 @@ impl Maintenance {
         let is_trusted = applied.is_trusted();
         let needed = match is_trusted {
             true => log_needed_after(&at, config, kept, &applied.changes()),
-            false => Some((0, LogKept::Untrusted)),
+            false => Some((0, LogPurgeBlocker::Untrusted)),
         };
         let wanted = self.cleaning.purge_target(needed);
         let wanted = wanted.filter(|wanted| at.purged < *wanted && *wanted <= at.applied);
@@ -364,7 +364,7 @@ impl Maintenance {
     /// Stores how much of the log each member holds. This runs on a separate thread, because the
     /// engine may block a write for a long time if it has stopped writes or is ingesting rows. If
     /// writes are stopped, this is skipped until the next time.
-    fn store_acknowledged(&self) {
+    fn store_member_log_positions(&self) {
         if self.peers.applied.writes_stopped() {
             return;
         }
@@ -399,7 +399,7 @@ impl Maintenance {
 
     /// Hands over leadership if this node's disk does not respond. Heartbeats need no disk, so the
     /// node would otherwise remain the leader and commit nothing.
-    async fn hand_over_if_stuck(
+    async fn hand_over_if_disk_stalls(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
         handed_over_at: &mut Option<Instant>,
@@ -507,7 +507,8 @@ struct LogPositions {
     /// Among the members that answer or are receiving a snapshot, the one that is furthest behind,
     /// and the index after which it needs the log.
     catching_up: Option<(NodeId, u64)>,
-    /// The index after which the log is kept for a member that is down: see [`AbsenceRetention`].
+    /// The index after which the log is kept for a member that is down: see
+    /// [`DownMemberLogRetention`].
     awaited: Option<u64>,
     /// The index up to which the log is archived. `None`: there is no archive.
     archived: Option<u64>,
@@ -533,16 +534,16 @@ fn log_needed_after(
     config: &ConsensusConfig,
     kept: u64,
     changes: &ChangeCount,
-) -> Option<(u64, LogKept)> {
+) -> Option<(u64, LogPurgeBlocker)> {
     let at_most = |count, index: u64| index.max(changes.before_newest(count, at.applied));
-    let for_last = LogKept::ForMember(at.furthest_behind);
+    let for_last = LogPurgeBlocker::ForMember(at.furthest_behind);
     let needs = [
         at.archived
-            .map(|index| (at_most(kept, index), LogKept::ForArchive)),
+            .map(|index| (at_most(kept, index), LogPurgeBlocker::ForArchive)),
         at.needed
             .map(|index| (at_most(config.log_entries_kept_max, index), for_last)),
         at.catching_up
-            .map(|(node, index)| (at_most(kept, index), LogKept::ForMember(node))),
+            .map(|(node, index)| (at_most(kept, index), LogPurgeBlocker::ForMember(node))),
         at.awaited.map(|index| (index, for_last)),
     ];
     needs.into_iter().flatten().min_by_key(|(index, _)| *index)
@@ -563,7 +564,7 @@ fn purge_upto(at: &LogPositions, config: &ConsensusConfig, kept: u64, changes: &
     let upto = before_newest(config.log_entries_kept)
         .min(needed)
         .min(at.snapshot);
-    // Purging a tenth of the reserve at a time keeps purges rare.
+    // Purge only once a tenth of `log_entries_kept` can be removed, so that purges are rare.
     let purged = changes.up_to(at.purged) + config.log_entries_kept / 10;
     (changes.up_to(upto) > purged).then_some(upto)
 }

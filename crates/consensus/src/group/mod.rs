@@ -40,7 +40,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use self::erasure::ErasureState;
-pub use self::erasure::LogKept;
+pub use self::erasure::LogPurgeBlocker;
 use self::failover::{Failover, LeaderLiveness};
 pub use self::trust::NotRehearsed;
 use crate::apply::Raft;
@@ -60,12 +60,12 @@ use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
 use crate::members::half_done::VoterEdit;
-use crate::members::{self, Change};
+use crate::members::{self, MembershipChange};
 use crate::metric_definitions::{COMMIT_SECONDS, PROPOSALS_TOTAL};
 use crate::network::backoff_reset::{self, BackoffReset};
 use crate::network::peers::{MESSAGE_BYTES_MAX, Peers};
 use crate::reads::barrier::Barrier;
-use crate::reads::leader_rounds::LeaderRounds;
+use crate::reads::leader_rounds::FollowerReadRounds;
 use crate::restore::applied_log::AppliedLog;
 use crate::restore::state_export::StateExport;
 use crate::runtime::{PeerServerOf, timeout_at};
@@ -147,7 +147,7 @@ impl Group {
             peers: peers.clone(),
             stopping: stopping_receiver,
         };
-        let rounds = LeaderRounds::start(&parts);
+        let rounds = FollowerReadRounds::start(&parts);
         let barrier = Barrier::start(&parts, &recovered);
         let pulse = Arc::new(LeaderLiveness::default());
         let peer_service = PeerService::new(parts, rounds, pulse.clone());
@@ -414,8 +414,8 @@ impl Group {
         self.inner.applied.view_at()
     }
 
-    /// The state in this view as a stream, for a backup. `None` if nothing is applied yet. Fails on
-    /// a suspect.
+    /// The state in this view as a stream, for a backup. `None` if nothing is applied yet. Fails
+    /// while this node's state differs from another voter's.
     pub fn export_state(&self, view: Arc<dyn View>) -> io::Result<Option<StateExport>> {
         if self.is_suspect() {
             return Err(io::Error::other(suspicion::SUSPECT_MESSAGE));
@@ -474,9 +474,9 @@ impl Group {
         *self.inner.peers.locations.lock() = locations;
     }
 
-    /// Term of the last vote synced to disk. While a newer vote is being synced,
-    /// [`GroupStatus::term`] is already later, and replies that depend on the newer vote are held
-    /// back.
+    /// The term of this node's last vote that is synced to disk. While a newer vote is being
+    /// synced, [`GroupStatus::term`] is already later, and replies that depend on the newer vote
+    /// are held back.
     pub fn promised_term(&self) -> u64 {
         self.inner.log.promised_term()
     }
@@ -625,8 +625,8 @@ impl Group {
         self.change(None, deadline)?.check_quorum(leaves, joins).await
     }
 
-    fn change(&self, expected: Option<String>, deadline: Instant) -> Result<Change, MembershipError> {
-        Change::begin(&self.inner.raft, &self.inner.peers, expected, deadline)
+    fn change(&self, expected: Option<String>, deadline: Instant) -> Result<MembershipChange, MembershipError> {
+        MembershipChange::begin(&self.inner.raft, &self.inner.peers, expected, deadline)
     }
 
     /// Completes or reverts a change that is stuck in joint consensus if `ask` refers to it.
@@ -638,7 +638,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<String, MembershipError> {
         let (raft, peers) = (&self.inner.raft, &self.inner.peers);
-        let ended = members::end_half_done(raft, peers, ask, expected.as_deref(), deadline).await;
+        let ended = members::resolve_stuck_joint_consensus(raft, peers, ask, expected.as_deref(), deadline).await;
         if let Some(ended) = ended {
             return ended;
         }

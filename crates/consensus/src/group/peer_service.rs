@@ -26,7 +26,7 @@ use crate::apply::suspicion;
 use crate::config::Directory;
 use crate::disk::bootstrap::{BootstrapId, TwoClusters};
 use crate::disk::identity::{DirectoryMismatch, LearnError};
-use crate::disk::rollback_guard::{lost_index, rollback_message};
+use crate::disk::rollback_guard::{missing_acknowledged_index, rollback_message};
 use crate::disk::{codec, entry};
 use crate::fatal::FatalSink;
 use crate::group::failover::LeaderLiveness;
@@ -35,7 +35,7 @@ use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
 use crate::network::peers::Peers;
 use crate::network::{NetworkFactory, convert, relay};
-use crate::reads::leader_rounds::{FollowerVote, LeaderRounds};
+use crate::reads::leader_rounds::{FollowerVote, FollowerReadRounds};
 use crate::reads::leader_state::LeaderError;
 use crate::runtime::{stopped, timeout};
 use crate::snapshot::SnapshotData;
@@ -53,7 +53,7 @@ struct Inner {
     peers: Arc<Peers>,
     raft: Raft,
     log: LogStore,
-    rounds: LeaderRounds,
+    rounds: FollowerReadRounds,
     pulse: Arc<LeaderLiveness>,
     /// True once this node is stopping.
     stopping: watch::Receiver<bool>,
@@ -61,7 +61,7 @@ struct Inner {
 }
 
 impl PeerService {
-    pub(crate) fn new(parts: GroupParts, rounds: LeaderRounds, pulse: Arc<LeaderLiveness>) -> Self {
+    pub(crate) fn new(parts: GroupParts, rounds: FollowerReadRounds, pulse: Arc<LeaderLiveness>) -> Self {
         PeerService {
             inner: Arc::new(Inner {
                 fatal: parts.peers.fatal.clone(),
@@ -109,7 +109,7 @@ impl PeerService {
         }
         self.check_directories(&header)?;
         self.check_epoch(&header)?;
-        self.check_acknowledged(&header)?;
+        self.check_not_rolled_back(&header)?;
         if !header.trace_parent.is_empty() {
             tracing::debug!(
                 node = config.node_id,
@@ -250,14 +250,14 @@ impl PeerService {
     /// Detects that this node's directory was restored from an older copy. This comes before Raft
     /// sees the message. Raft would answer that its log is shorter than the leader knows it to be.
     /// A leader takes such an answer for a bug in openraft, and debug builds panic.
-    fn check_acknowledged(&self, header: &wire::PeerHeader) -> Result<(), Status> {
+    fn check_not_rolled_back(&self, header: &wire::PeerHeader) -> Result<(), Status> {
         let Inner {
             peers, log, fatal, ..
         } = &*self.inner;
         let (highest, term) = (log.highest_index(), log.voted_term());
         // After a snapshot was installed, the log may end before the applied index.
         let last = highest.max(peers.applied.next_index().checked_sub(1));
-        if let Some(index) = lost_index(header, last, term) {
+        if let Some(index) = missing_acknowledged_index(header, last, term) {
             let why = rollback_message(peers.config.node_id, last, index);
             peers.rollback_guard.mark_damaged(&why);
             fatal.report(&*why);
@@ -350,7 +350,8 @@ impl PeerService {
     /// resume.
     async fn answer_offer(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
         let peers = &self.inner.peers;
-        // A deposed leader's offer would delete the rows of its successor's snapshot.
+        // Reject a deposed leader's snapshot: accepting it would delete the rows already received
+        // from the new leader.
         if offer.term < self.inner.log.voted_term() {
             return Err(Status::aborted("the offer is from an earlier term"));
         }
@@ -361,7 +362,7 @@ impl PeerService {
             .await
             .inspect_err(|status| {
                 let own = peers.config.node_id;
-                if status.code() == Code::ResourceExhausted && peers.told_of_refusals.due(own, Instant::now())
+                if status.code() == Code::ResourceExhausted && peers.refusal_log_throttle.due(own, Instant::now())
                 {
                     tracing::warn!("this node cannot receive a snapshot: {}", status.message());
                 }
@@ -637,7 +638,7 @@ impl peer_service_server::PeerService for PeerService {
             next = message.map_err(|_| Status::deadline_exceeded("the sender stopped sending entries"))??;
         }
         reached!("peer.rehearsed");
-        peers.applied.note_rehearsed(rehearsal.digest_sample());
+        peers.applied.store_dry_run_digests(rehearsal.digest_sample());
         let reached = rehearsal.digest();
         self.respond(wire::RehearseReply {
             index: reached.index,

@@ -131,7 +131,8 @@ pub(crate) fn raft_config(
         heartbeat_interval: config.heartbeat_interval_ms,
         election_timeout_min: config.election_timeout_ms_min,
         election_timeout_max: config.election_timeout_ms_max,
-        // Not used: `network` limits the time without progress instead.
+        // This timeout has no effect: the `network` module limits the time without progress
+        // instead.
         install_snapshot_timeout: config.snapshot_install_ms_max,
         max_payload_entries: config.append_entries_max,
         // `maintenance` takes snapshots and purges the log.
@@ -143,13 +144,14 @@ pub(crate) fn raft_config(
         enable_pre_vote: Some(true),
         // `network::heartbeat_pause` handles a lost quorum instead, with a longer grace period.
         quorum_loss_probe_interval: None,
-        // Otherwise a restarted leader would stand for election at once, without checking whether
-        // it has a successor.
+        // With this option on, a restarted leader would stand for election at once, without
+        // checking whether it has a successor.
         enable_leader_restore: Some(false),
-        // After `members::half_done` has answered for a lost member, openraft overestimates that
-        // member's log. Allowing one reversion is not enough: a heartbeat can report the same
-        // conflict after replication has resolved it. This hides no data loss, because a member
-        // that lacks entries which it really acknowledged stops first (`disk::rollback_guard`).
+        // To leave a stuck joint consensus, `members::half_done` acknowledges entries on behalf of
+        // a lost member. After that, openraft overestimates that member's log. Allowing one
+        // reversion is not enough: a heartbeat can report the same conflict after replication has
+        // resolved it. This hides no data loss, because a member that lacks entries which it really
+        // acknowledged stops first (`disk::rollback_guard`).
         allow_log_reversion: Some(true),
         backoff: Some("50ms 100ms 200ms ...1s".into()),
         ..openraft::Config::default()

@@ -16,7 +16,7 @@ use crate::apply::rehearsal::{Rehearsal, RehearsalError};
 use crate::apply::suspicion::Disputes;
 use crate::disk::entry;
 use crate::error::Timeout;
-use crate::network::peers::Purpose;
+use crate::network::peers::ChannelKind;
 use crate::runtime::{timeout, timeout_at};
 
 /// Number of bytes of entries that are read at a time.
@@ -58,10 +58,11 @@ impl Group {
     /// Whether another member has confirmed the state since this node started, and since it last
     /// skipped an entry of another node. Until then, the state may lack acknowledged writes.
     pub fn is_state_confirmed(&self) -> bool {
-        self.inner.applied.doubts.are_settled()
+        self.inner.applied.doubts.is_current_state_confirmed()
     }
 
-    /// Whether the state is confirmed and this node is not a suspect.
+    /// Whether another member has confirmed this node's state, and no voter's state differs from
+    /// it.
     pub fn trusts_state(&self) -> bool {
         self.inner.applied.is_trusted()
     }
@@ -76,8 +77,8 @@ impl Group {
         timeout_at(deadline, settled).await.map_err(|_| Timeout)
     }
 
-    /// Whether the state differs from that of another voter, and no majority has decided yet which
-    /// is correct.
+    /// Whether this node is a *suspect*: its state differs from that of another voter, and no
+    /// majority has decided yet which is correct.
     pub fn is_suspect(&self) -> bool {
         self.inner.applied.suspicion.is_raised()
     }
@@ -87,8 +88,9 @@ impl Group {
         self.inner.applied.suspicion.disputes()
     }
 
-    /// Replaces the disputes. Without any, the node is no longer a suspect. They take effect at
-    /// once, and are durable when this returns, unless the node has failed.
+    /// Replaces the list of voters whose state differs from this node's. If it is empty, the node
+    /// is no longer a suspect. They take effect at once, and are durable when this returns, unless
+    /// the node has failed.
     pub async fn set_disputes(&self, disputes: Disputes) {
         let suspicion = &self.inner.applied.suspicion;
         if !suspicion.replace(disputes) {
@@ -101,15 +103,16 @@ impl Group {
         }
     }
 
-    /// Lets a suspect stand for election, because a voter that could break the tie has answered
-    /// [`NotRehearsed::NeedsLeader`]. As leader, the suspect only replicates its log.
+    /// Lets this node stand for election although its state differs from another voter's. This is
+    /// needed when the voter that could break the tie can get the missing entries only from a
+    /// leader ([`NotRehearsed::NeedsLeader`]). As leader, this node then only replicates its log.
     pub fn stand_despite_suspicion(&self, stands: bool) {
         let stands = stands || !self.is_suspect() || planted!("suspect-stands-for-election");
         self.inner.raft.runtime_config().elect(stands);
     }
 
-    /// Asks a member that has applied the log up to `applied` which digest it will have after the
-    /// entries that this node has applied.
+    /// Asks a member that has applied the log up to `applied` for a dry run of the later entries
+    /// that this node has applied. Returns the member's state digest after them.
     pub async fn rehearse_on(&self, node: NodeId, applied: u64) -> Result<StateDigest, NotRehearsed> {
         let (log, peers) = (self.inner.log.clone(), &self.inner.peers);
         if log.purged().is_some_and(|purged| purged.index > applied) {
@@ -129,7 +132,7 @@ impl Group {
                 entries: entries.iter().map(entry::encode).collect(),
             })
         });
-        let client = peers.client(&member.peer, Purpose::Common);
+        let client = peers.client(&member.peer, ChannelKind::Common);
         let mut client = client.map_err(|status| failed(&status))?;
         let reply = match timeout(
             REHEARSAL_TIMEOUT,

@@ -84,7 +84,8 @@ impl ChangeCount {
     }
 }
 
-/// This many rows count as one change. A change with an event rarely writes more.
+/// For log retention, this many written rows count as one change. A change that has a change log
+/// event rarely writes more.
 const ROWS_PER_CHANGE: u64 = 8;
 
 /// The number of changes in the log, including an estimate of those without an event. The estimate
@@ -95,7 +96,8 @@ pub(crate) struct LogCount {
     pub(crate) count: ChangeCount,
     /// The state machine's change count at the last applied entry.
     counted: u64,
-    /// The estimated number of changes without an event, up to the last applied entry.
+    /// The estimated number of changes that have no change log event, such as logins, up to the
+    /// last applied entry.
     uncounted: u64,
     /// The number of rows written since the last applied entry.
     rows: u64,

@@ -228,7 +228,8 @@ impl LogStore {
         self.lock().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
-    /// A number that changes before any other member can read a new membership from this log.
+    /// The number of membership entries appended since the log was opened. It rises before any
+    /// other member can read the new membership from this log.
     pub(crate) fn memberships(&self) -> u64 {
         self.lock().memberships
     }
@@ -248,8 +249,9 @@ impl LogStore {
         self.lock().archived
     }
 
-    /// Reads the full entry for a stub. `ahead` buffers the following entries, which may be
-    /// uncommitted, so it must not be reused for entries that are committed later.
+    /// Reads the full entry for a stub, which is an entry without its command. `ahead` buffers the
+    /// following entries, which may be uncommitted, so it must not be reused for entries that are
+    /// committed later.
     pub(crate) fn resolve_stub(&self, stub: LogId, ahead: &mut VecDeque<LogEntry>) -> io::Result<LogEntry> {
         while ahead
             .pop_front_if(|next| next.log_id.index < stub.index)
@@ -426,8 +428,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(Vec::new())
     }
 
-    /// openraft reads the entries to apply through this stream. Commands are returned as
-    /// [stubs](LogEntry::into_stub).
+    /// openraft reads the entries to apply through this stream. To save memory, the entries are
+    /// returned [without their commands](LogEntry::into_stub).
     async fn entries_stream<RB>(
         &mut self,
         range: RB,

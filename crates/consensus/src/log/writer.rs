@@ -84,8 +84,8 @@ struct Progress {
     failed: Option<String>,
 }
 
-/// Reserved space in the queue. It is reserved before the request gets its place in the order, so
-/// waiting for space never reorders requests.
+/// Reserved space in the queue. Space is reserved before the request is enqueued, so waiting for
+/// space never reorders requests.
 pub(crate) struct QueuePermit {
     permit: OwnedSemaphorePermit,
     bytes: usize,
@@ -303,7 +303,8 @@ impl Writer {
                 .collect(),
         };
         let explain = |error: EngineError| format!("writing the Raft log failed: {error}");
-        // Another part of the node may have failed meanwhile. Then this one must not write either.
+        // Another part of the node may have failed meanwhile. Then the log writer must not write
+        // either.
         if let Some(reason) = self.fatal.reason() {
             reached!("log.silent-after-failure");
             return Err(reason);

@@ -35,7 +35,7 @@ use crate::apply::Raft;
 use crate::error::MembershipError;
 use crate::members::quorum::{format_nodes, heard_since, is_majority};
 use crate::network::peers::Peers;
-use crate::network::stand_ins::StandIn;
+use crate::network::stand_ins::LostMemberStandIn;
 use crate::runtime::{timeout, timeout_at};
 use crate::status::format_id;
 use crate::type_config::LogId;
@@ -51,7 +51,8 @@ pub(crate) enum VoterEdit {
     Replace { old: NodeId, new: NodeId },
 }
 
-/// The voters that remain when a half-done change has ended, and whether that reverts the change.
+/// The voters that remain after leaving a stuck joint consensus, and whether that reverts the
+/// change.
 #[derive(Debug, PartialEq, Eq)]
 struct TargetVoters {
     voters: BTreeSet<NodeId>,
@@ -81,8 +82,8 @@ impl VoterEdit {
     }
 }
 
-/// Ends the half-done change as `ask` requires, and returns the new membership id. Works only on
-/// the leader of the change.
+/// Completes or reverts the change that is stuck in joint consensus, as `ask` requires, and returns
+/// the new membership id. Works only on the leader of the change.
 pub(crate) async fn end_joint_consensus(
     raft: &Raft,
     peers: &Peers,
@@ -131,7 +132,7 @@ pub(crate) async fn end_joint_consensus(
         "ending a half-done membership change"
     );
     reached!("membership.half-done-change-ended");
-    let standing = peers.stand_ins.start(StandIn {
+    let standing = peers.stand_ins.start(LostMemberStandIn {
         term,
         lost: lost.clone(),
         goal: goal.voters.clone(),

@@ -52,8 +52,8 @@ fn parse_membership_id(text: &str) -> Result<Option<LogId>, MembershipError> {
     }
 }
 
-/// The leader's view of the group, for one change.
-pub(crate) struct Change {
+/// One membership change in progress, with the leader's view of the group when it began.
+pub(crate) struct MembershipChange {
     raft: Raft,
     peers: Arc<Peers>,
     expected: Option<String>,
@@ -68,7 +68,7 @@ pub(crate) fn quorum_timeout(peers: &Peers) -> Duration {
 
 /// Completes or reverts a change that is stuck in joint consensus. `None` means that there is no
 /// such change, so the caller's change may begin.
-pub(crate) async fn end_half_done(
+pub(crate) async fn resolve_stuck_joint_consensus(
     raft: &Raft,
     peers: &Peers,
     ask: VoterEdit,
@@ -108,17 +108,17 @@ pub(crate) async fn end_half_done(
     })
 }
 
-impl Change {
+impl MembershipChange {
     /// Checks that this node is the leader and that the membership is the expected one.
     pub(crate) fn begin(
         raft: &Raft,
         peers: &Arc<Peers>,
         expected: Option<String>,
         deadline: Instant,
-    ) -> Result<Change, MembershipError> {
+    ) -> Result<MembershipChange, MembershipError> {
         let metrics = raft.metrics().borrow_watched().clone();
         may_change(&metrics, expected.as_deref())?;
-        Ok(Change {
+        Ok(MembershipChange {
             raft: raft.clone(),
             peers: peers.clone(),
             expected,
@@ -266,14 +266,14 @@ impl Change {
         self.check_quorum(None, Some(id)).await?;
         self.caught_up(id).await?;
         let after = self.voters().into_iter().chain([id]).collect();
-        self.quorum_with(&after, id).await?;
+        self.check_quorum_with_new_voter(&after, id).await?;
         self.commit(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)
             .await
     }
 
     /// Checks the quorum after a change that makes `new` a voter. `new` itself must answer, because
     /// a voter that is down only makes a quorum harder to reach.
-    async fn quorum_with(&self, after: &BTreeSet<NodeId>, new: NodeId) -> Result<(), MembershipError> {
+    async fn check_quorum_with_new_voter(&self, after: &BTreeSet<NodeId>, new: NodeId) -> Result<(), MembershipError> {
         self.probe_quorum(after, |holders| {
             holders.contains(&new) && is_majority(after, holders)
         })
@@ -297,7 +297,7 @@ impl Change {
         self.caught_up(new).await?;
         let stay = self.voters().into_iter().filter(|voter| *voter != old);
         let voters: BTreeSet<_> = stay.chain([new]).collect();
-        self.quorum_with(&voters, new).await?;
+        self.check_quorum_with_new_voter(&voters, new).await?;
         self.commit(ChangeMembers::ReplaceAllVoters(voters), false).await
     }
 
@@ -417,14 +417,15 @@ impl Change {
         // The checks so far hold for this membership only. If another change commits first, this
         // one must not begin.
         let checked = self.metrics.membership_config.clone();
-        timeout_at(self.deadline, wait_own_commit(&self.raft))
+        timeout_at(self.deadline, wait_commit_in_own_term(&self.raft))
             .await
             .map_err(|_| MembershipError::NotLeader { leader: None })?;
         let (raft, peers) = (self.raft.clone(), self.peers.clone());
         let task = tokio::spawn(async move {
             tokio::select! {
                 biased;
-                // An operator's request is ending the half-done change, so stop waiting for it.
+                // An operator's request is completing or reverting this change, which is stuck in
+                // joint consensus, so stop waiting for it.
                 () = peers.stand_ins.wait_for_start() => None,
                 changed = Box::pin(joint::commit_change(&raft, &checked, members, retain)) => {
                     crash_point!("membership.change-ended").await;
@@ -479,7 +480,7 @@ impl Change {
 
 /// Waits until this node has committed an entry of its term, or no longer leads. openraft refuses
 /// changes before that.
-async fn wait_own_commit(raft: &Raft) {
+async fn wait_commit_in_own_term(raft: &Raft) {
     let is_early = |metrics: &RaftMetrics<TypeConfig>| {
         let committed_in = metrics.cluster_committed.map(|id| id.leader_id.term);
         metrics.current_leader == Some(metrics.id) && committed_in < Some(metrics.current_term)
@@ -523,10 +524,10 @@ fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Resu
         return Err(MembershipError::NotLeader { leader: None });
     }
     check_expected(metrics, expected)?;
-    // openraft would accept another change on top of a half-done one. But then `Change::voters`
-    // would include voters that are about to leave, and the leader may be one of them. So the
-    // caller must wait. The leader soon completes the half-done change, even if an earlier leader
-    // began it.
+    // openraft would accept another change during joint consensus. But then
+    // `MembershipChange::voters` would include voters that are about to leave, and the leader may
+    // be one of them. So the caller must wait. The leader soon completes the half-done change, even
+    // if an earlier leader began it.
     if membership.get_joint_config().len() > 1 {
         reached!("membership.half-done-change-in-the-way");
         return Err(MembershipError::Busy);

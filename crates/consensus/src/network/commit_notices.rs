@@ -26,9 +26,9 @@ type Request = AppendEntriesRequest<TypeConfig>;
 
 /// How long a commit notification waits for the next request. A client in the same data centre
 /// sends its next change within this time.
-const NOTICE_DELAY: Duration = Duration::from_millis(2);
+const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(2);
 
-/// Delays this node's commit notices, for all members.
+/// Delays the messages that only announce a new commit index, for all members.
 #[derive(Default)]
 pub(crate) struct CommitNotices {
     /// The highest log index that a follower must apply before it answers a read.
@@ -36,7 +36,8 @@ pub(crate) struct CommitNotices {
 }
 
 impl CommitNotices {
-    /// Sends notices at once until the members know that the entry at `index` is committed.
+    /// Sends commit notifications without delay until the members know that the entry at `index` is
+    /// committed.
     pub(crate) fn expedite(&self, index: u64) {
         self.awaited.send_if_modified(|awaited| {
             let is_higher = index > *awaited;
@@ -45,7 +46,8 @@ impl CommitNotices {
         });
     }
 
-    /// Delays the notices among the requests for a member. `requests` are those after `first`.
+    /// Delays the commit notifications among the requests for a member. `requests` are those after
+    /// `first`.
     pub(crate) fn delay<S: Stream<Item = Request>>(&self, first: &Request, requests: S) -> DelayedStream<S> {
         DelayedStream {
             requests: requests.fuse(),
@@ -56,7 +58,8 @@ impl CommitNotices {
     }
 }
 
-/// The requests for one member, without the notices that a later request has replaced.
+/// The replication requests for one member, without the commit notifications that a later request
+/// has made redundant.
 pub(crate) struct DelayedStream<S> {
     requests: Fuse<S>,
     awaited: watch::Receiver<u64>,
@@ -72,7 +75,8 @@ struct PendingNotice {
 }
 
 impl<S: Stream<Item = Request> + Unpin> DelayedStream<S> {
-    /// Holds back a notice. If it replaces an earlier notice, the earlier deadline still applies.
+    /// Holds back a commit notification. If it replaces an earlier notification, the earlier
+    /// deadline still applies.
     fn defer_notice(&mut self, notice: Request) {
         let due = match self.waiting.take() {
             Some(earlier) => earlier.due,
@@ -117,10 +121,11 @@ impl<S: Stream<Item = Request> + Unpin> Stream for DelayedStream<S> {
     }
 }
 
-/// Waits until a notice has waited long enough, or a read needs a higher index than `announced`.
+/// Waits until a commit notification has waited long enough, or a read needs a higher index than
+/// `announced`.
 async fn wait_until_due(mut awaited: watch::Receiver<u64>, announced: u64) {
     let needed = awaited.wait_for(|awaited| *awaited > announced);
-    if timeout(NOTICE_DELAY, needed).await.is_ok() {
+    if timeout(COMMIT_NOTICE_DELAY, needed).await.is_ok() {
         reached!("network.commit-sent-for-a-read");
     }
 }
@@ -184,7 +189,7 @@ mod tests {
         let began = Instant::now();
         raft.unbounded_send(request(5, 5, 5)).unwrap();
         assert_eq!(commit_index(&sent.next().await.unwrap()), 5);
-        assert!(began.elapsed() >= NOTICE_DELAY);
+        assert!(began.elapsed() >= COMMIT_NOTICE_DELAY);
         assert_eq!(ready_request(&mut sent), None);
     }
 

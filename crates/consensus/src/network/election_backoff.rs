@@ -16,7 +16,7 @@ use crate::config::ConsensusConfig;
 /// The pause is at most two to the power of this many election timeouts.
 const DOUBLINGS_MAX: u32 = 3;
 /// A term is short if it ends within this many election timeouts after its pause.
-const SHORT_TERM_TIMEOUTS: u32 = 4;
+const SHORT_TERM_ELECTION_TIMEOUTS: u32 = 4;
 
 /// Whether this node may ask for pre-votes.
 pub(crate) struct ElectionBackoff {
@@ -45,7 +45,7 @@ impl ElectionBackoff {
         let (mut newest, now) = (self.newest.lock(), Instant::now());
         let streak = match *newest {
             Some(last) if last.number >= number => return,
-            Some(last) if now < last.pause_end + self.timeout * SHORT_TERM_TIMEOUTS => {
+            Some(last) if now < last.pause_end + self.timeout * SHORT_TERM_ELECTION_TIMEOUTS => {
                 (last.streak + 1).min(DOUBLINGS_MAX)
             }
             _ => 0,

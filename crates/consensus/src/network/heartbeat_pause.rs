@@ -13,17 +13,17 @@ use tokio::time::Instant;
 use crate::config::ConsensusConfig;
 
 /// A leader pauses its heartbeats after this many lease periods without a quorum.
-const GRACE_LEASES: u64 = 2;
+const LEASES_BEFORE_PAUSE: u64 = 2;
 /// Without a quorum, the leader alternates between silence and heartbeats, each for this many lease
 /// periods. The followers' election timeouts expire within two.
-const PHASE_LEASES: u64 = 3;
+const LEASES_PER_PAUSE: u64 = 3;
 
 /// The term in which this node leads, and when a quorum has last answered it.
 pub(crate) type QuorumContact = (u64, Option<Instant>);
 
 /// Whether this node holds back its heartbeats.
 pub(crate) struct HeartbeatPause {
-    /// The lease, in heartbeat intervals.
+    /// The duration of openraft's leader lease, in heartbeat intervals.
     lease: u64,
     /// The newest [`QuorumContact`], and for how many heartbeat intervals it has not changed.
     unchanged: Mutex<(Option<QuorumContact>, u64)>,
@@ -38,7 +38,8 @@ impl HeartbeatPause {
         }
     }
 
-    /// Notes that a heartbeat interval has passed. `None`: this node does not lead other voters.
+    /// Notes that a heartbeat interval has passed. `standing` is `None` if this node does not lead
+    /// other voters.
     pub(crate) fn tick(&self, standing: Option<QuorumContact>) {
         let mut unchanged = self.unchanged.lock();
         let intervals = if unchanged.0 == standing {
@@ -52,9 +53,9 @@ impl HeartbeatPause {
     /// Whether the leader of `term` must send no heartbeat now.
     pub(crate) fn is_paused(&self, term: u64) -> bool {
         let (standing, intervals) = *self.unchanged.lock();
-        let overdue = (intervals / self.lease).checked_sub(GRACE_LEASES);
+        let overdue = (intervals / self.lease).checked_sub(LEASES_BEFORE_PAUSE);
         let is_quiet = standing.is_some_and(|(leads_in, _)| leads_in == term)
-            && overdue.is_some_and(|leases| (leases / PHASE_LEASES).is_multiple_of(2));
+            && overdue.is_some_and(|leases| (leases / LEASES_PER_PAUSE).is_multiple_of(2));
         if is_quiet {
             reached!("network.leader-without-quorum-is-quiet");
         }

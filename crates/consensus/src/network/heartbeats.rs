@@ -75,8 +75,8 @@ impl Network {
             let result = network.append_within(request, network.stream_timeout()).await;
             let mut beats = network.heartbeats.0.lock();
             beats.unanswered.take_if(|newest| *newest == sent);
-            // A conflict applies only to this heartbeat's log position, so it cannot answer a later
-            // heartbeat.
+            // A log conflict in the answer applies only to this heartbeat's log position, so it
+            // cannot answer a later heartbeat.
             if let Err(Ok(late)) = answer.send(result)
                 && !matches!(late, Err(AppendError::Conflict { .. }))
             {

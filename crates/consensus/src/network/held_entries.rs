@@ -24,7 +24,7 @@ impl Network {
     ) -> Result<Option<AppendAnswer>, RpcError> {
         let bytes: usize = request.entries.iter().map(|one| entry::encode(one).len()).sum();
         let stands_in = self.peers.stand_ins.of(self.target).is_some();
-        // Most simulated entries are tiny.
+        // Simulations also probe for some small requests, because most simulated entries are tiny.
         let is_large = bytes >= LARGE_REQUEST_BYTES
             || (bytes >= LARGE_REQUEST_BYTES / 8 && unlucky!("network.small-request-probed"));
         if !is_large || stands_in || planted!("append-times-out-on-slow-link") {

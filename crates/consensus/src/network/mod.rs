@@ -52,7 +52,7 @@ use crate::config::PeerAddresses;
 use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
 use crate::network::heartbeats::Heartbeats;
-use crate::network::peers::{Peers, Purpose};
+use crate::network::peers::{Peers, ChannelKind};
 use crate::network::stream_timeout::{PendingRequests, TimeoutMultiplier};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
@@ -75,14 +75,14 @@ pub(crate) struct Network {
     target: NodeId,
     /// The member's addresses when this connection was created.
     addresses: PeerAddresses,
-    purpose: Purpose,
+    purpose: ChannelKind,
     heartbeats: Heartbeats,
     slowness: TimeoutMultiplier,
     has_replicated: bool,
 }
 
 impl NetworkFactory {
-    fn network(&self, target: NodeId, node: &PeerAddresses, purpose: Purpose) -> Network {
+    fn network(&self, target: NodeId, node: &PeerAddresses, purpose: ChannelKind) -> Network {
         Network {
             peers: self.peers.clone(),
             log: self.log.clone(),
@@ -100,15 +100,15 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     type Network = Network;
 
     async fn new_client(&mut self, target: u64, node: &PeerAddresses) -> Network {
-        self.network(target, node, Purpose::Common)
+        self.network(target, node, ChannelKind::Common)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerAddresses) -> Network {
-        self.network(target, node, Purpose::Heartbeat)
+        self.network(target, node, ChannelKind::Heartbeat)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &PeerAddresses) -> Network {
-        self.network(target, node, Purpose::Snapshot)
+        self.network(target, node, ChannelKind::Snapshot)
     }
 }
 
@@ -161,7 +161,7 @@ impl Network {
                 reached!("network.refused-by-peer");
                 // A rejection is not transient, so it is logged at once. Raft soon sends the next
                 // message, so later rejections are logged only once a minute.
-                if self.peers.told_of_refusals.due(self.target, Instant::now()) {
+                if self.peers.refusal_log_throttle.due(self.target, Instant::now()) {
                     tracing::warn!(why = message, "a peer rejects this node");
                 }
                 RPCError::Unreachable(Unreachable::from_string(message))
@@ -225,7 +225,7 @@ impl Network {
         requests: impl Stream<Item = wire::AppendRequest> + Send + 'static,
         unanswered: &Mutex<PendingRequests>,
     ) -> Result<Streaming<wire::AppendReply>, RpcError> {
-        let client = self.peers.client(&self.address(), Purpose::Replication);
+        let client = self.peers.client(&self.address(), ChannelKind::Replication);
         let mut client = client.map_err(|status| self.error(&status))?;
         let mut call = Box::pin(client.stream_append(requests));
         loop {
@@ -245,7 +245,7 @@ impl Network {
             return Ok(());
         };
         reached!("network.replication-unanswered");
-        self.peers.disconnect(&self.address(), Purpose::Replication);
+        self.peers.disconnect(&self.address(), ChannelKind::Replication);
         Err(self.timed_out(RPCTypes::AppendEntries, limit))
     }
 
@@ -282,7 +282,7 @@ impl Network {
             request
         });
         let answers = self.open_stream(requests, &unanswered).await?;
-        let replies = Replies {
+        let replies = ReplicationReplies {
             network: self.clone(),
             term,
             answers,
@@ -305,7 +305,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             return Ok(Ok(rpc.prev_log_id));
         }
         match self.purpose {
-            Purpose::Heartbeat => self.heartbeat(rpc).await,
+            ChannelKind::Heartbeat => self.heartbeat(rpc).await,
             _ => self.append_within(rpc, self.stream_timeout()).await,
         }
     }
@@ -318,12 +318,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        if self.purpose == Purpose::Heartbeat {
+        if self.purpose == ChannelKind::Heartbeat {
             return stream_append_sequential(self, input, option);
         }
         if !std::mem::replace(&mut self.has_replicated, true) {
             // The connection of an earlier term may have died unnoticed.
-            self.peers.disconnect(&self.address(), Purpose::Replication);
+            self.peers.disconnect(&self.address(), ChannelKind::Replication);
         }
         Box::pin(async move {
             let (peers, target) = (self.peers.clone(), self.target);
@@ -434,7 +434,7 @@ fn note_commit_index(peers: &Peers, request: &AppendEntriesRequest<TypeConfig>) 
 }
 
 /// The member's answers to a replication stream.
-struct Replies {
+struct ReplicationReplies {
     network: Network,
     /// The leader's term.
     term: u64,
@@ -442,7 +442,7 @@ struct Replies {
     unanswered: Arc<Mutex<PendingRequests>>,
 }
 
-impl Replies {
+impl ReplicationReplies {
     /// The member's next answer for openraft, and the stream itself unless that answer was its
     /// last.
     async fn next(mut self) -> Option<(AppendResult, Option<Self>)> {

@@ -29,8 +29,8 @@ use crate::network::commit_notices::CommitNotices;
 use crate::network::confirmed::LastQuorum;
 use crate::network::election_backoff::ElectionBackoff;
 use crate::network::heartbeat_pause::HeartbeatPause;
-use crate::network::stand_ins::StandIns;
-use crate::snapshot::deliveries::Deliveries;
+use crate::network::stand_ins::ActiveStandIn;
+use crate::snapshot::deliveries::SnapshotTransfers;
 
 /// Maximum size of a message in either direction.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -74,7 +74,7 @@ impl LogThrottle {
 
 /// The kind of traffic on a channel. Each kind has its own connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Purpose {
+pub(crate) enum ChannelKind {
     /// Requests that are answered quickly, such as votes and read indexes.
     Common,
     /// Log entries, whose backlog can be seconds long.
@@ -105,10 +105,10 @@ pub(crate) struct Peers {
     /// The highest log index that this node has told any member is committed.
     pub(crate) announced: AtomicU64,
     /// The snapshots being sent to members.
-    pub(crate) deliveries: Deliveries,
+    pub(crate) deliveries: SnapshotTransfers,
     /// The unreachable members on whose behalf this node answers openraft, while it completes or
     /// reverts a voter change that is stuck in joint consensus.
-    pub(crate) stand_ins: StandIns,
+    pub(crate) stand_ins: ActiveStandIn,
     /// The peer addresses in the newest membership.
     addresses: Mutex<BTreeMap<NodeId, String>>,
     /// The locations of the nodes, as set by the owner of the group.
@@ -119,13 +119,13 @@ pub(crate) struct Peers {
     /// a nearby member failed. Only a direct transfer can resume after the link between the regions
     /// breaks.
     pub(crate) relays_failed: Mutex<BTreeSet<NodeId>>,
-    channels: Mutex<BTreeMap<(String, Purpose), Channel>>,
+    channels: Mutex<BTreeMap<(String, ChannelKind), Channel>>,
     /// The certificates for new channels.
     tls: Mutex<Option<PeerTls>>,
     /// Limits the log messages about members that reject this node.
-    pub(crate) told_of_refusals: LogThrottle,
+    pub(crate) refusal_log_throttle: LogThrottle,
     /// Limits the log messages about members that cannot be sent a snapshot.
-    pub(crate) told_of_snapshots: LogThrottle,
+    pub(crate) snapshot_log_throttle: LogThrottle,
 }
 
 impl Peers {
@@ -151,20 +151,20 @@ impl Peers {
             transferring: Mutex::default(),
             commit_notices: CommitNotices::default(),
             announced: AtomicU64::new(0),
-            deliveries: Deliveries::default(),
-            stand_ins: StandIns::default(),
+            deliveries: SnapshotTransfers::default(),
+            stand_ins: ActiveStandIn::default(),
             addresses: Mutex::default(),
             locations: Mutex::default(),
             caught_up: Mutex::default(),
             relays_failed: Mutex::default(),
             channels: Mutex::new(BTreeMap::new()),
-            told_of_refusals: LogThrottle::every(REFUSAL_LOG_INTERVAL),
-            told_of_snapshots: LogThrottle::every(SNAPSHOT_LOG_INTERVAL),
+            refusal_log_throttle: LogThrottle::every(REFUSAL_LOG_INTERVAL),
+            snapshot_log_throttle: LogThrottle::every(SNAPSHOT_LOG_INTERVAL),
         }
     }
 
     /// The header of a message to `to`. `membership` is the receiver's data directory according to
-    /// the membership, which does not name the directories of founders.
+    /// the membership, which does not name the directories of the initial members.
     pub(crate) fn header(
         &self,
         to: NodeId,
@@ -229,7 +229,7 @@ impl Peers {
     }
 
     /// Makes the next call open a new connection. Calls in progress finish on the old one.
-    pub(crate) fn disconnect(&self, address: &str, purpose: Purpose) {
+    pub(crate) fn disconnect(&self, address: &str, purpose: ChannelKind) {
         self.channels.lock().remove(&(address.to_owned(), purpose));
     }
 
@@ -237,7 +237,7 @@ impl Peers {
     pub(crate) fn client(
         &self,
         address: &str,
-        purpose: Purpose,
+        purpose: ChannelKind,
     ) -> Result<PeerServiceClient<Channel>, Status> {
         let mut channels = self.channels.lock();
         let key = (address.to_owned(), purpose);
@@ -254,17 +254,17 @@ impl Peers {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    fn connect(&self, address: &str, purpose: Purpose) -> Result<Channel, Status> {
+    fn connect(&self, address: &str, purpose: ChannelKind) -> Result<Channel, Status> {
         let tls = self.tls.lock().clone();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let alive = Duration::from_millis(self.config.election_timeout_ms_max);
         let pong = match purpose {
-            Purpose::Common | Purpose::Heartbeat => alive * 2,
-            Purpose::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
+            ChannelKind::Common | ChannelKind::Heartbeat => alive * 2,
+            ChannelKind::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
             // Pings queue behind the snapshot chunks, and a ping timeout would abort the transfer.
-            Purpose::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
+            ChannelKind::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
             // Pings queue behind the entries. The stream's own timeout detects a dead connection.
-            Purpose::Replication => PING_TIMEOUT,
+            ChannelKind::Replication => PING_TIMEOUT,
         };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| {

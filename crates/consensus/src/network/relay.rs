@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::{Network, NetworkFactory, convert};
 use crate::apply::Raft;
-use crate::network::peers::{Peers, Purpose};
+use crate::network::peers::{Peers, ChannelKind};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::status::SnapshotStep;
@@ -59,7 +59,7 @@ impl Network {
         let silence_max = Duration::from_millis(peers.config.snapshot_silence_ms_max);
         let address = peers.address_of(sender);
         let address = address.ok_or_else(|| Status::not_found("it is no longer a member"))?;
-        let mut client = peers.client(&address, Purpose::Snapshot)?;
+        let mut client = peers.client(&address, ChannelKind::Snapshot)?;
         let asked = client.relay_snapshot(wire::RelaySnapshotRequest {
             header: Some(peers.header(sender, None, Duration::ZERO)),
             vote: Some(convert::vote_to_wire(vote)),
@@ -100,7 +100,8 @@ pub(crate) async fn send_for_leader(
     let snapshot = peers.fatal.unless_failed(raft.get_snapshot()).await;
     let snapshot = snapshot.and_then(Result::ok).flatten();
     let snapshot = snapshot.ok_or_else(|| Status::unavailable("it is stopping"))?;
-    // A later leader may have committed entries that this one lacks, also some of earlier terms.
+    // Refuse if the requesting leader is deposed: a later leader may have committed entries that it
+    // lacks, even entries of earlier terms.
     if factory.log.voted_term() > vote.leader_id.term || !peers.applied.is_trusted() {
         return Err(Status::unavailable(
             "its state cannot be sent in this leader's name",
@@ -112,7 +113,7 @@ pub(crate) async fn send_for_leader(
     let SnapshotData::Outgoing(view) = snapshot.snapshot else {
         return Err(Status::internal("an incoming snapshot cannot be forwarded"));
     };
-    let network = factory.network(receiver, addresses, Purpose::Snapshot);
+    let network = factory.network(receiver, addresses, ChannelKind::Snapshot);
     let transfer = async move { network.deliver(&vote, &snapshot.meta, view).await }.boxed();
     let state = Some((transfer, RelayGuard(peers.clone(), receiver)));
     let replies = futures::stream::unfold(state, move |state| async move {

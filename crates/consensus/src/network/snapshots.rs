@@ -25,7 +25,7 @@ use crate::apply::suspicion;
 use crate::disk::codec;
 use crate::network::compression::Compressible;
 use crate::network::convert;
-use crate::network::peers::{Peers, Purpose};
+use crate::network::peers::{Peers, ChannelKind};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::snapshot::outgoing::{Outgoing, SendAttempt};
@@ -64,7 +64,7 @@ impl Network {
             if status.code() == Code::ResourceExhausted {
                 reached!("snapshot.no-room");
                 self.peers.deliveries.note_refusal(self.target, status.message());
-            } else if self.peers.told_of_snapshots.due(self.target, Instant::now()) || had_begun {
+            } else if self.peers.snapshot_log_throttle.due(self.target, Instant::now()) || had_begun {
                 tracing::info!(node = self.target, %error, "sending a snapshot to a member failed");
             }
             error
@@ -109,7 +109,7 @@ impl Network {
     }
 
     /// Sends a snapshot with retries, until the member has installed it or starting over is better.
-    /// `None`: see [`Network::await_install`].
+    /// `None`: the member has installed it, but its answer was lost.
     pub(super) async fn deliver(
         &self,
         vote: &Vote,
@@ -315,7 +315,7 @@ impl Network {
             offer,
         };
         // This uses another connection, because the snapshot's own is busy or broken.
-        let mut client = self.peers.client(&self.address(), Purpose::Common)?;
+        let mut client = self.peers.client(&self.address(), ChannelKind::Common)?;
         let reply = match timeout(ttl, client.snapshot_progress(request)).await {
             Ok(reply) => reply.map(Response::into_inner),
             Err(_) => Err(Status::deadline_exceeded("no answer before the deadline")),
@@ -353,8 +353,9 @@ struct SendingSnapshot {
 }
 
 impl SendingSnapshot {
-    /// The next message. If reading fails or this node has become a suspect, the stream stops
-    /// without its end message, so the receiver knows that the snapshot is incomplete.
+    /// The next message. If reading fails or this node finds that its state differs from another
+    /// voter's, the stream stops without its end message, so the receiver knows that the snapshot
+    /// is incomplete.
     async fn next(mut self) -> Option<(wire::SnapshotChunk, Self)> {
         if self.peers.applied.suspicion.is_raised() {
             return None;

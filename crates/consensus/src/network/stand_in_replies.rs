@@ -9,7 +9,7 @@ use openraft::errors::NetworkError;
 use openraft::raft::AppendEntriesRequest;
 
 use crate::network::peers::Peers;
-use crate::network::stand_ins::StandIn;
+use crate::network::stand_ins::LostMemberStandIn;
 use crate::type_config::{AppendResult, TypeConfig};
 
 /// The pause before checking again whether a majority has an entry.
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// an entry, but only once a majority of the remaining voters has really stored it.
 pub(super) fn replies<S>(
     peers: Arc<Peers>,
-    stand_in: Arc<StandIn>,
+    stand_in: Arc<LostMemberStandIn>,
     requests: S,
 ) -> impl Stream<Item = AppendResult>
 where

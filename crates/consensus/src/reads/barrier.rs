@@ -7,7 +7,7 @@
 //! previous one are still on their way ([`RoundPacer`]).
 //!
 //! [`Barrier`] serves this node's readers. It asks the leader, or confirms that this node leads
-//! ([`OwnRounds`]), and waits until this node has applied the index.
+//! ([`LocalReadRounds`]), and waits until this node has applied the index.
 //!
 //! The barrier also bounds the staleness of this node's state. When a round began, no acknowledged
 //! entry had an index above the round's answer. So once that index is applied, the state is at most
@@ -42,21 +42,21 @@ use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::metric_definitions::{BARRIER_BATCH_READERS, BARRIER_ROUND_READERS, BARRIER_SECONDS};
 use crate::network::convert;
-use crate::network::peers::{Peers, Purpose};
+use crate::network::peers::{Peers, ChannelKind};
 use crate::network::request_stream::RequestStream;
 use crate::reads::leader_state::LeaderError;
-use crate::reads::own_rounds::OwnRounds;
+use crate::reads::own_rounds::LocalReadRounds;
 use crate::reads::pace::RoundPacer;
 use crate::runtime::{SharedQueue, stopped, timeout, timeout_at, yield_to_others};
 use crate::status::ReadPoint;
 use crate::trace;
 
-/// The pause before a round is retried.
+/// The pause before a failed ReadIndex round is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// An attempt may take the remaining time divided by this number, which leaves time for further
 /// attempts.
 const TIMEOUT_DIVISOR: u32 = 4;
-/// Maximum number of remembered rounds whose index is not applied yet.
+/// Maximum number of remembered ReadIndex rounds whose index is not applied yet.
 const ROUNDS_KEPT_MAX: usize = 64;
 
 struct Reader {
@@ -120,7 +120,7 @@ impl RoundHistory {
     }
 }
 
-/// The queue of this node's readers, which wait for a round.
+/// The queue of this node's readers, which wait for a ReadIndex round.
 #[derive(Clone)]
 pub(crate) struct Barrier {
     queue: mpsc::UnboundedSender<Reader>,
@@ -142,7 +142,7 @@ impl Barrier {
         let task = ReadRoundRunner {
             raft: parts.raft.clone(),
             log: parts.log.clone(),
-            rounds: OwnRounds::new(parts),
+            rounds: LocalReadRounds::new(parts),
             peers: peers.clone(),
             streams: Mutex::default(),
             pace: Mutex::default(),
@@ -201,7 +201,7 @@ impl Barrier {
         }
     }
 
-    /// Waits for a round that begins after this call.
+    /// Waits for a ReadIndex round that begins after this call.
     async fn join_next_round(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
         let (reply, answer) = oneshot::channel();
         self.queue
@@ -251,7 +251,7 @@ struct LeaderStream {
 struct ReadRoundRunner {
     raft: Raft,
     log: LogStore,
-    rounds: OwnRounds,
+    rounds: LocalReadRounds,
     peers: Arc<Peers>,
     /// Open streams to the leader that no quorum round is using.
     streams: Mutex<Vec<LeaderStream>>,
@@ -359,8 +359,8 @@ impl ReadRoundRunner {
             }
             reached!("barrier.tried-again");
             tokio::time::sleep(RETRY_PAUSE).await;
-            // While attempts fail, all rounds may be stuck in this loop, so this round takes on the
-            // new readers.
+            // Add the newly arrived readers to this round. While attempts fail, all rounds may be
+            // retrying here, and no new round would start for them.
             let more = self.waiting.take_waiting();
             if !more.is_empty() {
                 reached!("barrier.joined-by-more");
@@ -444,7 +444,7 @@ impl ReadRoundRunner {
             None => {
                 let mut client = self
                     .peers
-                    .client(&address, Purpose::Common)
+                    .client(&address, ChannelKind::Common)
                     .map_err(|status| status.to_string())?;
                 LeaderStream {
                     address,

@@ -28,15 +28,15 @@ use tonic::Status;
 
 use crate::config::PeerAddresses;
 use crate::group_parts::GroupParts;
-use crate::network::peers::{Peers, Purpose};
+use crate::network::peers::{Peers, ChannelKind};
 use crate::network::request_stream::RequestStream;
 use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
 use crate::runtime::{SharedQueue, stopped, timeout};
 use crate::type_config::{LogId, StoredMembership};
 
-/// Number of rounds that run at once. With one, all readers would wait for the same answer, be
-/// served together and ask again together, so either the node or its clients would be idle. With
-/// two, some readers are served while others wait. More rounds bring no further gain.
+/// Number of ReadIndex rounds that run at once. With one, all readers would wait for the same
+/// answer, be served together and ask again together, so either the node or its clients would be
+/// idle. With two, some readers are served while others wait. More rounds bring no further gain.
 pub(crate) const ROUNDS_AT_ONCE: usize = 2;
 
 /// How long the leader waits for the voters it asked first before it asks the others too.
@@ -54,12 +54,12 @@ pub(crate) struct FollowerVote {
 
 /// The leader's quorum rounds for the readers of other members.
 #[derive(Clone)]
-pub(crate) struct LeaderRounds {
+pub(crate) struct FollowerReadRounds {
     queue: mpsc::UnboundedSender<LeaderReply>,
     core: RaftAccess,
 }
 
-impl LeaderRounds {
+impl FollowerReadRounds {
     pub(crate) fn start(parts: &GroupParts) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel::<LeaderReply>();
         let peers = &parts.peers;
@@ -70,10 +70,10 @@ impl LeaderRounds {
             let serves = rounds.serve(waiting.clone(), parts.stopping.clone());
             tokio::spawn(peers.fatal.clone().guard("the leader's rounds", serves));
         }
-        LeaderRounds { queue, core }
+        FollowerReadRounds { queue, core }
     }
 
-    /// Waits for a round that begins after this call.
+    /// Waits for a ReadIndex round that begins after this call.
     async fn join(&self) -> Result<LogId, LeaderError> {
         let stopped = || LeaderError::Failed("this node is stopping".into());
         let (sender, receiver) = oneshot::channel();
@@ -123,7 +123,7 @@ impl QuorumRounds {
             let readers = tokio::select! {
                 biased;
                 () = &mut stopped => return,
-                readers = waiting.take_after_others() => readers,
+                readers = waiting.take_after_yield() => readers,
             };
             let Some(mut readers) = readers else { return };
             // All readers may have given up before the round began.
@@ -281,7 +281,7 @@ impl Voter {
         if self.stream.is_none() {
             header = Some(peers.header(self.id, self.addresses.directory, Duration::ZERO));
             self.stream = peers
-                .client(&self.addresses.peer, Purpose::Heartbeat)
+                .client(&self.addresses.peer, ChannelKind::Heartbeat)
                 .ok()
                 .map(|mut client| {
                     RequestStream::open(|questions| async move { client.confirm_leader(questions).await })

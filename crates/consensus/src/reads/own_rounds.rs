@@ -28,7 +28,7 @@ use crate::status::ReadPoint;
 /// to lead. No read relies on this time.
 const STATE_CACHE_TTL: Duration = Duration::from_millis(50);
 
-pub(super) struct OwnRounds {
+pub(super) struct LocalReadRounds {
     core: RaftAccess,
     log: LogStore,
     peers: Arc<Peers>,
@@ -38,17 +38,18 @@ pub(super) struct OwnRounds {
     last: Mutex<Option<CachedState>>,
 }
 
-/// A cached answer from Raft's task.
+/// The leader's Raft state as last read from Raft's task, cached between ReadIndex rounds.
 struct CachedState {
     standing: LeaderState,
-    /// [`LogStore::memberships`] before Raft was asked.
+    /// The number of membership entries in the log ([`LogStore::memberships`]) before this state
+    /// was read. A different number invalidates the cache.
     memberships: u64,
     asked: Instant,
 }
 
-impl OwnRounds {
+impl LocalReadRounds {
     pub(super) fn new(parts: &GroupParts) -> Self {
-        OwnRounds {
+        LocalReadRounds {
             core: RaftAccess::of(parts),
             log: parts.log.clone(),
             peers: parts.peers.clone(),

@@ -22,7 +22,7 @@ use crate::type_config::{EncodedCommand, LogEntry, Payload, log_id};
 
 /// Memory for recently read rows. There are no readers, so a little is enough.
 const HOT_ROWS_BYTES: usize = 1 << 20;
-/// Number of entries of a survivor's log that are applied together.
+/// Number of entries of a surviving node's log that are applied together.
 const ENTRIES_AT_ONCE: usize = 64;
 
 /// Opens a state machine on an engine that no node uses. If `position` is given, it is stored as

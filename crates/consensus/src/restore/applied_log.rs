@@ -126,7 +126,7 @@ impl LogPart {
         })
     }
 
-    /// The index of the first entry that sets the log clock.
+    /// The index of the first entry that corrects the log clock (the replicated time).
     pub fn clock_setting(&self) -> Option<u64> {
         let sets_clock = |entry: &&LogEntry| match &entry.payload {
             Payload::Normal(encoded) => {

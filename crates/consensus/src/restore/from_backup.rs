@@ -11,8 +11,8 @@
 //!    ([`crate::restore::new_cluster`]).
 //!
 //! A retry with the same backup resumes where it was interrupted: at the last staged table, at the
-//! [`RestoreMark`] of step 3, or at the last applied entry. A retry with another backup starts
-//! over.
+//! [`RestoreProgressRow`] of step 3, or at the last applied entry. A retry with another backup
+//! starts over.
 //!
 //! The new cluster's log continues after the last index of the state, because the keys of change
 //! events contain log indexes.
@@ -38,12 +38,13 @@ use crate::restore::bookmark::{Bookmark, RowsSummary, parse_row_name, row_name};
 use crate::restore::new_cluster::NewCluster;
 use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_of};
 use crate::snapshot::staging::{self, NoRoom, Stager};
-use crate::snapshot::stream::ChunkChecks;
-use crate::snapshot::{Progress, RowWalk};
+use crate::snapshot::stream::ChunkVerifier;
+use crate::snapshot::{Progress, ChunkedRowScan};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
 
-/// Progress is stored whenever the verified bytes have grown by `1 / CHECKPOINT_DIVISOR`.
+/// Progress is stored whenever the verified bytes have grown by the fraction `1 /
+/// CHECKPOINT_DIVISOR`.
 const CHECKPOINT_DIVISOR: u64 = 100;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it
@@ -97,7 +98,7 @@ pub enum RestoreError {
 /// verified.
 #[derive(Message)]
 #[prost(skip_debug)]
-pub(super) struct RestoreMark {
+pub(super) struct RestoreProgressRow {
     /// Names the backup.
     #[prost(string, tag = "1")]
     source: String,
@@ -116,16 +117,16 @@ pub(super) struct RestoreMark {
     pub(super) load: Vec<u8>,
 }
 
-impl RestoreMark {
+impl RestoreProgressRow {
     pub(super) fn read(engine: &dyn Engine, shard: ShardId) -> Result<Option<Self>, EngineError> {
-        let stored = engine.view().get(Family::RaftMeta, &RestoreMark::key(shard))?;
-        Ok(stored.and_then(|stored| RestoreMark::decode(stored).ok()))
+        let stored = engine.view().get(Family::RaftMeta, &RestoreProgressRow::key(shard))?;
+        Ok(stored.and_then(|stored| RestoreProgressRow::decode(stored).ok()))
     }
 
     pub(super) fn for_bulk_load(load: Vec<u8>) -> Self {
-        RestoreMark {
+        RestoreProgressRow {
             load,
-            ..RestoreMark::default()
+            ..RestoreProgressRow::default()
         }
     }
 
@@ -166,7 +167,7 @@ pub enum Needed {
 pub struct Restoration {
     engine: Arc<dyn Engine>,
     shard: ShardId,
-    mark: RestoreMark,
+    mark: RestoreProgressRow,
     /// `None`: an earlier attempt has loaded all rows.
     loading: Option<Box<RowLoader>>,
 }
@@ -175,7 +176,7 @@ struct RowLoader {
     stager: Stager,
     /// The last row that an earlier attempt has staged.
     after: Option<(Family, Bytes)>,
-    checks: ChunkChecks,
+    checks: ChunkVerifier,
     has_ended: bool,
 }
 
@@ -193,7 +194,7 @@ impl Restoration {
         disk_bytes: u64,
     ) -> Result<Self, RestoreError> {
         check_unused(&*engine)?;
-        let mark = RestoreMark::read(&*engine, shard)?;
+        let mark = RestoreProgressRow::read(&*engine, shard)?;
         if mark.as_ref().is_some_and(|mark| !mark.load.is_empty()) {
             return Err(RestoreError::Unfinished("load"));
         }
@@ -203,9 +204,9 @@ impl Restoration {
                 (mark, None)
             }
             None => {
-                let mark = RestoreMark {
+                let mark = RestoreProgressRow {
                     source: source.to_owned(),
-                    ..RestoreMark::default()
+                    ..RestoreProgressRow::default()
                 };
                 let loading = RowLoader::begin(&engine, shard, source, disk_bytes).await?;
                 (mark, Some(Box::new(loading)))
@@ -274,7 +275,7 @@ impl Restoration {
         if !self.mark.is_equal {
             let found = self.summarize_stored_rows().await?;
             if found.rows != self.mark.rows || found != *expected {
-                RestoreMark::remove(&*engine, shard).await?;
+                RestoreProgressRow::remove(&*engine, shard).await?;
                 return Err(RestoreError::Differs {
                     expected: expected.rows,
                     found: found.rows,
@@ -303,8 +304,8 @@ impl Restoration {
     async fn summarize_stored_rows(&mut self) -> Result<RowsSummary, EngineError> {
         let mut bookmark = Bookmark::from_stored(&self.mark.read_back).unwrap_or_default();
         let mut walk = match parse_row_name(bookmark.last_row()) {
-            Some((family, key)) => RowWalk::after(self.engine.view(), self.shard, family, key),
-            None => RowWalk::new(self.engine.view(), self.shard),
+            Some((family, key)) => ChunkedRowScan::after(self.engine.view(), self.shard, family, key),
+            None => ChunkedRowScan::new(self.engine.view(), self.shard),
         };
         let mut marked_bytes = bookmark.bytes();
         while let Some((family, rows)) = walk.next_chunk()? {
@@ -329,8 +330,9 @@ impl RowLoader {
         disk_bytes: u64,
     ) -> Result<Self, RestoreError> {
         engine.write(mark_unfinished_batch())?;
-        RestoreMark::remove(&**engine, shard).await?;
-        // The rows of another backup may take the space that this one needs.
+        RestoreProgressRow::remove(&**engine, shard).await?;
+        // Clear the state first: rows from an attempt with another backup may occupy the disk space
+        // that this restore needs.
         for family in Family::STATE {
             engine.staging().clear(family).await?;
         }
@@ -339,7 +341,7 @@ impl RowLoader {
         Ok(RowLoader {
             after: stager.last_row(),
             stager,
-            checks: ChunkChecks::default(),
+            checks: ChunkVerifier::default(),
             has_ended: false,
         })
     }
@@ -367,13 +369,13 @@ impl Restored {
 
     /// Discards this state, so that the next attempt loads the backup again.
     pub async fn forget(self) -> Result<(), RestoreError> {
-        Ok(RestoreMark::remove(&*self.engine, self.shard).await?)
+        Ok(RestoreProgressRow::remove(&*self.engine, self.shard).await?)
     }
 
     /// Allows further changes to the state, whose last entry is at `position`. A retry then starts
     /// over, because it may need different changes.
     pub async fn amend(&self, position: LogPosition) -> Result<Amending, RestoreError> {
-        RestoreMark::remove(&*self.engine, self.shard).await?;
+        RestoreProgressRow::remove(&*self.engine, self.shard).await?;
         let machine = amend::open_machine(self.engine.clone(), self.shard, Some(position));
         Ok(Amending {
             engine: self.engine.clone(),
@@ -393,7 +395,7 @@ impl Restored {
         let membership = StoredMembership::new(Some(last), cluster.membership());
         let mut batch = Batch::default();
         cluster.assign_directory(&mut batch, self.shard, position.term + 1);
-        batch.delete(Family::RaftMeta, RestoreMark::key(self.shard));
+        batch.delete(Family::RaftMeta, RestoreProgressRow::key(self.shard));
         // The old cluster's node IDs may be reused in the new cluster.
         let (from, to) = member::range();
         batch.delete_range(Family::Meta, from, to);
@@ -456,7 +458,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_of_the_mark_stays_the_same() {
-        let mark = RestoreMark {
+        let mark = RestoreProgressRow {
             source: "s".into(),
             rows: 7,
             read_back: vec![8],
@@ -484,9 +486,9 @@ mod tests {
         let checked = || {
             let mark = disk
                 .written()
-                .get(Family::RaftMeta, &RestoreMark::key(SHARD))
+                .get(Family::RaftMeta, &RestoreProgressRow::key(SHARD))
                 .unwrap()?;
-            let bookmark = Bookmark::from_stored(&RestoreMark::decode(mark).unwrap().read_back)?;
+            let bookmark = Bookmark::from_stored(&RestoreProgressRow::decode(mark).unwrap().read_back)?;
             Some(bookmark.summary().rows)
         };
         for rows in [5, 10] {
@@ -505,7 +507,7 @@ mod tests {
 
     /// Adds the state in this engine, and returns its summary.
     async fn add_all_chunks(from: &dyn Engine, restoration: &mut Restoration) -> RowsSummary {
-        let mut chunks = Chunks::without_start(RowWalk::new(from.view(), SHARD));
+        let mut chunks = Chunks::without_start(ChunkedRowScan::new(from.view(), SHARD));
         let mut checks = StateChecks::default();
         while let Some(part) = chunks.next_chunk().unwrap() {
             let chunk = wire::SnapshotChunk {

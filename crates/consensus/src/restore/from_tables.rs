@@ -9,7 +9,7 @@ use holdfast_types::{Family, ShardId};
 use prost::Message;
 
 use crate::disk::keys;
-use crate::restore::from_backup::{RestoreError, RestoreMark, Restored, check_unused, mark_unfinished_batch};
+use crate::restore::from_backup::{RestoreError, RestoreProgressRow, Restored, check_unused, mark_unfinished_batch};
 use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
 
@@ -33,7 +33,7 @@ impl LoadTarget {
     /// If the directory belongs to a node, or has an unfinished restore.
     pub fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<(Self, Option<Vec<u8>>), RestoreError> {
         check_unused(&*engine)?;
-        let noted = RestoreMark::read(&*engine, shard)?
+        let noted = RestoreProgressRow::read(&*engine, shard)?
             .map(|mark| mark.load)
             .filter(|load| !load.is_empty());
         if noted.is_none() && engine.view().get(Family::RaftMeta, &keys::identity())?.is_some() {
@@ -48,8 +48,8 @@ impl LoadTarget {
         let mut batch = mark_unfinished_batch();
         batch.put(
             Family::RaftMeta,
-            RestoreMark::key(self.shard),
-            RestoreMark::for_bulk_load(progress).encode_to_vec(),
+            RestoreProgressRow::key(self.shard),
+            RestoreProgressRow::for_bulk_load(progress).encode_to_vec(),
         );
         self.engine.write(batch)?;
         self.engine.sync().await.map(drop)
@@ -57,7 +57,8 @@ impl LoadTarget {
 
     /// Bootstraps a new single-member cluster in this directory.
     pub async fn bootstrap(&self, mut state: State, cluster: &NewCluster) -> Result<(), EngineError> {
-        // The rows have no events, so the change log must not look complete.
+        // Loaded rows have no change events. So the change log must start after them, or consumers
+        // would take it to be complete.
         state.change_floor = LOADED_POSITION.index + 1;
         let mut batch = Batch::default();
         batch.put(Family::Meta, layout::state_key(self.shard), state.encode());

@@ -23,8 +23,8 @@ use tonic::Status;
 use crate::apply::applied::StoredState;
 use crate::disk::keys;
 use crate::restore::bookmark::{Bookmark, RowsSummary, parse_row_name, row_name};
-use crate::snapshot::RowWalk;
-use crate::snapshot::stream::{ChunkChecks, Chunks};
+use crate::snapshot::ChunkedRowScan;
+use crate::snapshot::stream::{ChunkVerifier, Chunks};
 use crate::status::LogPosition;
 
 /// The state of a shard at one log index, as a stream.
@@ -51,7 +51,7 @@ impl StateExport {
             root_key: wrapped.value.root_key(),
             position: LogPosition::of(&last),
             state: stored.state,
-            chunks: Chunks::without_start(RowWalk::new(view.clone(), shard)),
+            chunks: Chunks::without_start(ChunkedRowScan::new(view.clone(), shard)),
             view,
             shard,
         }))
@@ -62,7 +62,7 @@ impl StateExport {
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
             let (family, key) = parse_row_name(last_row)?;
-            self.chunks = Chunks::without_start(RowWalk::after(self.view.clone(), self.shard, family, key));
+            self.chunks = Chunks::without_start(ChunkedRowScan::after(self.view.clone(), self.shard, family, key));
         }
         Some(self)
     }
@@ -132,7 +132,7 @@ pub fn chunk_rows(chunk: Bytes) -> Result<Option<(Family, Vec<Row>)>, DamagedChu
     let ChunkContent::Rows(chunk) = ChunkContent::of(chunk)? else {
         return Ok(None);
     };
-    let family = ChunkChecks::default().rows(&chunk)?;
+    let family = ChunkVerifier::default().rows(&chunk)?;
     Ok(Some((family, rows_of(chunk))))
 }
 
@@ -165,7 +165,7 @@ impl From<Status> for DamagedChunk {
 #[derive(Default)]
 pub struct StateChecks {
     /// Boxed, because the checks are large and would inflate the futures that hold them.
-    checks: Box<ChunkChecks>,
+    checks: Box<ChunkVerifier>,
     bookmark: Bookmark,
     has_ended: bool,
 }
@@ -174,7 +174,7 @@ impl StateChecks {
     /// The checks for an export that resumes [after](StateExport::after) this bookmark.
     pub fn after(bookmark: Bookmark) -> Self {
         StateChecks {
-            checks: Box::new(ChunkChecks::after(0, parse_row_name(bookmark.last_row()))),
+            checks: Box::new(ChunkVerifier::after(0, parse_row_name(bookmark.last_row()))),
             bookmark,
             has_ended: false,
         }

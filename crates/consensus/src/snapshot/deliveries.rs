@@ -22,19 +22,20 @@ const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
 /// If a member has been silent for this long, its status shows no snapshot. The transfer may still
 /// succeed, because the member may be restarting.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// A refusal is forgotten after this time. The leader repeats its offer every second.
+/// A member's refusal of a snapshot is forgotten after this time. The leader offers the snapshot
+/// again every second.
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The snapshots that this node sends as a leader.
 #[derive(Default)]
-pub(crate) struct Deliveries {
-    running: Mutex<BTreeMap<NodeId, Delivery>>,
+pub(crate) struct SnapshotTransfers {
+    running: Mutex<BTreeMap<NodeId, SnapshotTransfer>>,
     /// Each member's reason for refusing a snapshot for lack of disk space, and when it last
     /// refused.
     refusals: Mutex<BTreeMap<NodeId, (String, Instant)>>,
 }
 
-struct Delivery {
+struct SnapshotTransfer {
     /// The index after which the member needs the log. Initially, the snapshot's last index.
     last: u64,
     /// The member has installed the snapshot but has not caught up with the log yet.
@@ -48,11 +49,11 @@ struct Delivery {
     share: f64,
 }
 
-impl Deliveries {
+impl SnapshotTransfers {
     /// Notes that a snapshot up to the log index `last` is being sent to `node`.
     pub(crate) fn note_start(&self, node: NodeId, last: u64) {
         let now = Instant::now();
-        let delivery = Delivery {
+        let delivery = SnapshotTransfer {
             last,
             installed: false,
             step: SnapshotStep::Sending,
@@ -179,12 +180,12 @@ impl Deliveries {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Delivery>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, SnapshotTransfer>> {
         self.running.lock()
     }
 }
 
-fn publish_gauges(node: NodeId, delivery: &Delivery) {
+fn publish_gauges(node: NodeId, delivery: &SnapshotTransfer) {
     let node = node.to_string();
     metrics::gauge!(RAFT_SNAPSHOT_SENT_BYTES, "member" => node.clone()).set(delivery.sent_bytes as f64);
     let step = match delivery.step {
@@ -211,7 +212,7 @@ mod tests {
 
     #[test]
     fn the_log_behind_a_snapshot_is_needed_until_the_member_has_caught_up() {
-        let deliveries = Deliveries::default();
+        let deliveries = SnapshotTransfers::default();
         deliveries.note_start(4, 700);
         let needed = |matched| deliveries.needed(|_| matched, 5_000, IDLE_TIMEOUT);
         assert_eq!(needed(None), BTreeMap::from([(4, 700)]));
@@ -249,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_delivery_tells_how_far_it_is() {
-        let deliveries = Deliveries::default();
+        let deliveries = SnapshotTransfers::default();
         assert_eq!(deliveries.status(4), None);
         deliveries.note_start(4, 700);
         deliveries.sent(4, 1_000, 0.25);
@@ -271,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_member_that_falls_silent_is_not_receiving_a_snapshot() {
-        let deliveries = Deliveries::default();
+        let deliveries = SnapshotTransfers::default();
         deliveries.note_start(4, 700);
         deliveries.sent(4, 1_000, 1.0);
         let later = Instant::now() + SILENCE_MAX;

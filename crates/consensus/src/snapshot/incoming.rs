@@ -19,10 +19,10 @@ use holdfast_wire::internal::snapshot_chunk::Part;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tonic::Status;
 
-use crate::disk::codec::{self, TableNote};
+use crate::disk::codec::{self, StagedTableMetadata};
 use crate::runtime::timeout;
 use crate::snapshot::staging::{Stager, check_room};
-use crate::snapshot::stream::{ChunkChecks, bytes_of, row_key_to_wire};
+use crate::snapshot::stream::{ChunkVerifier, bytes_of, row_key_to_wire};
 use crate::snapshot::{Progress, SnapshotData};
 
 /// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
@@ -76,7 +76,7 @@ impl Incoming {
             .map_err(staging_status)?;
         if room.is_err() || turn.as_ref().is_none_or(|stager| stager.source() != source) {
             turn = self
-                .prepare_stager(turn, source, StartMode::Offered(offer.disk_bytes))
+                .prepare_stager(turn, source, StagingStart::Offered(offer.disk_bytes))
                 .await?;
         }
         Ok(turn.as_ref().and_then(Stager::last_row).map(row_key_to_wire))
@@ -88,21 +88,21 @@ impl Incoming {
         &self,
         mut turn: StagerGuard,
         source: String,
-        begin: StartMode,
+        begin: StagingStart,
     ) -> Result<StagerGuard, Status> {
         self.may_have_tables.store(true, Ordering::Relaxed);
         let engine = self.engine.clone();
         let preparing = tokio::spawn(async move {
             close_stager(&mut turn).await.map_err(staging_status)?;
             match begin {
-                StartMode::Offered(disk_bytes) => {
+                StagingStart::Offered(disk_bytes) => {
                     if let Err(no_room) = check_room(&*engine, disk_bytes).await.map_err(staging_status)? {
                         // An earlier attempt must not keep the disk full.
                         engine.staging().discard(0).await.map_err(staging_status)?;
                         return Err(Status::resource_exhausted(no_room.to_string()));
                     }
                 }
-                StartMode::Anew => engine.staging().discard(0).await.map_err(staging_status)?,
+                StagingStart::Anew => engine.staging().discard(0).await.map_err(staging_status)?,
             }
             *turn = Some(Stager::resume(engine, &source).await.map_err(staging_status)?);
             Ok(turn)
@@ -125,12 +125,12 @@ impl Incoming {
         let mut turn = self.lock_stager()?;
         self.progress.begin();
         if start.after.is_none() && !turn.as_ref().is_some_and(fits) {
-            turn = self.prepare_stager(turn, source.clone(), StartMode::Anew).await?;
+            turn = self.prepare_stager(turn, source.clone(), StagingStart::Anew).await?;
         }
         let Some(stager) = turn.as_mut().filter(|stager| fits(stager)) else {
             return Err(Status::aborted("the snapshot does not continue where it stopped"));
         };
-        let mut checks = ChunkChecks::after(stager.rows(), stager.last_row());
+        let mut checks = ChunkVerifier::after(stager.rows(), stager.last_row());
         loop {
             match next_part(&mut chunks).await? {
                 Some(Part::Rows(chunk)) => {
@@ -176,7 +176,7 @@ impl Incoming {
             let staged = engine.staging().staged().await?;
             let note = staged
                 .first()
-                .and_then(|table| codec::decode::<TableNote>(&table.note).ok());
+                .and_then(|table| codec::decode::<StagedTableMetadata>(&table.note).ok());
             if let Some(note) = note.filter(|note| is_needed(&note.source)) {
                 *turn = Some(Stager::resume(engine, &note.source).await?);
                 return Ok(());
@@ -192,7 +192,7 @@ impl Incoming {
 }
 
 /// How staging a snapshot begins.
-enum StartMode {
+enum StagingStart {
     /// Resume from the tables already staged, if the disk has room for a state of this many bytes.
     Offered(u64),
     /// Discard the staged tables, and start at the first row.
@@ -202,7 +202,7 @@ enum StartMode {
 /// Drops the current stager, after waiting for its table writes.
 async fn close_stager(turn: &mut StagerGuard) -> Result<(), EngineError> {
     match turn.take() {
-        Some(mut stager) => stager.wait_until_writing(0).await,
+        Some(mut stager) => stager.limit_tables_in_flight(0).await,
         None => Ok(()),
     }
 }

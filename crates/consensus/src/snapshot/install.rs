@@ -19,7 +19,7 @@ use holdfast_markers::{crash_point, planted};
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
 use holdfast_types::{Family, ShardId};
 
-use crate::disk::codec::{self, InstallingTables, LegacyInstallMarker};
+use crate::disk::codec::{self, SnapshotInstallMarker, LegacyInstallMarker};
 use crate::disk::keys;
 use crate::log::writer::wait_for_stall_end;
 use crate::snapshot::Progress;
@@ -29,7 +29,7 @@ use crate::snapshot::staging::{self, Stager};
 pub(crate) async fn write_install_marker(
     engine: &dyn Engine,
     shard: ShardId,
-    mark: &InstallingTables,
+    mark: &SnapshotInstallMarker,
     progress: &Progress,
 ) -> Result<(), EngineError> {
     crash_point!("install.staged").await;
@@ -73,7 +73,7 @@ pub(crate) async fn finish_install(
 async fn install(
     engine: &dyn Engine,
     shard: ShardId,
-    InstallingTables { snapshot, tables }: &InstallingTables,
+    SnapshotInstallMarker { snapshot, tables }: &SnapshotInstallMarker,
     progress: &Progress,
 ) -> Result<(), EngineError> {
     let mut done = Batch::default();
@@ -111,7 +111,7 @@ async fn convert_staged_rows(
     shard: ShardId,
     snapshot: LegacyInstallMarker,
     progress: &Progress,
-) -> Result<InstallingTables, EngineError> {
+) -> Result<SnapshotInstallMarker, EngineError> {
     engine.staging().discard(0).await?;
     let mut stager = Stager::resume(engine.clone(), "an earlier release").await?;
     let (view, (from, to)) = (engine.view(), keys::staged_range(shard));
@@ -124,7 +124,7 @@ async fn convert_staged_rows(
         stager.add(family, vec![(key, value)]).await?;
     }
     let tables = stager.finish().await?;
-    let converted = InstallingTables { snapshot, tables };
+    let converted = SnapshotInstallMarker { snapshot, tables };
     write_install_marker(&**engine, shard, &converted, progress).await?;
     Ok(converted)
 }
@@ -200,7 +200,7 @@ mod tests {
         for family in FAMILIES {
             stager.add(family, new().collect()).await.unwrap();
         }
-        let marked = InstallingTables {
+        let marked = SnapshotInstallMarker {
             snapshot: LegacyInstallMarker {
                 last_log_id: Some(log_id(2, 7)),
                 membership: StoredMembership::default(),

@@ -41,8 +41,8 @@ pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 /// Number of chunks read per scan. Opening a scan reads a dozen files, but an open scan pins the
 /// files that compaction has replaced.
 const SCAN_CHUNKS: usize = 16;
-/// Number of rows between two calls of a walk's `pause` callback.
-const PAUSE_ROWS: usize = 128;
+/// Number of rows between two calls of a row scan's `pause` callback.
+const ROWS_BETWEEN_PAUSES: usize = 128;
 
 /// A snapshot's rows, on either side of the network.
 pub(crate) enum SnapshotData {
@@ -131,13 +131,13 @@ self_cell! {
 
 /// Reads a view's rows in chunks, family by family. Each chunk takes about the same time. So a
 /// caller that paces itself by that time sends evenly, and not in bursts that take all cores.
-pub(crate) struct RowWalk {
+pub(crate) struct ChunkedRowScan {
     view: Arc<dyn View>,
     shard: ShardId,
     families: std::vec::IntoIter<Family>,
     current: Option<(Family, Bound<Bytes>)>,
     /// The open scan at `current`, and how many more chunks it may yield. The lock only makes
-    /// `RowWalk` `Sync`.
+    /// `ChunkedRowScan` `Sync`.
     scan: Mutex<Option<(Scan, usize)>>,
     sizes: FamilySizes,
 }
@@ -150,11 +150,11 @@ struct FamilySizes {
     ends: Option<(Family, Bytes, Bytes)>,
 }
 
-impl RowWalk {
+impl ChunkedRowScan {
     pub(crate) fn new(view: impl Into<Arc<dyn View>>, shard: ShardId) -> Self {
         let mut families = Family::STATE.to_vec().into_iter();
         let current = families.next().map(|family| (family, Bound::Unbounded));
-        RowWalk {
+        ChunkedRowScan {
             view: view.into(),
             shard,
             families,
@@ -164,18 +164,18 @@ impl RowWalk {
         }
     }
 
-    /// A walk that resumes after this row. If the row ended a chunk, the next chunks are the same
-    /// as in the first walk.
+    /// A scan that resumes after this row. If the row ended a chunk, the next chunks are the same
+    /// as in an uninterrupted scan.
     pub(crate) fn after(view: impl Into<Arc<dyn View>>, shard: ShardId, family: Family, key: Bytes) -> Self {
         let later = Family::STATE.into_iter().filter(|other| *other > family);
-        RowWalk {
+        ChunkedRowScan {
             families: later.collect::<Vec<_>>().into_iter(),
             current: Some((family, Bound::Excluded(key))),
-            ..RowWalk::new(view, shard)
+            ..ChunkedRowScan::new(view, shard)
         }
     }
 
-    /// Sets the sizes of the families, for [`RowWalk::share`].
+    /// Sets the sizes of the families, for [`ChunkedRowScan::share`].
     pub(crate) fn with_sizes(mut self, families: Vec<(Family, u64)>) -> Self {
         self.sizes.families = families;
         self
@@ -238,7 +238,7 @@ impl RowWalk {
                 bytes += key.len() + value.len();
                 let last = (bytes >= CHUNK_BYTES).then(|| key.clone());
                 rows.push((key, value));
-                if rows.len().is_multiple_of(PAUSE_ROWS) {
+                if rows.len().is_multiple_of(ROWS_BETWEEN_PAUSES) {
                     pause();
                 }
                 if let Some(last) = last {
@@ -294,7 +294,7 @@ mod tests {
         batch.put(Family::Meta, keys::membership(SHARD), vec![1]);
         engine.write(batch).unwrap();
 
-        let mut walk = RowWalk::new(engine.view(), SHARD).with_sizes(engine.usage().unwrap().families);
+        let mut walk = ChunkedRowScan::new(engine.view(), SHARD).with_sizes(engine.usage().unwrap().families);
         let mut seen = Vec::new();
         let mut share = walk.share();
         assert_eq!(share, 0.0);
@@ -316,16 +316,16 @@ mod tests {
     #[test]
     fn a_walk_pauses_within_a_chunk() {
         let (engine, mut batch) = (FaultyDisk::new(0).open().unwrap(), Batch::default());
-        for n in 0..3 * PAUSE_ROWS {
+        for n in 0..3 * ROWS_BETWEEN_PAUSES {
             batch.put(Family::Account, n.to_string(), "a value");
         }
         engine.write(batch).unwrap();
 
         let pauses = std::cell::Cell::new(0);
-        let chunk = RowWalk::new(engine.view(), SHARD).next_chunk_with(&|| pauses.set(pauses.get() + 1));
+        let chunk = ChunkedRowScan::new(engine.view(), SHARD).next_chunk_with(&|| pauses.set(pauses.get() + 1));
         assert_eq!(
             (chunk.unwrap().unwrap().1.len(), pauses.get()),
-            (3 * PAUSE_ROWS, 3)
+            (3 * ROWS_BETWEEN_PAUSES, 3)
         );
     }
 
@@ -339,7 +339,7 @@ mod tests {
         }
         engine.write(batch).unwrap();
 
-        let mut walk = RowWalk::new(engine.view(), SHARD);
+        let mut walk = ChunkedRowScan::new(engine.view(), SHARD);
         for key in keys {
             let (family, rows) = walk.next_chunk().unwrap().unwrap();
             assert_eq!((rows.len(), &rows[0].0), (1, &key));

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use crate::runtime::run_blocking;
 use crate::snapshot::stream::{Chunks, row_key_from_wire};
-use crate::snapshot::{RowWalk, SCAN_CHUNKS};
+use crate::snapshot::{ChunkedRowScan, SCAN_CHUNKS};
 
 /// A snapshot, for all attempts to send it to one member.
 pub(crate) struct Outgoing {
@@ -72,13 +72,13 @@ impl Outgoing {
         let walk = match start.after.clone().and_then(row_key_from_wire) {
             Some((family, key)) => {
                 reached!("snapshot.resumed");
-                let mut walk = RowWalk::after(view, self.shard, family, key);
+                let mut walk = ChunkedRowScan::after(view, self.shard, family, key);
                 if planted!("resumed-transfer-with-a-hole") {
                     drop(walk.next_chunk());
                 }
                 walk
             }
-            None => RowWalk::new(view, self.shard),
+            None => ChunkedRowScan::new(view, self.shard),
         };
         SendAttempt {
             ready: VecDeque::from([Part::Start(start)]),
@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::snapshot::CHUNK_BYTES;
-    use crate::snapshot::stream::{ChunkChecks, row_key_to_wire};
+    use crate::snapshot::stream::{ChunkVerifier, row_key_to_wire};
 
     /// Sends a snapshot of 6 chunks with one row each. The first attempt breaks off after 4. The
     /// member has `kept` of them, and says that it has the key `claimed`. Returns the number of
@@ -168,10 +168,10 @@ mod tests {
             after: Some(row_key_to_wire((Family::Account, vec![claimed].into()))),
             ..Default::default()
         });
-        let (mut checks, mut chunks) = (ChunkChecks::default(), 0);
+        let (mut checks, mut chunks) = (ChunkVerifier::default(), 0);
         loop {
             match second.next().await.unwrap().unwrap() {
-                Part::Start(start) if start.after.is_some() => checks = ChunkChecks::after(kept, None),
+                Part::Start(start) if start.after.is_some() => checks = ChunkVerifier::after(kept, None),
                 Part::Start(_) => {}
                 Part::Rows(rows) => chunks += checks.rows(&rows).map(|_| 1).unwrap(),
                 Part::End(end) => return checks.end(&end).ok().map(|()| chunks),

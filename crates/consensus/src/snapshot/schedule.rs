@@ -56,8 +56,8 @@ fn interval(config: &ConsensusConfig, change_bytes: Option<u64>) -> u64 {
         return config.log_entries_kept;
     };
     let changes = config.flush_bytes / (2 * change_bytes + CHANGE_OVERHEAD_BYTES);
-    // A longer interval would let the log grow far beyond what is retained for absent members. A
-    // shorter one would not allow more to be purged.
+    // Clamp the interval. A longer one would let the log grow far beyond what is retained for
+    // absent members. A shorter one would not allow more to be purged.
     let changes = changes
         .min(config.log_entries_kept_max / 4)
         .max(config.log_entries_kept / 10)

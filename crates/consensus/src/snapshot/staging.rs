@@ -15,7 +15,7 @@ use holdfast_storage::staging::StagedTable;
 use holdfast_types::Family;
 use tokio::task::JoinHandle;
 
-use crate::disk::codec::{self, TableNote};
+use crate::disk::codec::{self, StagedTableMetadata};
 use crate::snapshot::Progress;
 
 /// Number of tables that are ingested at a time. Each ingestion blocks writes.
@@ -53,7 +53,7 @@ impl Stager {
             last_row: None,
         };
         for table in staged {
-            let note = codec::decode::<TableNote>(&table.note).ok();
+            let note = codec::decode::<StagedTableMetadata>(&table.note).ok();
             let Some(note) = note.filter(|note| note.source == source && table.number == stager.tables)
             else {
                 break;
@@ -104,7 +104,7 @@ impl Stager {
     /// Makes all rows durable, and returns the number of tables.
     pub(crate) async fn finish(&mut self) -> Result<u64, EngineError> {
         self.write_table().await?;
-        self.wait_until_writing(0).await?;
+        self.limit_tables_in_flight(0).await?;
         Ok(self.tables)
     }
 
@@ -114,8 +114,8 @@ impl Stager {
             return Ok(());
         };
         let at_once = self.engine.staging().limits().tables_at_once;
-        self.wait_until_writing(at_once - 1).await?;
-        let note = codec::encode(&TableNote {
+        self.limit_tables_in_flight(at_once - 1).await?;
+        let note = codec::encode(&StagedTableMetadata {
             source: self.source.clone(),
             rows: self.rows,
             last_key: last_key.to_vec(),
@@ -130,7 +130,7 @@ impl Stager {
     }
 
     /// Waits until at most this many tables are being written.
-    pub(crate) async fn wait_until_writing(&mut self, tables: usize) -> Result<(), EngineError> {
+    pub(crate) async fn limit_tables_in_flight(&mut self, tables: usize) -> Result<(), EngineError> {
         while self.writing.len() > tables {
             let written = (&mut self.writing[0]).await;
             self.writing.pop_front();
@@ -234,7 +234,7 @@ mod tests {
     use holdfast_types::ShardId;
 
     use super::*;
-    use crate::snapshot::RowWalk;
+    use crate::snapshot::ChunkedRowScan;
 
     /// Enough rows for a dozen tables.
     fn state() -> Vec<(Family, Row)> {
@@ -270,7 +270,7 @@ mod tests {
             disk.crash();
             kept.insert(load(Arc::new(disk.open().unwrap()), "one").await.unwrap());
 
-            let mut walk = RowWalk::new(disk.written(), ShardId(0));
+            let mut walk = ChunkedRowScan::new(disk.written(), ShardId(0));
             let chunks = std::iter::from_fn(|| walk.next_chunk().unwrap());
             let rows = chunks.flat_map(|(family, rows)| rows.into_iter().map(move |row| (family, row)));
             assert!(rows.eq(state()), "seed {seed}");

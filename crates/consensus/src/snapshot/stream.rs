@@ -10,7 +10,7 @@ use holdfast_wire::internal as wire;
 use holdfast_wire::internal::snapshot_chunk::Part;
 use tonic::Status;
 
-use crate::snapshot::RowWalk;
+use crate::snapshot::ChunkedRowScan;
 
 /// The number and the digest of the rows sent or received so far.
 #[derive(Default)]
@@ -36,15 +36,15 @@ impl StreamSummary {
 
 /// The chunks of a snapshot to send.
 pub(crate) struct Chunks {
-    walk: RowWalk,
+    walk: ChunkedRowScan,
     summary: StreamSummary,
     ended: bool,
 }
 
 impl Chunks {
-    /// The chunks for the rows of a walk, followed by the end message. No start message is
+    /// The chunks for the rows of a scan, followed by the end message. No start message is
     /// produced.
-    pub(crate) fn without_start(walk: RowWalk) -> Self {
+    pub(crate) fn without_start(walk: ChunkedRowScan) -> Self {
         Chunks {
             walk,
             summary: StreamSummary::default(),
@@ -89,19 +89,19 @@ impl Chunks {
 
 /// Checks the chunks of a snapshot as they arrive.
 #[derive(Default)]
-pub(crate) struct ChunkChecks {
+pub(crate) struct ChunkVerifier {
     summary: StreamSummary,
     last: Option<(Family, Bytes)>,
 }
 
-impl ChunkChecks {
+impl ChunkVerifier {
     /// The checks for a resumed snapshot, of which `rows` rows up to `last` have already arrived.
     pub(crate) fn after(rows: u64, last: Option<(Family, Bytes)>) -> Self {
         let summary = StreamSummary {
             rows,
             ..StreamSummary::default()
         };
-        ChunkChecks { summary, last }
+        ChunkVerifier { summary, last }
     }
 
     /// Checks a chunk of rows, and returns their family.
@@ -142,7 +142,7 @@ pub(crate) fn row_key_to_wire((family, key): (Family, Bytes)) -> wire::RowPlace 
     wire::RowPlace { family, key }
 }
 
-/// `None`: a snapshot has no such family.
+/// Decodes a row's family and key. `None`: a snapshot has no such family.
 pub(crate) fn row_key_from_wire(place: wire::RowPlace) -> Option<(Family, Bytes)> {
     Some((family_of_state(place.family)?, place.key))
 }
@@ -189,7 +189,7 @@ mod tests {
         batch.put(Family::Claim, &b"key"[..], &b"value"[..]);
         engine.write(batch).unwrap();
 
-        let walk = RowWalk::new(engine.view(), ShardId(0));
+        let walk = ChunkedRowScan::new(engine.view(), ShardId(0));
         let mut chunks = Chunks::without_start(walk);
         let mut parts = Vec::new();
         while let Some(part) = chunks.next_chunk().unwrap() {
@@ -199,7 +199,7 @@ mod tests {
             panic!("{parts:?}");
         };
 
-        let mut checks = ChunkChecks::default();
+        let mut checks = ChunkVerifier::default();
         assert_eq!(checks.rows(accounts).unwrap(), Family::Account);
         assert!(checks.end(end).is_err());
         assert_eq!(checks.rows(claims).unwrap(), Family::Claim);
