@@ -122,7 +122,7 @@ impl ReaderPool {
 
     /// Starts as many threads as the queued reads justify.
     fn wake(&self) {
-        // Without a runtime, all callers are being dropped.
+        // If there is no runtime, it is shutting down, and no caller waits for a read any more.
         let Ok(runtime) = Handle::try_current() else {
             return;
         };

@@ -12,20 +12,20 @@ use parking_lot::RwLockWriteGuard;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{FlushOptions, IngestExternalFileOptions};
 
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::errors::{io_error, rocks_error};
 use crate::file_system::sync_directory;
 use crate::layout::{self, Layout};
 use crate::usage;
 
 /// Writes the memtables of all families to disk, at one sequence number, and returns that number.
-pub(crate) fn flush(core: &Core) -> Result<Seq, EngineError> {
+pub(crate) fn flush(core: &SharedDatabase) -> Result<Seq, EngineError> {
     // Exclude [`clear`], because RocksDB fails a flush if one of its families is being cleared.
     let _among_writers = core.writers.read();
     flush_families(core)
 }
 
-fn flush_families(core: &Core) -> Result<Seq, EngineError> {
+fn flush_families(core: &SharedDatabase) -> Result<Seq, EngineError> {
     core.failure_state.check()?;
     let sequence = core.db.latest_sequence_number();
     let handles: Vec<_> = Family::ALL
@@ -46,7 +46,7 @@ fn flush_families(core: &Core) -> Result<Seq, EngineError> {
 /// Flushes the memtables unless they are empty, as they normally are after recovery. In that case
 /// no flush is requested: RocksDB would first wait until compaction has made space for one more
 /// table, which never happens on a full disk.
-pub(crate) fn flush_unless_empty(core: &Core) -> Result<(), EngineError> {
+pub(crate) fn flush_unless_empty(core: &SharedDatabase) -> Result<(), EngineError> {
     if usage::rows_in_memory(core)? > 0 {
         return flush_families(core).map(drop);
     }
@@ -56,7 +56,7 @@ pub(crate) fn flush_unless_empty(core: &Core) -> Result<(), EngineError> {
 
 /// Blocks writers and empties the write-ahead log. It flushes once before blocking them, to keep
 /// their wait short.
-fn drain_wal(core: &Core) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
+fn drain_wal(core: &SharedDatabase) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
     core.failure_state.check()?;
     flush_unless_empty(core)?;
     let alone = core.writers.write();
@@ -80,7 +80,7 @@ fn drain_wal(core: &Core) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
 /// **One table at a time**, under a fixed name, so that the next start can find the table if this
 /// ingest fails ([`restore_table`]). RocksDB removes that name after the ingest.
 pub(crate) fn ingest(
-    core: &Core,
+    core: &SharedDatabase,
     tables: impl Iterator<Item = (Family, PathBuf)>,
 ) -> Result<(), EngineError> {
     let _alone = drain_wal(core)?;
@@ -109,7 +109,7 @@ pub(crate) fn ingest(
 }
 
 /// Empties a family. Existing views keep seeing its old rows. See [`crate::families`].
-pub(crate) fn clear(core: &Core, family: Family) -> Result<(), EngineError> {
+pub(crate) fn clear(core: &SharedDatabase, family: Family) -> Result<(), EngineError> {
     let _alone = drain_wal(core)?;
     let files = core
         .db
@@ -160,7 +160,7 @@ fn move_table(from: &Path, to: &Path) -> Result<(), EngineError> {
 ///
 /// If the checkpoint fails, this engine is unaffected, and the target is missing or incomplete. No
 /// engine opens an incomplete target.
-pub(crate) fn checkpoint(core: &Core, target: &Path) -> Result<(), EngineError> {
+pub(crate) fn checkpoint(core: &SharedDatabase, target: &Path) -> Result<(), EngineError> {
     core.failure_state.check()?;
     let operation = "checkpoint";
     let fail = |error: io::Error| io_error(operation, target, &error);

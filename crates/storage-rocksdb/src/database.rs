@@ -15,7 +15,7 @@ use crate::sync_mark::SyncMark;
 use crate::tuning::Tuning;
 
 /// What the engine, its threads and its views share.
-pub(crate) struct Core {
+pub(crate) struct SharedDatabase {
     pub(crate) db: Store,
     pub(crate) tuning: Tuning,
     pub(crate) failure_state: FailureState,
@@ -32,7 +32,7 @@ pub(crate) struct Core {
     pub(crate) layout: Layout,
 }
 
-impl Core {
+impl SharedDatabase {
     /// The current handle of a family. A view holds its own handles ([`crate::families`]).
     pub(crate) fn handle(&self, family: Family) -> Handle<'_> {
         self.db.families().get(family).clone()

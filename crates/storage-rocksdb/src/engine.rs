@@ -20,7 +20,7 @@ use parking_lot::RwLock;
 
 use crate::ballast::Ballast;
 use crate::blocking::ReaderPool;
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::diagnosis;
 use crate::errors::read_damage;
 use crate::failure_state::FailureState;
@@ -71,7 +71,7 @@ pub struct RocksEngine {
     _housekeeping: Housekeeping,
     pub(crate) steps: RunningSteps,
     pub(crate) staging_limits: StagingLimits,
-    pub(crate) core: Arc<Core>,
+    pub(crate) core: Arc<SharedDatabase>,
 }
 
 impl RocksEngine {
@@ -98,7 +98,7 @@ impl RocksEngine {
                 recovered,
             ));
         }
-        let core = Arc::new(Core {
+        let core = Arc::new(SharedDatabase {
             db: Store::of(db),
             tuning,
             failure_state: FailureState::new(layout.damage_note()),
@@ -154,7 +154,7 @@ impl RocksEngine {
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         operation: &'static str,
-        work: impl FnOnce(&Core) -> Result<T, EngineError> + Send + 'static,
+        work: impl FnOnce(&SharedDatabase) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, EngineError> {
         blocking(&self.core, operation, work).await
     }
@@ -162,9 +162,9 @@ impl RocksEngine {
 
 /// [`RocksEngine::blocking`], for callers that have only the core.
 pub(crate) async fn blocking<T: Send + 'static>(
-    core: &Arc<Core>,
+    core: &Arc<SharedDatabase>,
     operation: &'static str,
-    work: impl FnOnce(&Core) -> Result<T, EngineError> + Send + 'static,
+    work: impl FnOnce(&SharedDatabase) -> Result<T, EngineError> + Send + 'static,
 ) -> Result<T, EngineError> {
     let shared = core.clone();
     match tokio::task::spawn_blocking(move || work(&shared)).await {

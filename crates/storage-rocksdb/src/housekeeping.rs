@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use holdfast_storage::engine::EngineError;
 
 use crate::ballast::BallastChange;
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::{erasure, open_files, syncer, usage};
 
 /// How often the size of the cache is adjusted.
@@ -27,7 +27,7 @@ pub(crate) struct Housekeeping {
 
 impl Housekeeping {
     /// Starts the thread.
-    pub(crate) fn start(core: &Arc<Core>) -> Result<Self, EngineError> {
+    pub(crate) fn start(core: &Arc<SharedDatabase>) -> Result<Self, EngineError> {
         let (stop, stopped) = mpsc::channel();
         usage::list_files(core)?;
         let core = core.clone();
@@ -68,7 +68,7 @@ impl Drop for Housekeeping {
 
 /// Failures are logged and do not stop the engine, because the stored rows do not depend on metrics
 /// or the ballast.
-fn run_periodic_tasks(core: &Core) {
+fn run_periodic_tasks(core: &SharedDatabase) {
     match usage::measure_and_publish(core) {
         Ok(usage) => {
             core.kept.release_costly_views(&usage, SystemTime::now());
@@ -82,7 +82,7 @@ fn run_periodic_tasks(core: &Core) {
 /// continues to serve. This node continues, too, because its peers' disks are probably as full, but
 /// an operator must be told. Other background errors, a failed flush or damage found by a
 /// compaction, make the next write fail, which stops the engine.
-fn report_background_errors(core: &Core, before: &mut u64) {
+fn report_background_errors(core: &SharedDatabase, before: &mut u64) {
     let now = usage::background_errors(core);
     if now > *before {
         tracing::error!(
@@ -101,13 +101,13 @@ fn warn_of_open_file_limit(listed: Result<u64, EngineError>) {
     }
 }
 
-fn compact_old_tables(core: &Core) {
+fn compact_old_tables(core: &SharedDatabase) {
     if let Err(error) = erasure::compact_level_0(&core.db, &core.layout.db(), SystemTime::now()) {
         tracing::warn!(%error, "cannot have old tables merged, so they may keep erased data for longer");
     }
 }
 
-fn adjust_ballast(core: &Core, disk_free_bytes: u64) {
+fn adjust_ballast(core: &SharedDatabase, disk_free_bytes: u64) {
     match core.ballast.adjust(disk_free_bytes) {
         Ok(change) => log_ballast_change(change, disk_free_bytes),
         Err(error) => tracing::warn!(%error, "cannot create or delete the ballast"),

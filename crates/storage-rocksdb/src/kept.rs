@@ -22,21 +22,22 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_storage::engine::{Direction, EngineError, Row, Usage, View};
-use holdfast_storage::kept::{KeptViews, check_name, costs_too_much, released};
+use holdfast_storage::kept::{KeptViews, check_name, must_release_view, released};
 use holdfast_types::Family;
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DBRecoveryMode, IteratorMode, Options, ReadOptions};
 
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::engine::RocksEngine;
 use crate::families::{Db, Handle};
 use crate::file_system::{disk_at, sync_directory};
 use crate::scan::{READAHEAD_BYTES, next_key};
 
-/// The directory of all kept views, in the data directory.
+/// The directory of all kept views (named checkpoints that survive a restart), in the data
+/// directory.
 pub(crate) const KEPT_VIEWS: &str = "kept";
-/// The file that says that a view is complete.
+/// The marker file that says that a kept view's checkpoint is complete.
 const MARKER_FILE: &str = "KEPT";
 /// The limit on open files per view. A view is read in key order, so it needs about one table per
 /// level at a time.
@@ -90,7 +91,7 @@ impl KeptDirectories {
                 Ok(open) => now.duration_since(open).unwrap_or_else(|ahead| ahead.duration()),
                 Err(_) => Duration::MAX,
             };
-            if costs_too_much(idle, usage, || self.pinned_bytes()) {
+            if must_release_view(idle, usage, || self.pinned_bytes()) {
                 let error = self.delete(&mut opened, &name).err();
                 tracing::warn!(
                     name,
@@ -153,7 +154,7 @@ fn set_modified_time(mark: &Path, now: SystemTime) -> io::Result<()> {
     File::options().write(true).open(mark)?.set_modified(now)
 }
 
-fn open(core: &Arc<Core>, opened: &mut OpenViews, name: &str) -> io::Result<Option<Box<dyn View>>> {
+fn open(core: &Arc<SharedDatabase>, opened: &mut OpenViews, name: &str) -> io::Result<Option<Box<dyn View>>> {
     let directory = core.kept.root.join(name);
     match set_modified_time(&directory.join(MARKER_FILE), SystemTime::now()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -164,7 +165,7 @@ fn open(core: &Arc<Core>, opened: &mut OpenViews, name: &str) -> io::Result<Opti
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_skip_stats_update_on_db_open(true);
-    // Otherwise RocksDB tries to remove the tracked logs from the manifest, and crashes.
+    // Without this option, RocksDB tries to remove the tracked logs from the manifest, and crashes.
     options.set_track_and_verify_wals_in_manifest(true);
     let db = Db::open_cf_descriptors_read_only(&options, directory, core.tuning.families(), false);
     Ok(Some(Box::new(KeptView {
@@ -176,9 +177,9 @@ fn open(core: &Arc<Core>, opened: &mut OpenViews, name: &str) -> io::Result<Opti
 
 /// Runs `work` for the named view on a blocking thread.
 async fn with_view<T: Send + 'static>(
-    core: &Arc<Core>,
+    core: &Arc<SharedDatabase>,
     name: &str,
-    work: fn(&Arc<Core>, &mut OpenViews, &str) -> io::Result<T>,
+    work: fn(&Arc<SharedDatabase>, &mut OpenViews, &str) -> io::Result<T>,
 ) -> Result<T, EngineError> {
     check_name(name)?;
     core.failure_state.check()?;
@@ -220,7 +221,7 @@ impl KeptViews for RocksEngine {
 struct KeptView {
     db: Db,
     is_released: Arc<AtomicBool>,
-    core: Arc<Core>,
+    core: Arc<SharedDatabase>,
 }
 
 impl KeptView {

@@ -12,12 +12,12 @@ use holdfast_storage::engine::{Direction, EngineError, Row};
 use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 
 use crate::blocking::{may_block, run_blocking};
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::families::{Db, Handle};
 
 /// Maximum number and size of the rows that are read from files at a time.
-const AHEAD_ROWS: usize = 512;
-const AHEAD_BYTES: usize = 256 * 1024;
+const READ_AHEAD_ROWS_MAX: usize = 512;
+const READ_AHEAD_BYTES_MAX: usize = 256 * 1024;
 
 /// The readahead for full scans. Without it, RocksDB reads each block of a few KiB separately, and
 /// relies on the page cache.
@@ -30,7 +30,7 @@ pub(crate) fn next_key(key: &[u8]) -> Vec<u8> {
 
 /// The rows between two bounds.
 pub(crate) struct Scan<'v> {
-    core: &'v Core,
+    core: &'v SharedDatabase,
     snapshot: &'v SnapshotWithThreadMode<'v, Db>,
     family: &'v Handle<'v>,
     /// The lower bound is inclusive, and the upper bound is exclusive.
@@ -50,7 +50,7 @@ pub(crate) struct Scan<'v> {
 
 impl<'v> Scan<'v> {
     pub(crate) fn new(
-        core: &'v Core,
+        core: &'v SharedDatabase,
         snapshot: &'v SnapshotWithThreadMode<'v, Db>,
         family: &'v Handle<'v>,
         from: Bound<&[u8]>,
@@ -84,7 +84,7 @@ impl<'v> Scan<'v> {
     /// Configures the scan for a single read of all rows, without filling the block cache.
     pub(crate) fn without_cache_fill(self) -> Self {
         Scan {
-            stride: AHEAD_ROWS,
+            stride: READ_AHEAD_ROWS_MAX,
             fills_cache: false,
             ..self
         }
@@ -156,7 +156,7 @@ impl<'v> Scan<'v> {
 
     fn read_ahead(&mut self) {
         let mut bytes = 0;
-        while !self.is_over && self.ahead.len() < self.stride && bytes < AHEAD_BYTES {
+        while !self.is_over && self.ahead.len() < self.stride && bytes < READ_AHEAD_BYTES_MAX {
             let step = self.next_row();
             if let Ok(Some((key, value))) = &step {
                 bytes += key.len() + value.len();
@@ -164,7 +164,7 @@ impl<'v> Scan<'v> {
             let item = self.scan_item(step);
             self.ahead.extend(item);
         }
-        self.stride = (self.stride * 4).min(AHEAD_ROWS);
+        self.stride = (self.stride * 4).min(READ_AHEAD_ROWS_MAX);
     }
 }
 

@@ -4,13 +4,13 @@ use holdfast_storage::engine::{Checked, EngineError};
 use holdfast_types::Family;
 use rocksdb::ReadOptions;
 
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::scan::{READAHEAD_BYTES, next_key};
 
 /// Reads about `bytes_max` bytes of rows from this key on. The block cache stays as it is, so that
 /// other reads stay fast. Blocks in the cache are not read from disk again.
 pub(crate) fn check_rows(
-    core: &Core,
+    core: &SharedDatabase,
     family: Family,
     from: &[u8],
     bytes_max: u64,

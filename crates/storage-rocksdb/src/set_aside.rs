@@ -18,11 +18,11 @@ use crate::errors::{DAMAGE_REMEDY, io_error};
 use crate::file_system::{disk_at, sync_directory};
 use crate::layout::{self, DAMAGE_NOTE};
 
-/// The file with the new id.
+/// The file with the ID that the node uses since its damaged data was moved aside.
 pub(crate) const NEW_ID_FILE: &str = "REBUILT";
 /// The directory with the damaged data.
 pub(crate) const DAMAGED_DATA: &str = "damaged";
-/// The file with the new id until the damaged data has moved.
+/// The file that holds the node's new ID while the damaged data is being moved.
 const PENDING_ID_FILE: &str = "REBUILT.new";
 /// The entries that are not moved aside.
 const UNMOVED_ENTRIES: [&str; 4] = ["LOCK", "lost+found", PENDING_ID_FILE, DAMAGED_DATA];
@@ -86,7 +86,7 @@ impl SetAside {
         begin().map_err(|error| self.error(&error))
     }
 
-    /// Moves the damaged data, and then makes the planned id the new one. The directory must be
+    /// Moves the damaged data, and then puts the pending node ID into effect. The directory must be
     /// locked.
     fn finish_move(&self) -> io::Result<()> {
         if read_line(&self.root.join(PENDING_ID_FILE))?.is_none() {

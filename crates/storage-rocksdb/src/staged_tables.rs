@@ -17,7 +17,7 @@ use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
 use holdfast_types::Family;
 use rocksdb::SstFileWriter;
 
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::errors::io_error;
 use crate::file_system::sync_directory;
 use crate::{RocksEngine, bulk_operations};
@@ -122,13 +122,13 @@ impl Staging for RocksEngine {
     }
 }
 
-fn file(core: &Core, number: u64, extension: &str) -> PathBuf {
+fn file(core: &SharedDatabase, number: u64, extension: &str) -> PathBuf {
     core.layout.staged().join(format!("{number}.{extension}"))
 }
 
 /// Does work in the directory of the staged tables. A failure stops the engine.
 fn in_staging_directory<T>(
-    core: &Core,
+    core: &SharedDatabase,
     operation: &'static str,
     work: impl FnOnce(&Path) -> io::Result<T>,
 ) -> Result<T, EngineError> {
@@ -151,7 +151,8 @@ fn files(directory: &Path, extension: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(files)
 }
 
-/// The table that a note describes. `None`: the note is incomplete, or the table is missing.
+/// Reads the metadata file (`.note`) of a staged table. `None`: the file is incomplete, or the
+/// table is missing.
 fn read_note(number: u64, path: &Path) -> io::Result<Option<StagedTable>> {
     let stored = Bytes::from(fs::read(path)?);
     let family = stored
@@ -170,7 +171,7 @@ fn read_note(number: u64, path: &Path) -> io::Result<Option<StagedTable>> {
     }))
 }
 
-fn build_table(core: &Core, path: &Path, family: Family, rows: Vec<Row>) -> Result<(), EngineError> {
+fn build_table(core: &SharedDatabase, path: &Path, family: Family, rows: Vec<Row>) -> Result<(), EngineError> {
     core.failure_state.check()?;
     // Create a new file: an existing one may be a hard link to a table in the store, which must not
     // be overwritten.

@@ -17,11 +17,12 @@ use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, EngineError, Seq, Written};
 use tokio::sync::oneshot;
 
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::metric_definitions::ENGINE_SYNC_SECONDS;
 use crate::write::write;
 
-/// The minimum time between two syncs of the mark's file.
+/// The minimum time between two syncs of the file that records how far the write-ahead log is
+/// durable.
 const MARK_SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
 struct Waiter {
@@ -41,7 +42,7 @@ pub(crate) struct Syncer {
 
 impl Syncer {
     /// Starts the threads.
-    pub(crate) fn start(core: &Arc<Core>) -> Result<Self, EngineError> {
+    pub(crate) fn start(core: &Arc<SharedDatabase>) -> Result<Self, EngineError> {
         let (waiters, queue) = mpsc::channel();
         // A *nudge* tells the second thread that the mark was raised. The channel holds one nudge,
         // so the last raise is always followed by a sync of the mark.
@@ -67,7 +68,7 @@ impl Syncer {
     /// Makes everything written before the call durable, and `write` too.
     pub(crate) async fn sync(
         &self,
-        core: &Core,
+        core: &SharedDatabase,
         write: Option<(Batch, Written)>,
     ) -> Result<Seq, EngineError> {
         core.failure_state.check()?;
@@ -121,7 +122,7 @@ pub(crate) fn spawn(
 }
 
 fn sync_log(
-    core: &Core,
+    core: &SharedDatabase,
     queue: &mpsc::Receiver<Waiter>,
     nudge: &mpsc::SyncSender<()>,
     fail_next: &AtomicBool,
@@ -135,8 +136,8 @@ fn sync_log(
             .try_for_each(|(batch, written)| write(core, &batch).map(|_| written()))
             .and_then(|()| sync_once(core, fail_next));
         if result.is_ok() {
-            // If the channel is full, a nudge is already waiting. If it is closed, the other thread
-            // has stopped the engine.
+            // If the channel is full, a wake-up is already pending. If it is closed, the other
+            // thread has stopped the engine.
             let _ = nudge.try_send(());
         }
         for waiter in waiters {
@@ -146,7 +147,7 @@ fn sync_log(
     }
 }
 
-fn sync_once(core: &Core, fail_next: &AtomicBool) -> Result<Seq, EngineError> {
+fn sync_once(core: &SharedDatabase, fail_next: &AtomicBool) -> Result<Seq, EngineError> {
     core.failure_state.check()?;
     // Read before the sync: writes that arrive during the sync may not be covered.
     let sequence = core.db.latest_sequence_number();
@@ -170,7 +171,7 @@ fn sync_once(core: &Core, fail_next: &AtomicBool) -> Result<Seq, EngineError> {
 /// Stops the engine after a failed sync. If the sync error only refers to an earlier failed write,
 /// this waits for the writing thread to report the cause. Operators need it: a full disk is no
 /// reason to replace the node.
-fn sync_failed(core: &Core, error: &rocksdb::Error) -> EngineError {
+fn sync_failed(core: &SharedDatabase, error: &rocksdb::Error) -> EngineError {
     if error.as_ref().contains("previous error") {
         for _ in 0..100 {
             if let Err(cause) = core.failure_state.check() {
@@ -182,7 +183,7 @@ fn sync_failed(core: &Core, error: &rocksdb::Error) -> EngineError {
     core.failure_state.stop_rocks("sync", error)
 }
 
-fn sync_mark(core: &Core, nudges: &mpsc::Receiver<()>) {
+fn sync_mark(core: &SharedDatabase, nudges: &mpsc::Receiver<()>) {
     let sync = || {
         core.mark
             .sync()

@@ -9,7 +9,7 @@ use holdfast_types::Family;
 use metrics::gauge;
 use rocksdb::properties;
 
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::errors::{io_error, rocks_error};
 use crate::file_system::disk_at;
 use crate::metric_definitions::{
@@ -24,7 +24,7 @@ const LIVE_BLOB_FILE_SIZE: &CStr = c"rocksdb.live-blob-file-size";
 
 /// Measures the usage. Failures do not stop the engine, because the stored rows do not depend on
 /// these numbers.
-fn measure(core: &Core) -> Result<Usage, EngineError> {
+fn measure(core: &SharedDatabase) -> Result<Usage, EngineError> {
     let mut families = Vec::with_capacity(Family::ALL.len());
     let mut disk_bytes = 0;
     for family in Family::ALL {
@@ -47,7 +47,7 @@ fn measure(core: &Core) -> Result<Usage, EngineError> {
 }
 
 /// Whether RocksDB slows down or blocks writers.
-pub(crate) fn stall(core: &Core) -> Stall {
+pub(crate) fn stall(core: &SharedDatabase) -> Stall {
     if database_property(core, properties::IS_WRITE_STOPPED) > 0 {
         Stall::Stopped
     } else if database_property(core, properties::ACTUAL_DELAYED_WRITE_RATE) > 0 {
@@ -58,7 +58,7 @@ pub(crate) fn stall(core: &Core) -> Stall {
 }
 
 /// How close the most backlogged family is to a write stall. See `Engine::backlog`.
-pub(crate) fn backlog(core: &Core) -> f64 {
+pub(crate) fn backlog(core: &SharedDatabase) -> f64 {
     let mut most = f64::from(stall(core) != Stall::None);
     for family in Family::ALL {
         for (property, usual, near_stall) in STALL_THRESHOLDS {
@@ -71,12 +71,12 @@ pub(crate) fn backlog(core: &Core) -> f64 {
 }
 
 /// How many flushes and compactions have failed since the engine was opened.
-pub(crate) fn background_errors(core: &Core) -> u64 {
+pub(crate) fn background_errors(core: &SharedDatabase) -> u64 {
     database_property(core, properties::BACKGROUND_ERRORS)
 }
 
 /// Measures the usage and sets the gauges.
-pub(crate) fn measure_and_publish(core: &Core) -> Result<Usage, EngineError> {
+pub(crate) fn measure_and_publish(core: &SharedDatabase) -> Result<Usage, EngineError> {
     let usage = measure(core)?;
     for (family, bytes) in &usage.families {
         gauge!(ROCKSDB_FAMILY_BYTES, "family" => family.name()).set(*bytes as f64);
@@ -111,7 +111,7 @@ pub(crate) fn measure_and_publish(core: &Core) -> Result<Usage, EngineError> {
 }
 
 /// How many rows and deletions are in memtables.
-pub(crate) fn rows_in_memory(core: &Core) -> Result<u64, EngineError> {
+pub(crate) fn rows_in_memory(core: &SharedDatabase) -> Result<u64, EngineError> {
     let mut rows = 0;
     for family in Family::ALL {
         for property in [
@@ -125,17 +125,17 @@ pub(crate) fn rows_in_memory(core: &Core) -> Result<u64, EngineError> {
 }
 
 /// The size of the values in a family's blob files that tables still refer to.
-pub(crate) fn needed_blob_bytes(core: &Core, family: Family) -> Result<u64, EngineError> {
+pub(crate) fn needed_blob_bytes(core: &SharedDatabase, family: Family) -> Result<u64, EngineError> {
     let garbage = family_property(core, family, c"rocksdb.live-blob-file-garbage-size")?;
     Ok(family_property(core, family, LIVE_BLOB_FILE_SIZE)?.saturating_sub(garbage))
 }
 
 /// Reads a property; a missing one counts as 0.
-pub(crate) fn database_property(core: &Core, property: &CStr) -> u64 {
+pub(crate) fn database_property(core: &SharedDatabase, property: &CStr) -> u64 {
     core.db.property_int_value(property).ok().flatten().unwrap_or(0)
 }
 
-fn family_property(core: &Core, family: Family, property: &CStr) -> Result<u64, EngineError> {
+fn family_property(core: &SharedDatabase, family: Family, property: &CStr) -> Result<u64, EngineError> {
     core.db
         .property_int_value_cf(&core.handle(family), property)
         .map(|value| value.unwrap_or(0))
@@ -145,7 +145,7 @@ fn family_property(core: &Core, family: Family, property: &CStr) -> Result<u64, 
 /// Notes the size of all log files, including those kept for recycling, and returns the number of
 /// tables and blob files. This takes longer with more data, so callers of [`measure_and_publish`]
 /// do not wait for it.
-pub(crate) fn list_files(core: &Core) -> Result<u64, EngineError> {
+pub(crate) fn list_files(core: &SharedDatabase) -> Result<u64, EngineError> {
     let directory = core.layout.db();
     let entries = fs::read_dir(&directory).map_err(|error| io_error("listing", &directory, &error))?;
     let (mut wal_bytes, mut tables) = (0, 0);

@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_storage::engine::{AtOnce, Direction, EngineError, Row, View};
+use holdfast_storage::engine::{NonBlockingRead, Direction, EngineError, Row, View};
 use holdfast_types::Family;
 use rocksdb::{ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use self_cell::self_cell;
 
 use crate::blocking::{may_block, run_blocking};
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::families::{Db, Families};
 use crate::scan::Scan;
 
@@ -31,7 +31,7 @@ struct ReadSnapshot<'a> {
 }
 
 impl<'a> ReadSnapshot<'a> {
-    fn new(core: &'a Core) -> Self {
+    fn new(core: &'a SharedDatabase) -> Self {
         let snapshot = core.db.snapshot();
         let options = || {
             let mut options = ReadOptions::default();
@@ -51,7 +51,7 @@ impl<'a> ReadSnapshot<'a> {
 
 self_cell! {
     struct OwnedSnapshot {
-        owner: Arc<Core>,
+        owner: Arc<SharedDatabase>,
         #[covariant]
         dependent: ReadSnapshot,
     }
@@ -65,13 +65,13 @@ pub(crate) struct RocksView {
 
 impl RocksView {
     /// Takes a snapshot of the current state.
-    pub(crate) fn new(core: Arc<Core>) -> Self {
+    pub(crate) fn new(core: Arc<SharedDatabase>) -> Self {
         Self {
             pinned: Arc::new(OwnedSnapshot::new(core, |core| ReadSnapshot::new(core))),
         }
     }
 
-    fn core(&self) -> &Core {
+    fn core(&self) -> &SharedDatabase {
         self.pinned.borrow_owner()
     }
 
@@ -133,20 +133,20 @@ impl View for RocksView {
         if may_block() {
             return self.read_blocking(family, key);
         }
-        match self.get_at_once(family, key)? {
-            AtOnce::Known(value) => Ok(value),
-            AtOnce::NeedsFile => run_blocking(|| self.read_blocking(family, key)),
+        match self.get_non_blocking(family, key)? {
+            NonBlockingRead::Known(value) => Ok(value),
+            NonBlockingRead::NeedsFile => run_blocking(|| self.read_blocking(family, key)),
         }
     }
 
-    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+    fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         let core = self.core();
         core.failure_state.check()?;
         match self.read(family, key, &self.snapshot().memory_only) {
             // In some of its paths, RocksDB returns an empty value for a row that needs a file.
-            Ok(Some(value)) if value.is_empty() => Ok(AtOnce::NeedsFile),
-            Ok(value) => Ok(AtOnce::Known(value)),
-            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(AtOnce::NeedsFile),
+            Ok(Some(value)) if value.is_empty() => Ok(NonBlockingRead::NeedsFile),
+            Ok(value) => Ok(NonBlockingRead::Known(value)),
+            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(NonBlockingRead::NeedsFile),
             Err(error) => Err(core.failure_state.stop_rocks("reading a row", &error)),
         }
     }

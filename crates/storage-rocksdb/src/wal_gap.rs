@@ -116,8 +116,9 @@ fn logs_from(db: &Path, first: u64) -> Result<Vec<Log>, EngineError> {
     Ok(logs)
 }
 
-/// The first gap. After damage in a log, the search continues with the next log. So does RocksDB,
-/// but only if that log begins with exactly the next number.
+/// The first gap in the sequence numbers of these write-ahead logs. After damage in a log, the
+/// search continues with the next log. So does RocksDB, but only if that log begins with exactly
+/// the next number.
 fn find_gap(logs: &[Log], mut next: u64) -> Result<Option<Gap>, EngineError> {
     for (log, Log { number, path }) in logs.iter().enumerate() {
         let fail = |error: io::Error| io_error("reading", path, &error);

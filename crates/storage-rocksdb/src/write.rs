@@ -7,7 +7,7 @@ use holdfast_storage::engine::{Batch, EngineError, Op, Seq, Stall};
 use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 
 use crate::blocking::run_blocking;
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::metric_definitions::ENGINE_WRITE_SECONDS;
 use crate::usage;
 
@@ -15,7 +15,7 @@ use crate::usage;
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Carries out [`Engine::write`](holdfast_storage::engine::Engine::write).
-pub(crate) fn write(core: &Core, batch: &Batch) -> Result<Seq, EngineError> {
+pub(crate) fn write(core: &SharedDatabase, batch: &Batch) -> Result<Seq, EngineError> {
     core.failure_state.check()?;
     let started = Instant::now();
     if !batch.is_empty() {
@@ -31,7 +31,7 @@ pub(crate) fn write(core: &Core, batch: &Batch) -> Result<Seq, EngineError> {
 
 /// Writes a batch, while the thread's other tasks run on another thread. RocksDB may delay or block
 /// writers, and even a write to the page cache can wait for a stalled disk.
-pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineError> {
+pub(crate) fn write_through(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineError> {
     let rocks = rocks_batch(core, batch);
     // The log must be empty whenever the memtables are: an ingest relies on that.
     if rocks.is_empty() {
@@ -47,7 +47,7 @@ pub(crate) fn write_through(core: &Core, batch: &Batch) -> Result<(), EngineErro
 
 /// Writes a batch as soon as RocksDB allows it. It fails instead of waiting forever if compaction
 /// has stopped because the disk is full.
-fn write_after_stall(core: &Core, batch: &Batch) -> Result<(), EngineError> {
+fn write_after_stall(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineError> {
     while usage::stall(core) == Stall::Stopped {
         if usage::background_errors(core) > 0 {
             return Err(core.failure_state.stop(EngineError::Io {
@@ -64,7 +64,7 @@ fn write_after_stall(core: &Core, batch: &Batch) -> Result<(), EngineError> {
         .map_err(|error| core.failure_state.stop_rocks("write", &error))
 }
 
-fn rocks_batch(core: &Core, batch: &Batch) -> WriteBatch {
+fn rocks_batch(core: &SharedDatabase, batch: &Batch) -> WriteBatch {
     let mut rocks = WriteBatch::with_capacity_bytes(bytes_max(batch));
     let families = core.db.families();
     for op in &batch.ops {

@@ -3,7 +3,7 @@
 use std::ops::Bound::Unbounded;
 
 use bytes::Bytes;
-use holdfast_storage::engine::{AtOnce, Batch, Direction, Engine};
+use holdfast_storage::engine::{NonBlockingRead, Batch, Direction, Engine};
 use holdfast_types::Family;
 use tokio::runtime::Builder;
 
@@ -52,11 +52,11 @@ fn rows_are_read_from_several_tables() {
 
             let engine = open(root.path()).unwrap();
             let view = engine.view();
-            let at_once = |n: usize| view.get_at_once(Family::Account, &keys[n]).unwrap();
-            assert_eq!(at_once(2), AtOnce::NeedsFile);
+            let at_once = |n: usize| view.get_non_blocking(Family::Account, &keys[n]).unwrap();
+            assert_eq!(at_once(2), NonBlockingRead::NeedsFile);
             let rows: Vec<_> = keys.iter().map(|key| (Family::Account, key.clone())).collect();
             assert_eq!(view.fetch(&rows).await.unwrap(), expected);
-            assert_eq!(at_once(2), AtOnce::Known(expected[2].clone()));
+            assert_eq!(at_once(2), NonBlockingRead::Known(expected[2].clone()));
             drop((view, engine));
 
             let rows = keys.iter().cloned().zip(expected.clone());

@@ -314,7 +314,7 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
 
 /// The result of a non-blocking read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AtOnce {
+pub enum NonBlockingRead {
     /// The value, or `None` if there is no such row.
     Known(Option<Bytes>),
     /// The answer requires a disk read.
@@ -327,7 +327,8 @@ pub enum AtOnce {
 pub struct Footprint {
     /// The newest write that the view included.
     pub generation: u64,
-    /// For each row, its family and the index of the cache's version counter for its key.
+    /// For each row, its family and the slot in which the row cache records the last write to its
+    /// key.
     pub marks: Vec<(Family, u32)>,
 }
 
@@ -339,14 +340,15 @@ pub trait View: Send + Sync {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
     /// The value of a key, if it is in memory. This never waits for the disk.
-    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
-        self.get(family, key).map(AtOnce::Known)
+    fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
+        self.get(family, key).map(NonBlockingRead::Known)
     }
 
-    /// Like [`get_at_once`](Self::get_at_once), for a reader that will [fetch](Self::fetch) other
-    /// rows anyway. The view may then skip a search that would probably fail.
-    fn get_if_cached(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
-        self.get_at_once(family, key)
+    /// Like [`get_non_blocking`](Self::get_non_blocking), for a reader that will
+    /// [fetch](Self::fetch) other rows anyway. The view may then skip a search that would probably
+    /// fail.
+    fn get_if_cached(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
+        self.get_non_blocking(family, key)
     }
 
     /// Reads rows from disk, and returns their values in order. The reads run concurrently, and do
@@ -361,7 +363,8 @@ pub trait View: Send + Sync {
         None
     }
 
-    /// The footprint of these rows. `None`: this view does not track writes.
+    /// A token with which a later view can check cheaply that these rows are unchanged. `None`:
+    /// this view does not track writes.
     fn footprint(&self, _rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<Footprint> {
         None
     }

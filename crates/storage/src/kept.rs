@@ -5,7 +5,7 @@
 //!
 //! A kept view pins files that the store no longer needs, including data that was erased since. So
 //! its user should release it as soon as possible, and the engine releases it if it [costs too
-//! much](costs_too_much). Any read may therefore fail with [`EngineError::NotKept`].
+//! much](must_release_view). Any read may therefore fail with [`EngineError::NotKept`].
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub fn released() -> EngineError {
 /// Whether a view must be released: it was idle for too long, or the disk is nearly full and the
 /// view contributes to that. `pinned_bytes` returns the size of the files that only kept views
 /// need. It examines every file, so it is called only if the disk is nearly full.
-pub fn costs_too_much(idle: Duration, usage: &Usage, pinned_bytes: impl FnOnce() -> u64) -> bool {
+pub fn must_release_view(idle: Duration, usage: &Usage, pinned_bytes: impl FnOnce() -> u64) -> bool {
     let disk = usage.disk_free_bytes.zip(usage.disk_total_bytes);
     idle >= IDLE_MAX || disk.is_some_and(|(free, total)| free < total / 6 && pinned_bytes() > free / 10)
 }
@@ -71,7 +71,7 @@ mod tests {
                 disk_total_bytes: Some(1_200),
                 ..Usage::default()
             };
-            costs_too_much(idle, &usage, || pinned_bytes)
+            must_release_view(idle, &usage, || pinned_bytes)
         };
         assert!(is_released(IDLE_MAX, 1_000, 0));
         assert!(!is_released(IDLE_MAX / 2, 200, 500));

@@ -4,8 +4,8 @@
 //! earlier ones on top of the stored rows. [`Staged`] provides this view. It produces the net
 //! effect (one operation per key), not the history.
 //!
-//! Commands that read no rows need no view. [`InOrder`] puts their writes into the batch as they
-//! come.
+//! Commands that read no rows need no view. [`WriteOnlyOverlay`] puts their writes into the batch
+//! as they come.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -99,16 +99,16 @@ impl<'v> Staged<'v> {
 /// The writes of commands that read no rows. If they write a row more than once, the last write
 /// counts, because the operations of a batch take effect in order.
 #[derive(Default)]
-pub struct InOrder(Batch);
+pub struct WriteOnlyOverlay(Batch);
 
-impl InOrder {
+impl WriteOnlyOverlay {
     /// Adds the writes to `batch`.
     pub fn drain(mut self, batch: &mut Batch) {
         batch.ops.append(&mut self.0.ops);
     }
 }
 
-impl Tables for InOrder {
+impl Tables for WriteOnlyOverlay {
     type Error = EngineError;
 
     fn get(&self, _family: Family, _key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -283,7 +283,7 @@ mod tests {
             let view = MapView(model.clone());
             let mut tables = Staged::new(&view);
             tables.fetch(fetched.into_iter().map(|key| (Family::Account, key))).unwrap();
-            let mut in_order = InOrder::default();
+            let mut in_order = WriteOnlyOverlay::default();
             for op in staged {
                 apply(&mut model, op.clone());
                 write(&mut in_order, op.clone());

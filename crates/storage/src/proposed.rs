@@ -15,7 +15,7 @@ use foldhash::fast::RandomState;
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
-use crate::engine::{AtOnce, Direction, EngineError, Row, View};
+use crate::engine::{NonBlockingRead, Direction, EngineError, Row, View};
 
 /// Values by key. `None`: there is no row.
 type Values = HashMap<Bytes, Option<Bytes>, RandomState>;
@@ -113,10 +113,10 @@ impl View for ProposedView {
         }
     }
 
-    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+    fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         match self.proposed(family, key) {
-            Some(row) => Ok(AtOnce::Known(row)),
-            None => self.applied.get_at_once(family, key),
+            Some(row) => Ok(NonBlockingRead::Known(row)),
+            None => self.applied.get_non_blocking(family, key),
         }
     }
 

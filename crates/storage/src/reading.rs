@@ -16,29 +16,30 @@ use holdfast_markers::reached;
 use holdfast_types::Family;
 use parking_lot::Mutex;
 
-use crate::engine::{AtOnce, Direction, EngineError, Footprint, Row, View};
+use crate::engine::{NonBlockingRead, Direction, EngineError, Footprint, Row, View};
 
-/// Number of readings whose rows are fetched in one batch. Each row may be up to 1 MiB.
+/// Number of computations whose rows are fetched in one batch. Each row may be up to 1 MiB.
 pub const FETCH_BATCH: usize = 32;
 
 /// Most computations read no more rows than this.
 pub(crate) const ROWS_CAPACITY: usize = 8;
 
-/// The expectation for a row that needs a disk read.
+/// Whether a row that is not in memory probably exists. Until it is read from disk, the computation
+/// is told that it is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Likely {
-    /// The row is probably absent, like the rows of a new account. All rows read after a guess are
-    /// fetched, too.
+    /// The row is probably absent, like the rows of a new account. So the computation continues,
+    /// and all further rows that it asks for are fetched in the same batch.
     Absent,
-    /// The row probably exists. After guessing that it is absent, the computation would try other
-    /// keys, such as other spellings. So no more rows of this family are read.
+    /// The row probably exists. A computation that is told otherwise would try other keys in vain,
+    /// such as other spellings. So no more rows of this family are read.
     Present,
 }
 
 /// A computation from rows: its result, if it has one, and the rows that it has read.
 pub struct Reading<T> {
     likely: Likely,
-    /// See [`Reading::for_a_read`].
+    /// Whether the computation serves a read request. See [`Reading::for_a_read`].
     is_read: bool,
     /// Whether the computation has needed a disk read.
     is_cold: bool,
@@ -98,7 +99,8 @@ impl<T> Reading<T> {
             return;
         }
         let result = self.read(view, compute);
-        // Otherwise the result may depend on rows that were skipped after a guess.
+        // With `Likely::Present`, lookups are skipped once a row was assumed absent, so such a
+        // result cannot be kept.
         if self.likely == Likely::Absent || !self.has_guesses() {
             self.result = Some(result);
         }
@@ -109,7 +111,7 @@ impl<T> Reading<T> {
         if self.rows.is_empty() {
             self.rows.reserve(ROWS_CAPACITY);
         }
-        let guessing = Arc::new(GuessingView {
+        let guessing = Arc::new(MemoryOnlyView {
             view: view.clone(),
             likely: self.likely,
             is_read: self.is_read,
@@ -123,20 +125,20 @@ impl<T> Reading<T> {
     }
 
     /// Switches to another view. The result is dropped if a row differs there. If checking a row
-    /// needs a disk read, its old value becomes a guess.
+    /// needs a disk read, its old value is assumed until the row is fetched.
     pub fn move_to(&mut self, view: &dyn View) -> Result<(), EngineError> {
         for read in &mut self.rows {
             if read.version.is_some() && view.version(read.family, &read.key) == read.version {
                 continue;
             }
-            match view.get_at_once(read.family, &read.key)? {
-                AtOnce::Known(value) => {
+            match view.get_non_blocking(read.family, &read.key)? {
+                NonBlockingRead::Known(value) => {
                     if !read.update_value(view, value, true) {
                         reached!("reading.row-has-changed");
                         self.result = None;
                     }
                 }
-                AtOnce::NeedsFile => {
+                NonBlockingRead::NeedsFile => {
                     read.version = None;
                     read.is_guess = true;
                 }
@@ -145,7 +147,7 @@ impl<T> Reading<T> {
         Ok(())
     }
 
-    /// The footprint of the rows that the computation has read from `view`. It covers no scans.
+    /// A token for checking later that the rows read from `view` are unchanged. It covers no scans.
     pub fn footprint(&self, view: &dyn View) -> Option<Footprint> {
         view.footprint(&mut self.rows.iter().map(|read| (read.family, &read.key[..])))
     }
@@ -166,7 +168,8 @@ impl<T> Reading<T> {
         self.rows.iter().any(|read| read.is_guess)
     }
 
-    /// Takes the result, if there is one and it depends on no guess. The rows stay cached.
+    /// Takes the result, if there is one and all rows that it depends on were really read. The rows
+    /// stay cached.
     pub fn take(&mut self) -> Option<T> {
         let is_certain = !self.has_guesses();
         self.result.take_if(|_| is_certain)
@@ -229,8 +232,9 @@ pub async fn complete<T>(
     }
 }
 
-/// The view on which a computation runs.
-struct GuessingView {
+/// The view on which a computation runs. It reads only from memory, and reports a row that needs a
+/// disk read as absent.
+struct MemoryOnlyView {
     view: Arc<dyn View>,
     likely: Likely,
     is_read: bool,
@@ -238,7 +242,7 @@ struct GuessingView {
     rows: Mutex<Vec<RowRead>>,
 }
 
-impl View for GuessingView {
+impl View for MemoryOnlyView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let mut rows = self.rows.lock();
         let at = match rows.binary_search_by(|read| (read.family, &read.key[..]).cmp(&(family, key))) {
@@ -259,9 +263,9 @@ impl View for GuessingView {
         // follows.
         let found = match self.expects_files || rows.iter().any(|read| read.is_guess) {
             true => self.view.get_if_cached(family, key)?,
-            false => self.view.get_at_once(family, key)?,
+            false => self.view.get_non_blocking(family, key)?,
         };
-        if let AtOnce::Known(value) = found {
+        if let NonBlockingRead::Known(value) = found {
             read.update_value(&*self.view, value, !self.is_read);
         }
         let value = read.value.clone();

@@ -48,8 +48,8 @@ pub struct RootKeys {
 }
 
 impl RootKeys {
-    /// `previous` only unwraps. It is needed while a cluster changes from one key source to
-    /// another.
+    /// Creates the root keys. `previous` is used only to unwrap data keys, and is needed while a
+    /// cluster changes from one key source to another.
     pub fn new(current: RootKeySource, previous: Option<RootKeySource>) -> Self {
         RootKeys { current, previous }
     }

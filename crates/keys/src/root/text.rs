@@ -29,7 +29,7 @@ pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, SourceError> {
         }
         _ => SourceError::transient(format!("it cannot be read: {error}")),
     };
-    // Opening a pipe could wait for ever.
+    // Check the file type first, because opening a pipe could block forever.
     let metadata = std::fs::metadata(path).map_err(failed)?;
     if !metadata.is_file() {
         return Err(SourceError::permanent(
@@ -41,7 +41,7 @@ pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, SourceError> {
             "it is larger than 1 MiB; correct the path",
         ));
     }
-    // A buffer that grows would leave copies of the secret behind.
+    // Allocate the whole buffer at once: reallocating it would leave copies of the secret behind.
     let mut content = Zeroizing::new(Vec::with_capacity(metadata.len() as usize + 1));
     let file = std::fs::File::open(path).map_err(failed)?;
     file.take(INPUT_BYTES_MAX as u64)

@@ -14,7 +14,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage::rewriting::Obstacle;
 
 use super::OPERATION;
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::diagnosis;
 use crate::errors::{io_error, rocks_error};
 use crate::file_system::sync_directory;
@@ -46,7 +46,7 @@ fn file_numbers(names: &BTreeSet<String>, prefix: &str, suffix: &str) -> BTreeSe
 }
 
 /// A file number above those of all tables, blob files and logs.
-pub(super) fn next_file_number(core: &Core) -> Result<u64, EngineError> {
+pub(super) fn next_file_number(core: &SharedDatabase) -> Result<u64, EngineError> {
     let names = file_names(&core.layout.db())?;
     let all = [".sst", ".blob", ".log"].map(|suffix| file_numbers(&names, "", suffix));
     Ok(all.iter().flatten().max().map_or(0, |number| number + 1))
@@ -69,7 +69,7 @@ pub(super) struct CleanLogs {
 impl CleanLogs {
     /// Whether all logs are clean. Logs numbered `first` or higher were started during the erasure
     /// compaction.
-    pub(super) fn are_old_bytes_gone(&mut self, core: &Core, first: u64) -> Result<bool, EngineError> {
+    pub(super) fn are_old_bytes_gone(&mut self, core: &SharedDatabase, first: u64) -> Result<bool, EngineError> {
         let store = core.layout.db();
         let logs = file_numbers(&file_names(&store)?, "", ".log");
         let mut are_all = true;
@@ -97,15 +97,16 @@ impl CleanLogs {
                 None => return Ok(false),
             }
         }
-        // RocksDB does not sync the new length.
+        // RocksDB truncates the old bytes of a recycled log, but does not sync the file's new
+        // length.
         file.sync_all()?;
         self.inodes.insert(metadata.ino());
         Ok(true)
     }
 }
 
-/// A kept view whose copy of the manifest has a number below this one.
-pub(super) fn kept_view_before(core: &Core, manifest: u64) -> Result<Option<String>, EngineError> {
+/// The name of a kept view (a named checkpoint) whose manifest file has a number below `manifest`.
+pub(super) fn kept_view_before(core: &SharedDatabase, manifest: u64) -> Result<Option<String>, EngineError> {
     core.kept.with_views_locked(|root| {
         for name in file_names(root)? {
             let view = root.join(&name);
@@ -119,7 +120,7 @@ pub(super) fn kept_view_before(core: &Core, manifest: u64) -> Result<Option<Stri
 
 /// Deletes the leftover files from before the erasure compaction where that is allowed, and reports
 /// what remains.
-pub(super) fn delete_stale(core: &Core, first_clean_manifest: u64) -> Result<Option<Obstacle>, EngineError> {
+pub(super) fn delete_stale(core: &SharedDatabase, first_clean_manifest: u64) -> Result<Option<Obstacle>, EngineError> {
     let layout = &core.layout;
     let set_aside = SetAside::of(layout.root());
     if !file_names(&layout.staged())?.is_empty() || !file_names(&layout.ingest())?.is_empty() {

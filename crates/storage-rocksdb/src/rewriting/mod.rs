@@ -34,7 +34,7 @@ use rocksdb::properties;
 
 use self::files::CleanLogs;
 use self::tables::Table;
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::engine::{RocksEngine, blocking};
 use crate::tuning::COMPACTION_BYTES_MAX;
 use crate::write::write_through;
@@ -54,13 +54,13 @@ const HEADROOM_BYTES: u64 = 16 << 20;
 /// Tracks the running compaction steps. Dropping this value interrupts them, so that shutdown does
 /// not wait for a compaction.
 pub(crate) struct RunningSteps {
-    core: Arc<Core>,
+    core: Arc<SharedDatabase>,
     /// Set when the engine closes. Each running step holds a clone.
     is_closing: Arc<AtomicBool>,
 }
 
 impl RunningSteps {
-    pub(crate) fn of(core: &Arc<Core>) -> Self {
+    pub(crate) fn of(core: &Arc<SharedDatabase>) -> Self {
         RunningSteps {
             core: core.clone(),
             is_closing: Arc::default(),
@@ -78,7 +78,7 @@ impl Drop for RunningSteps {
 }
 
 struct RocksRewrite {
-    core: Arc<Core>,
+    core: Arc<SharedDatabase>,
     /// The sequence number at which the erasure compaction began.
     began: u64,
     /// Shared with the step in flight, which continues if its caller is cancelled.
@@ -98,11 +98,14 @@ enum Stage {
 struct RewriteState {
     stage: Stage,
     began: u64,
-    /// Files from this number on were written after the earlier views were closed.
+    /// Files from this number on were written after all views older than the erasure compaction
+    /// were closed.
     first_settled: u64,
-    /// Blob files from this number on were written after the tables were clean.
+    /// Blob files from this number on were written after the deleted rows were removed from all
+    /// tables.
     first_clean_blob: u64,
-    /// A manifest with this number or higher was started after all other live files were clean.
+    /// A manifest with this number or higher was started after the deleted rows were removed from
+    /// all other live files.
     first_clean_manifest: u64,
     logs: CleanLogs,
     rounds: u32,
@@ -138,7 +141,7 @@ impl Rewriting for RocksEngine {
 impl RocksRewrite {
     async fn with_state<T: Send + 'static>(
         &self,
-        act: fn(&mut RewriteState, &Core) -> Result<T, EngineError>,
+        act: fn(&mut RewriteState, &SharedDatabase) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
         let work = self.work.clone();
         blocking(&self.core, OPERATION, move |core| {
@@ -181,7 +184,7 @@ impl Rewrite for RocksRewrite {
 
 impl RewriteState {
     /// Takes a step of the first stage that has something left to do.
-    fn run_next_stage(&mut self, core: &Core) -> Result<Option<Progress>, EngineError> {
+    fn run_next_stage(&mut self, core: &SharedDatabase) -> Result<Option<Progress>, EngineError> {
         loop {
             self.stage = match self.stage {
                 Stage::Settling => return self.await_compactions(core).map(Some),
@@ -227,12 +230,12 @@ impl RewriteState {
 
     /// Flushes, and waits for the running compactions to end, because they still preserve rows for
     /// views that were open when they began.
-    fn await_compactions(&mut self, core: &Core) -> Result<Progress, EngineError> {
+    fn await_compactions(&mut self, core: &SharedDatabase) -> Result<Progress, EngineError> {
         if let Some(obstacle) = space_obstacle(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
         }
-        // The snapshot keeps the padding's tombstone in a table. Without it there would be nothing
-        // to compact, and RocksDB would skip the compaction.
+        // This snapshot makes RocksDB keep the tombstone of the dummy key `PADDING` in a table.
+        // Without it there would be nothing to compact, and RocksDB would skip the compaction.
         let _before_padding = core.db.snapshot();
         flush_padding(core)?;
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, true);
@@ -247,7 +250,7 @@ impl RewriteState {
     /// Compacts the stale table with the smallest key, in the first family that has one.
     fn compact_next_table(
         &mut self,
-        core: &Core,
+        core: &SharedDatabase,
         is_stale: impl Fn(&Table) -> bool,
     ) -> Result<Option<Progress>, EngineError> {
         let first_stale = |family| {
@@ -288,7 +291,7 @@ impl RewriteState {
     }
 
     /// The maximum disk space that one step needs before it frees any.
-    fn step_bytes_max(&self, core: &Core, family: Family) -> Result<u64, EngineError> {
+    fn step_bytes_max(&self, core: &SharedDatabase, family: Family) -> Result<u64, EngineError> {
         let tables = tables::bytes_from(&tables::list_family(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
         Ok(match self.stage {
             Stage::Blobs => tables + usage::needed_blob_bytes(core, family)?,
@@ -297,7 +300,7 @@ impl RewriteState {
     }
 
     /// Updates the progress: everything before the table `next` of this family counts as done.
-    fn set_progress(&mut self, core: &Core, family: Family, next: Option<Table>) -> Result<(), EngineError> {
+    fn set_progress(&mut self, core: &SharedDatabase, family: Family, next: Option<Table>) -> Result<(), EngineError> {
         let mut left = match next {
             Some(next) => tables::bytes_from(&tables::list_family(core, family)?, &next.first_key),
             None => 0,
@@ -313,8 +316,9 @@ impl RewriteState {
         Ok(())
     }
 
-    /// Makes RocksDB start a new log, and pads the manifest.
-    fn rotate_logs(&mut self, core: &Core) -> Result<Progress, EngineError> {
+    /// Makes RocksDB start a new write-ahead log, and grows the manifest with a dummy key until
+    /// RocksDB starts a new manifest too.
+    fn rotate_logs(&mut self, core: &SharedDatabase) -> Result<Progress, EngineError> {
         // During a checkpoint, RocksDB neither recycles nor deletes logs.
         if usage::database_property(core, properties::IS_FILE_DELETIONS_ENABLED) == 0 {
             return Ok(Progress::Waiting(Obstacle::ObsoleteFiles));
@@ -323,7 +327,8 @@ impl RewriteState {
             return Ok(Progress::Waiting(obstacle));
         }
         flush_padding(core)?;
-        // Otherwise the new manifest would begin with the padding of all rounds.
+        // Compact away the dummy key's tombstones. Otherwise the new manifest would begin by
+        // listing the padding tables of all rounds.
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, false);
         self.rounds += 1;
         Ok(match self.rounds {
@@ -333,7 +338,7 @@ impl RewriteState {
     }
 }
 
-fn delete_padding(core: &Core) -> Result<(), EngineError> {
+fn delete_padding(core: &SharedDatabase) -> Result<(), EngineError> {
     let mut batch = Batch::default();
     batch.delete(Family::RaftMeta, &PADDING[..]);
     let _among_writers = core.writers.read();
@@ -341,13 +346,13 @@ fn delete_padding(core: &Core) -> Result<(), EngineError> {
 }
 
 /// Flushes all families, even if they were empty.
-fn flush_padding(core: &Core) -> Result<(), EngineError> {
+fn flush_padding(core: &SharedDatabase) -> Result<(), EngineError> {
     delete_padding(core)?;
     bulk_operations::flush(core).map(drop)
 }
 
-/// The obstacle, if the disk has no room for a flush plus `bytes`.
-fn space_obstacle(core: &Core, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
+/// What the erasure compaction must wait for, if the disk has no room for a flush plus `bytes`.
+fn space_obstacle(core: &SharedDatabase, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
     let usage = usage::measure_and_publish(core)?;
     let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();
     let needed = bytes + stored.saturating_sub(usage.disk_bytes) + HEADROOM_BYTES;

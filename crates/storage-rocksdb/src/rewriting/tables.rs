@@ -10,7 +10,7 @@ use holdfast_types::Family;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
 
 use super::OPERATION;
-use crate::database::Core;
+use crate::database::SharedDatabase;
 use crate::errors::rocks_error;
 
 /// A table that is in use.
@@ -39,7 +39,7 @@ impl Table {
 }
 
 /// The tables of a family.
-pub(super) fn list_family(core: &Core, family: Family) -> Result<Vec<Table>, EngineError> {
+pub(super) fn list_family(core: &SharedDatabase, family: Family) -> Result<Vec<Table>, EngineError> {
     let listing = core
         .db
         .property_value_cf(&core.handle(family), properties::SSTABLES);
@@ -102,7 +102,7 @@ pub(super) fn bytes_from(tables: &[Table], key: &[u8]) -> u64 {
 
 /// Compacts the tables with keys from `first` to `last`, level by level, and rewrites those of the
 /// last level. `alone`: all running compactions must end first. A failure is not reported.
-pub(super) fn compact(core: &Core, family: Family, first: &[u8], last: &[u8], alone: bool) {
+pub(super) fn compact(core: &SharedDatabase, family: Family, first: &[u8], last: &[u8], alone: bool) {
     let mut options = CompactOptions::default();
     options.set_exclusive_manual_compaction(alone);
     options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
@@ -112,7 +112,7 @@ pub(super) fn compact(core: &Core, family: Family, first: &[u8], last: &[u8], al
 
 /// Runs `work` with blob garbage collection on, so that its compactions copy live blobs to new
 /// files. The option is not reloaded at startup, so a crash resets it.
-pub(super) fn with_blob_gc(core: &Core, family: Family, work: impl FnOnce()) -> Result<(), EngineError> {
+pub(super) fn with_blob_gc(core: &SharedDatabase, family: Family, work: impl FnOnce()) -> Result<(), EngineError> {
     let collect = |is_on| {
         let options = [
             ("enable_blob_garbage_collection", is_on),

@@ -17,13 +17,13 @@ const KIND: RowKind = RowKind::Access;
 const FAMILY: Family = KIND.family();
 const KEY: [u8; 5] = KIND.prefix(SHARD);
 
-/// The rules, or `None` if there has never been one. Returns `known` if the row has not changed
+/// The access rules, or `None` if no rule was ever set. Returns `known` if the row has not changed
 /// since it was read, and otherwise decodes the row.
 pub fn read_again(
     view: &dyn View,
     known: Option<&Arc<Versioned<AccessRules>>>,
 ) -> Result<Option<Arc<Versioned<AccessRules>>>, EngineError> {
-    row::get_again(view, KIND, &KEY, known, decode)
+    row::reread_if_changed(view, KIND, &KEY, known, decode)
 }
 
 /// The mutation that changes the rules from what was read.

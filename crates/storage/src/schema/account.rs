@@ -35,8 +35,8 @@ pub struct AccountKey {
     pub id: AccountId,
 }
 
-/// The slot of an account. The keys of its request records and deadlines begin with the bucket of
-/// this slot.
+/// The slot of an account: a keyed hash of its ID. The keys of its request records and deadlines
+/// begin with the bucket of this slot.
 pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
     thread_local! {
         /// A request needs the keys of many rows of one account, so each thread caches the last

@@ -38,8 +38,8 @@ pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutat
     };
     let mut mutation = realm::mutation(&realm, Expect::Absent);
     mutation.writes.push(write(feature_level));
-    // With the current normalizer, all members run this release, which tracks usage from the first
-    // account on.
+    // If the oldest normalizer is the current one, all members run this release. Usage is then
+    // tracked from the first account on, so its initial value is zero.
     if oldest_normalizer == NORMALIZER_VERSION {
         mutation
             .writes

@@ -23,7 +23,7 @@ use crate::proto;
 const KIND: RowKind = RowKind::Claim;
 const FAMILY: Family = KIND.family();
 
-/// The key generation for new claims.
+/// The newest version of the realm's HMAC key, under which new identifier claims are stored.
 pub fn newest(realm: &Realm) -> &ClaimKey {
     realm
         .claim_keys

@@ -17,7 +17,7 @@ pub fn read(view: &dyn View) -> Result<Record<Clock>, EngineError> {
     Record::single(view, KIND)
 }
 
-/// The corrections in a view.
+/// Reads the recorded corrections of the log clock (the replicated time).
 pub fn corrections(view: &dyn View) -> Result<Corrections, EngineError> {
     // This runs for every item read, so it avoids the key copy that `read` makes.
     let decode = |record| message::<Clock>(KIND.family(), record);
@@ -25,7 +25,7 @@ pub fn corrections(view: &dyn View) -> Result<Corrections, EngineError> {
     Ok(found.map_or(Corrections(Vec::new()), |row| row.value.corrections()))
 }
 
-/// The corrections after this command, if it sets the clock.
+/// The log clock's corrections after this command. `None` if it does not set the clock.
 pub fn corrections_after(body: &Body) -> Result<Option<Corrections>, EngineError> {
     let Body::SetClock { record, .. } = body else {
         return Ok(None);
@@ -63,8 +63,8 @@ impl Record<Clock> {
         }
     }
 
-    /// The command that makes a correction and records it. It lowers the request floor to
-    /// `request_floor`.
+    /// The command that corrects the log clock and records the correction. It lowers the request
+    /// floor, the creation time before which request IDs are refused, to `request_floor`.
     pub fn set_clock(mut self, correction: Correction, request_floor: Millis) -> Body {
         self.value.corrections.push(proto::ClockCorrection {
             from_stamp: correction.from.0,

@@ -16,14 +16,15 @@ use super::account::Header;
 use super::{Damaged, RowView, request, to_array};
 use crate::proto;
 
-/// The state with which a request's view reads and writes embedded request records.
+/// What one request needs to read and write the idempotency records that are embedded in account
+/// rows.
 pub(super) struct CreationRecords {
     /// Whether new accounts may embed request records, because all members support that.
     may_write: bool,
     /// Request ids created before this time are refused permanently.
     floor: Millis,
     /// Records of request ids created before this time are ignored. Like other records, they are
-    /// kept a little longer than promised.
+    /// kept a little longer than the realm's request window.
     oldest: Millis,
     /// The accounts that were read, so that each is read once.
     read: Mutex<Vec<(AccountId, Option<Header>)>>,
@@ -104,8 +105,9 @@ impl CreationRecords {
         })
     }
 
-    /// The embedded creation record that a changed account keeps.
-    pub(super) fn kept_record(&self, id: &AccountId) -> Option<proto::Creation> {
+    /// The record of the request that created this account, if it must stay embedded when the
+    /// account is rewritten.
+    pub(super) fn retained_creation_record(&self, id: &AccountId) -> Option<proto::Creation> {
         let creation = self.account(id)??.value.creation?;
         let is_needed = !is_created_before(&creation.request_key, self.floor);
         is_needed.then_some(creation)

@@ -189,8 +189,9 @@ impl DiscardStep<'_> {
         Ok(())
     }
 
-    /// Deletes a claim if it belongs to a passkey or a unique key. Such claims look like those of
-    /// external identifiers, but are not among their owner's identifiers.
+    /// Deletes a claim (a uniqueness index row) if it belongs to a passkey or an item's unique key.
+    /// Such claims look like those of external identifiers, but are not among their owner's
+    /// identifiers.
     fn free_claim(&mut self, key: &Bytes, value: &Bytes) -> Result<(), EngineError> {
         const KIND: RowKind = RowKind::Claim;
         let Some(&[_, _, _, _, a, b, c, d, namespace]) = key.first_chunk::<9>() else {

@@ -10,12 +10,12 @@ use crate::engine::{EngineError, View};
 const KIND: RowKind = RowKind::Held;
 const SUFFIX: &[u8] = &KIND.suffix();
 
-/// The key of a kept revision.
+/// The key of an account revision that a legal hold keeps.
 pub fn key(realm: &Realm, account: &AccountId, revision: u64) -> Bytes {
     credential::auxiliary_key(realm, account, &[SUFFIX, &revision.to_be_bytes()].concat())
 }
 
-/// The account as it was at this revision, if a hold keeps that.
+/// The account as it was at this revision, if a legal hold keeps the revision.
 pub fn read(
     view: &dyn View,
     realm: &Realm,

@@ -130,7 +130,7 @@ pub struct Found {
     pub is_repeated: bool,
 }
 
-/// The index rows of one state, for one form of the search.
+/// The scan of the index rows for one account state and one form of the searched value.
 struct IndexScan<'v> {
     /// The length of the key before the value.
     value_at: usize,
@@ -181,7 +181,7 @@ pub fn find<'v>(
     })
 }
 
-/// The next row of all states, in the order of values and ids.
+/// The next matching row across the scans of all account states, in the order of values and ids.
 fn next_match(
     view: &dyn View,
     realm: RealmNumber,

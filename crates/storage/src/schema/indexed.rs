@@ -22,7 +22,7 @@ const KIND: RowKind = RowKind::Indexed;
 const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
-/// The key of an account's list.
+/// The key of the row that lists an account's search index entries.
 pub fn key(realm: RealmNumber, account: &AccountId) -> Bytes {
     let mut key = BytesMut::with_capacity(9 + account.as_str().len());
     key.put_slice(&PREFIX);
@@ -54,7 +54,7 @@ pub fn read(
     row::get(view, KIND, &key(realm, account), decode)
 }
 
-/// The changes after which an account has the right index rows.
+/// The writes that bring an account's search index rows up to date.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changes {
     /// A guard that holds while the account has the index rows that were read.

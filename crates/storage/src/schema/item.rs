@@ -22,7 +22,7 @@ const KIND: RowKind = RowKind::Item;
 const FAMILY: Family = KIND.family();
 const SUFFIX: &[u8] = &KIND.suffix();
 
-/// The key of an inventory.
+/// The key of an inventory: the summary row of an account's items.
 pub fn inventory_key(realm: &Realm, account: &AccountId) -> Bytes {
     credential::auxiliary_key(realm, account, &RowKind::Inventory.suffix())
 }

@@ -36,8 +36,8 @@ impl Keys {
         names.join(" and ")
     }
 
-    /// The id of a data key of this generation. A key whose proposal failed may still be in some
-    /// keyrings, so its id is not reused soon.
+    /// The key ID, from 1 to 255, for a data key that is created in this generation. A key whose
+    /// proposal failed may still be in some keyrings, so its id is not reused soon.
     pub fn id_of_generation(&self) -> u32 {
         ((self.generation - 1) % 255 + 1) as u32
     }
@@ -48,8 +48,8 @@ impl Keys {
         self.earlier_verifier_keys.push(earlier);
     }
 
-    /// The keys of a cluster whose rows are sealed from the start. `wrapped` is as for
-    /// [`give_up`](Self::give_up).
+    /// The keys of a cluster whose rows are sealed from the start. `wrapped` has the seed of
+    /// `receipt_key`, and then the data key.
     pub fn first(receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) -> Self {
         let mut keys = Keys {
             verifier_key: receipt_key.verifier_key(),

@@ -38,7 +38,7 @@ pub struct Entry {
     pub erasure: Erasure,
     /// The realm's number.
     pub realm: RealmNumber,
-    /// See [`Entry::is_of`].
+    /// A hash that identifies the realm across clusters. See [`Entry::is_of`].
     pub fingerprint: Bytes,
 }
 
@@ -243,7 +243,7 @@ pub fn stages(view: &dyn View) -> Result<Record<Stages>, EngineError> {
 }
 
 impl Stages {
-    /// The newest order for an erasure compaction. Its number is 0 if there is none.
+    /// The newest request for an erasure compaction. Its number is 0 if there is none.
     pub fn order(&self) -> Order {
         self.orders.last().copied().unwrap_or_default()
     }

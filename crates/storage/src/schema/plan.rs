@@ -34,13 +34,13 @@ pub fn encode_plan(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError>
     Ok(Mutation { guards, ..changes })
 }
 
-/// The mutation of a plan, without guards. For the sequencer, whose commands identify the state
-/// that they were evaluated on.
+/// The mutation of a plan, without guards. The leader's sequencer needs none, because each of its
+/// commands takes effect only on the state that it was evaluated on.
 pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError> {
     build_mutation(view, plan, &mut Vec::new())
 }
 
-/// The mutation of a plan, without guards. Those of search indexes are added to `guards`.
+/// The mutation of a plan, without guards. The guards of search index rows are added to `guards`.
 fn build_mutation(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutation, EngineError> {
     let realm = view.realm();
     let creations = view.creations();
@@ -116,7 +116,7 @@ fn guard_claim(
             guards.push(guard(newest));
             guards.extend(claim::older_keys(view.realm(), identifier).map(guard));
         }
-        Expect::Stamp(_) => guards.push(guard(view.older_claim(identifier).unwrap_or(newest))),
+        Expect::Stamp(_) => guards.push(guard(view.older_claim_storage_key(identifier).unwrap_or(newest))),
     }
 }
 
@@ -134,7 +134,7 @@ fn encode_row(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto:
     };
     let creation = match written.revision {
         1 => creation.cloned(),
-        _ => creations.kept_record(&written.id),
+        _ => creations.retained_creation_record(&written.id),
     };
     account::encode_with_creation(written, creation)
 }

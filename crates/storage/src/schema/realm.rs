@@ -108,8 +108,9 @@ pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (
     (after, mutation)
 }
 
-/// The mutation that ends all sessions of a realm, and its codes before `code_generation`. The seed
-/// is random, because another generation of the cluster must not arrive at the same seed.
+/// The mutation that ends all sessions of a realm, and invalidates its verification codes from
+/// before `code_generation`. The seed is random, because another generation of the cluster must not
+/// arrive at the same seed.
 pub fn end_sessions(before: &Versioned<Realm>, code_generation: u64) -> Result<Mutation, getrandom::Error> {
     let mut after = Realm {
         code_generation,
@@ -138,7 +139,7 @@ pub fn read_again(
     known: Option<&Arc<Versioned<Realm>>>,
 ) -> Result<Option<Arc<Versioned<Realm>>>, EngineError> {
     let known = known.filter(|known| known.value.number == realm);
-    row::get_again(view, KIND, &key(realm), known, decode)
+    row::reread_if_changed(view, KIND, &key(realm), known, decode)
 }
 
 /// All realms, sorted by number.

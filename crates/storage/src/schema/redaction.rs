@@ -75,8 +75,8 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
 }
 
 /// Redacts text about erased people from new audit records. A node may store its records long after
-/// the calls, when the scan has already passed. The guard fails if another erasure round begins
-/// first.
+/// the calls, when the scan has already passed. The returned guards fail if the processing of later
+/// erasures begins before the records are stored.
 pub fn redact_new_records(
     view: &Arc<dyn View>,
     kind: AuditKind,
@@ -93,7 +93,8 @@ pub fn redact_new_records(
 /// Whether any realm rows or items remain that the erasures up to this number must delete.
 pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
     let people = Redactor::of(view, None)?;
-    // A purged realm's row has the stamp of its ledger entry. Later purges must not delay a round.
+    // A purged realm's row has the stamp of its ledger entry. Only realm purges up to this erasure
+    // count, so that later ones do not delay its completion.
     let stamp = ledger::entry(&**view, number)?.map(|entry| entry.stamp);
     if people.oldest_purge.is_some_and(|oldest| Some(oldest) <= stamp) {
         return Ok(true);
@@ -185,16 +186,16 @@ impl Redactor {
         Ok(changes.then(|| found.map(|records| bytes(&records))))
     }
 
-    /// Returns whether the records have changed. The entries of a group share their reason, so
-    /// those of erased people get a group of their own. `is_read`: their subjects are names of
-    /// accounts.
+    /// Redacts the audit records about erased people, and returns whether any changed. The entries
+    /// of a group share one reason, so those of erased people move to a new group without it.
+    /// `is_read`: the records are of credential reads, whose `subject` is the account's name.
     fn redact(&self, records: &mut proto::AuditRecords, is_read: bool) -> Result<bool, EngineError> {
         let mut redacted = Vec::new();
         for group in &mut records.groups {
             let mut entries = Vec::new();
             for mut entry in std::mem::take(&mut group.entries) {
                 let has_text = !group.reason.is_empty() || (!is_read && !entry.subject.is_empty());
-                if has_text && self.is_named_erased(if is_read { &entry.subject } else { &entry.account })? {
+                if has_text && self.is_named_account_erased(if is_read { &entry.subject } else { &entry.account })? {
                     entry.subject.retain(|_| is_read);
                     entries.push(entry);
                 } else {
@@ -216,7 +217,7 @@ impl Redactor {
         Ok(changes)
     }
 
-    fn is_named_erased(&self, name: &str) -> Result<bool, EngineError> {
+    fn is_named_account_erased(&self, name: &str) -> Result<bool, EngineError> {
         let Some((realm, account)) = name
             .strip_prefix("realms/")
             .and_then(|rest| rest.split_once("/accounts/"))

@@ -182,7 +182,7 @@ pub(super) fn get<T>(
 
 /// Reads the row with this key again. Returns `known` if the row has not changed since that was
 /// read, and otherwise decodes the row.
-pub(super) fn get_again<T>(
+pub(super) fn reread_if_changed<T>(
     view: &dyn View,
     kind: RowKind,
     key: &[u8],

@@ -29,9 +29,10 @@ pub struct RowView {
     inhabited: Arc<AtomicBool>,
     /// The cache of computed storage keys, if this view has one.
     keys: Option<Mutex<Keys>>,
-    /// The state for request records that are embedded in accounts, if this is the view of a plan.
+    /// The state for request records that are embedded in accounts, if this view is used to
+    /// evaluate a write.
     creations: Option<CreationRecords>,
-    /// The feature level of the state, if this is the view of a plan.
+    /// The feature level of the state, if this view is used to evaluate a write.
     feature_level: u32,
     /// The keyring that decrypts sealed rows.
     keyring: Option<Arc<Keyring>>,
@@ -69,8 +70,9 @@ impl RowView {
         RowView { keyring, ..self }
     }
 
-    /// Makes this the view of a plan. `state` determines where request records are stored. They are
-    /// valid for `unconfirmed_ms` longer than its clock indicates.
+    /// Prepares this view for evaluating a write, whose result is a *plan*. `state` determines
+    /// where request records are stored. They are valid for `unconfirmed_ms` longer than its clock
+    /// indicates.
     ///
     /// The view caches the storage keys of the rows that are read. A plan guards and writes most of
     /// them, and computing a key needs hashing.
@@ -84,8 +86,8 @@ impl RowView {
         }
     }
 
-    /// Tells the view of a plan that this id is only a placeholder that locates the request record,
-    /// so that the view does not look for such an account.
+    /// Tells a view that evaluates a write that this ID is only a placeholder that locates the
+    /// request record, so that the view does not look for such an account.
     pub fn without_account(self, id: &AccountId) -> Self {
         self.creations
             .iter()
@@ -180,12 +182,14 @@ impl RowView {
         self.read(name, &key)
     }
 
-    /// The state for request records that are embedded in accounts, if this is the view of a plan.
+    /// The state for request records that are embedded in accounts, if this view is used to
+    /// evaluate a write.
     pub(super) fn creations(&self) -> Option<&CreationRecords> {
         self.creations.as_ref()
     }
 
-    /// An account whose body is still encoded. The view of a plan reads each account once.
+    /// An account whose body is still encoded. A view that evaluates a write reads each account
+    /// once.
     fn account_header(&self, id: &AccountId) -> Result<Option<Header>, EngineError> {
         let known = self
             .creations
@@ -223,8 +227,8 @@ impl RowView {
         &self.realm
     }
 
-    /// Prefetches a row without decoding it. On a guessing view, the row is then fetched in the
-    /// same batch as the rows that are needed before it.
+    /// Prefetches a row without decoding it. On a view that defers disk reads ([`crate::reading`]),
+    /// the row is then fetched in the same batch as the rows that are needed before it.
     pub fn mention(&self, name: &RowKey) -> Result<(), EngineError> {
         let (family, key) = self.key(name);
         self.view.get(family, &key).map(drop)
@@ -249,7 +253,7 @@ impl RowView {
     }
 
     /// The key under which the claim was read, if that was an older claim key.
-    pub(super) fn older_claim(&self, identifier: &CanonicalIdentifier) -> Option<Bytes> {
+    pub(super) fn older_claim_storage_key(&self, identifier: &CanonicalIdentifier) -> Option<Bytes> {
         let older = self.older_claims.lock();
         older.get(&identifier.claim_bytes()).cloned()
     }

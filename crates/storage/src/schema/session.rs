@@ -65,15 +65,16 @@ pub(super) fn fill_session_data(
         return;
     };
     let written = row.era().at(item.update_time);
-    // A last use in the future would keep checks from sliding the session.
+    // Correct the time of last use: if a wrong clock left it in the future, session checks would
+    // not extend the session.
     item.update_time = corrections.time_of(written);
     // Release 0.6.0 stored no session data, so it is derived here. The next write stores it.
     let session = item.session.get_or_insert_with(|| Session {
         id: SessionId::derive(realm, &key.account, &key.place, 0),
         start: written,
         idle: match expiry.minus(item.update_time.0).0 {
-            // After a write of only the value, the time from update to expiry is less than the
-            // `ttl`.
+            // A write of only the value advances the update time but not the expiry. So a span
+            // below the collection's default `ttl` also counts as that default.
             ms if Some(ms) <= rules.default_ttl_ms => IdleTimeout::OfCollection,
             ms => IdleTimeout::Own(ms),
         },

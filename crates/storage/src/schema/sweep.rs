@@ -20,7 +20,7 @@ use holdfast_machine::{Expect, Mutation, Write};
 use holdfast_types::{AccountId, Family, Realm, RealmNumber, RowKind};
 
 use super::{Damaged, SHARD, account, bytes, indexed, message, realm, row};
-use crate::engine::{AtOnce, EngineError, View};
+use crate::engine::{NonBlockingRead, EngineError, View};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Sweep;
@@ -35,7 +35,7 @@ const ACCOUNTS_BYTES: usize = 512 * 1024;
 /// A step ends once its writes have this size, in bytes.
 const WRITES_BYTES: usize = 256 * 1024;
 
-/// The key of a realm's sweep.
+/// The key of the row with the progress of a realm's index build.
 pub fn key(realm: RealmNumber) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
     key.put_slice(&PREFIX);
@@ -61,13 +61,13 @@ fn read(view: &dyn View, realm: RealmNumber) -> Result<Option<Versioned<AccountI
     row::get(view, KIND, &key(realm), decode)
 }
 
-/// The write that makes a sweep begin again.
+/// The write that makes the realm's index build start over.
 pub(super) fn restart(realm: RealmNumber) -> Write {
     row::delete(KIND, key(realm))
 }
 
-/// How much of the sweep is done, in percent. Accounts are visited in the order of their slots,
-/// which are evenly distributed.
+/// How much of the index build is done, in percent. Accounts are visited in the order of their
+/// slots, which are evenly distributed.
 pub fn percent(view: &dyn View, realm: &Realm) -> Result<u32, EngineError> {
     let last = read(view, realm.number)?;
     Ok(last.map_or(0, |last| {
@@ -88,7 +88,7 @@ pub struct Round {
     pub end: Mutation,
 }
 
-/// The next round of a realm's sweep. `None`: no sweep is due.
+/// The next accounts for a realm's index build. `None`: no index needs to be built or dropped.
 pub fn round(view: &dyn View, number: RealmNumber) -> Result<Option<Round>, EngineError> {
     round_of(view, number, ROUND_BATCHES_MAX)
 }
@@ -137,7 +137,7 @@ pub fn lists_on_disk(
     let mut rows = Vec::new();
     for id in accounts {
         let (family, key) = (RowKind::Indexed.family(), indexed::key(realm, id));
-        if matches!(view.get_at_once(family, &key)?, AtOnce::NeedsFile) {
+        if matches!(view.get_non_blocking(family, &key)?, NonBlockingRead::NeedsFile) {
             rows.push((family, key));
         }
     }
@@ -186,8 +186,8 @@ pub fn step(
     Ok(Some(SweepStep { mutation, visited }))
 }
 
-/// Ends the sweep: all indexes can be searched. The realm keeps its revision, because its rules
-/// stay the same.
+/// Ends the index build: all indexes can be searched. The realm keeps its revision, because its
+/// rules stay the same.
 fn mark_indexes_ready(mutation: &mut Mutation, realm: &Versioned<Realm>) {
     let mut complete = realm.value.clone();
     complete.config.search.complete();

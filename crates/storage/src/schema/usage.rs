@@ -28,7 +28,7 @@ fn key_of_part(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
         .into()
 }
 
-/// The key of the row to which a payer's growth is added.
+/// The key of the row that sums the storage usage added by a realm or a caller.
 pub fn key(realm: RealmNumber, payer: &Payer) -> Bytes {
     match payer {
         Payer::Realm => key_of_part(realm, b"r", ""),

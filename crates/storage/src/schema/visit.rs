@@ -40,7 +40,7 @@ const INTERVAL_MS: u64 = 7 * 86_400_000;
 /// A step ends early once it has read this much.
 const BYTES_MAX: usize = 1024 * 1024;
 
-/// Reads the stored progress of the visit.
+/// Reads the stored progress of the weekly scan of all account rows.
 pub fn read(view: &dyn View) -> Result<Record<Visit>, EngineError> {
     Record::single(view, RowKind::Visit)
 }
@@ -218,7 +218,7 @@ impl VisitStep<'_> {
         let Versioned { value: header, stamp } = account::read_header(key, value)?;
         let is_purged = header.deletion.is_some_and(|deletion| deletion.purged);
         if !is_purged && header.merge.is_none() {
-            return self.add_requests(key, Versioned { value: header, stamp });
+            return self.backfill_deletion_and_holds(key, Versioned { value: header, stamp });
         }
         let account::AccountKey {
             realm, id: account, ..
@@ -269,9 +269,9 @@ impl VisitStep<'_> {
         Ok(())
     }
 
-    /// Adds the pending deletion and the holds of an account to the ledger, if this visit does
-    /// that.
-    fn add_requests(&mut self, key: &Bytes, header: Versioned<proto::Account>) -> Result<(), EngineError> {
+    /// Adds the pending deletion and the holds of an account to the erasure ledger, if this scan is
+    /// the one that backfills them.
+    fn backfill_deletion_and_holds(&mut self, key: &Bytes, header: Versioned<proto::Account>) -> Result<(), EngineError> {
         let (deletion, holds) = (header.value.deletion, header.value.legal_holds);
         if !self.visit.adds_requests || (deletion.is_none() && holds.is_empty()) {
             return Ok(());

@@ -155,8 +155,8 @@ fn read(
 }
 
 /// One step of the search for the session with this ID, among the items of `collection` (whose key
-/// is ignored). Breaks with its key, or with `None` at the end. Otherwise it gives the position
-/// after which the next step begins.
+/// is ignored). Returns `Break` with the session's key, or with `None` if there is no such session.
+/// `Continue` has the position after which the next step begins.
 pub fn find_session(
     view: &dyn View,
     (keys, realm): (&Keyring, &Realm),
@@ -188,14 +188,14 @@ pub fn find_session(
 pub struct Census {
     /// All collections with items.
     pub used: BTreeSet<String>,
-    /// The collections with items that have no claim.
+    /// The collections with items whose key is not claimed as unique.
     pub unclaimed: BTreeSet<String>,
     /// The collections with items that are not sessions.
     pub unstamped: BTreeSet<String>,
 }
 
-/// Adds the inventories of some accounts to a census. Returns the position after which the next
-/// step begins, unless this was the last.
+/// Reads the item inventories of the next accounts, and adds their collections to the [`Census`].
+/// Returns the position after which the next step begins, unless this was the last.
 pub fn census_step(
     view: &dyn View,
     realm: &Realm,
@@ -306,8 +306,8 @@ pub fn cleanup_step(
     Ok(Some(step))
 }
 
-/// The next step of the move that involves this account's items, and the account whose cleanup runs
-/// it. `None`: no items are moving.
+/// The next step in moving items to or from this account, and the account whose cleanup runs it.
+/// `None`: no items are moving.
 pub fn next_move(
     rows: &RowView,
     keys: &Keyring,

@@ -70,7 +70,7 @@ pub struct Reads {
     pub from: Bound<Bytes>,
     /// The upper bound.
     pub to: Bound<Bytes>,
-    /// A second pair of scans stops after this many rows.
+    /// The scans are run a second time, and then stop after this many rows.
     pub enough: usize,
 }
 

@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::disk::{Disk, FlippedRows, Shared};
 use super::image::Image;
 use super::slow_reads;
-use holdfast_storage::engine::{AtOnce, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{NonBlockingRead, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::Rewriting;
 use holdfast_storage::staging::Staging;
@@ -298,11 +298,11 @@ impl View for FaultyView {
         Ok(Some(value.clone()))
     }
 
-    fn get_at_once(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+    fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         let exists = self.image.table(family).rows.contains_key(key);
         match &self.shared {
-            Some(shared) if slow_reads::needs_disk_read(shared, exists) => Ok(AtOnce::NeedsFile),
-            _ => self.get(family, key).map(AtOnce::Known),
+            Some(shared) if slow_reads::needs_disk_read(shared, exists) => Ok(NonBlockingRead::NeedsFile),
+            _ => self.get(family, key).map(NonBlockingRead::Known),
         }
     }
 

@@ -15,7 +15,7 @@ use super::engine::{FaultyEngine, FaultyView};
 use super::image::Image;
 use super::remnants::{Version, row_contains};
 use holdfast_storage::engine::{Direction, Engine, EngineError, Row, Usage, View};
-use holdfast_storage::kept::{KeptViews, check_name, costs_too_much, released};
+use holdfast_storage::kept::{KeptViews, check_name, must_release_view, released};
 
 /// The kept views of a disk, by name.
 #[derive(Default)]
@@ -58,14 +58,14 @@ impl KeptViewMap {
         found.map(|(name, _)| &name[..])
     }
 
-    /// Releases the views that cost too much. As the worst case, a view shares no file with the
-    /// store.
+    /// Releases the views that pin too much disk space. It assumes the worst case, in which a view
+    /// shares no file with the store.
     pub(super) fn release_costly(&mut self, usage: &Usage) {
         self.0.retain(|_, entry| {
             if Arc::strong_count(&entry.is_released) > 1 {
                 entry.last_open = Instant::now();
             }
-            let is_costly = costs_too_much(entry.last_open.elapsed(), usage, || entry.image.bytes());
+            let is_costly = must_release_view(entry.last_open.elapsed(), usage, || entry.image.bytes());
             if is_costly {
                 reached!("disk.kept-view-released");
             }
