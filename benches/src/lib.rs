@@ -74,7 +74,7 @@ impl Shard {
     /// Evaluates a request against the applied state and encodes the command to propose.
     pub fn propose(&self, request: &Request) -> Bytes {
         let rows = schema::RowView::new(Arc::from(self.engine.view()), self.realm.clone());
-        let rows = rows.for_a_plan(&self.state, 0);
+        let rows = rows.for_write_evaluation(&self.state, 0);
         let context = Context {
             realm: self.realm(),
             now: NOW,

@@ -299,7 +299,7 @@ fn find(program: &str) -> Option<PathBuf> {
     let paths = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&paths)
         .chain([PathBuf::from("/usr/sbin")])
-        .chain(postgres::newest_of_debian())
+        .chain(postgres::newest_debian_bin_dir())
         .map(|directory| directory.join(program))
         .find(|path| path.is_file())
 }

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{
-    NonBlockingRead, Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View, Written,
+    Batch, Checked, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, Stall, Usage, View, Written,
 };
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
@@ -271,7 +271,9 @@ impl View for FailStopView {
     }
 
     fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
-        self.report_error(self.view.get_non_blocking(family, key), || NonBlockingRead::Known(None))
+        self.report_error(self.view.get_non_blocking(family, key), || {
+            NonBlockingRead::Known(None)
+        })
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {

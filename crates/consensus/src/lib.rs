@@ -67,18 +67,18 @@ pub use error::{
 pub use fail_stop::FailStop;
 pub use fatal::FatalSink;
 pub use group::peer_service::PeerService;
-pub use group::{Group, LogPurgeBlocker, NotRehearsed, PeerServer};
+pub use group::{DryRunError, Group, LogPurgeBlocker, PeerServer};
 pub use log::writer::LogWriter;
 pub use metric_definitions::describe_metrics;
-pub use restore::amend::Amending;
+pub use restore::amend::AmendableState;
 pub use restore::applied_log::{AppliedLog, LogPart};
 pub use restore::bookmark::{Bookmark, RowsSummary};
-pub use restore::from_backup::{Needed, Restoration, RestoreError, Restored};
+pub use restore::from_backup::{BackupRestore, Needed, RestoreError, Restored};
 pub use restore::from_tables::LoadTarget;
 pub use restore::new_cluster::NewCluster;
 pub use restore::recovery::{FormerMember, Survivor, bootstrap_from_survivor, stored_entries};
 pub use restore::replay::{PointInTime, Replay, ReplayError, Replayed, archived_command};
-pub use restore::state_export::{DamagedChunk, StateChecks, StateExport, chunk_rows, first_row};
+pub use restore::state_export::{DamagedChunk, ExportVerifier, StateExport, chunk_rows, first_row};
 pub use snapshot::staging::NoRoom;
 pub use status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role,

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_consensus::{
-    AppliedLog, ConsensusConfig, EncodedCommand, FatalSink, Group, LogPosition, LogWriter, NewCluster,
-    PeerAddresses, PointInTime, Replay, ReplayError, Replayed, Restoration, RestoreError, RowsSummary,
-    StartError, StateChecks,
+    AppliedLog, BackupRestore, ConsensusConfig, EncodedCommand, ExportVerifier, FatalSink, Group,
+    LogPosition, LogWriter, NewCluster, PeerAddresses, PointInTime, Replay, ReplayError, Replayed,
+    RestoreError, RowsSummary, StartError,
 };
 use holdfast_machine::{Body, Command, Mutation, Sequenced, State, add_row, envelope};
 use holdfast_storage::command;
@@ -33,7 +33,7 @@ async fn copy_state(cluster: &Cluster, node: u64) -> StateCopy {
     let group = cluster.group(node);
     group.read_barrier(soon()).await.unwrap();
     let mut export = group.export_state(group.view()).unwrap().unwrap();
-    let mut checks = StateChecks::default();
+    let mut checks = ExportVerifier::default();
     let mut chunks = Vec::new();
     while let Some(chunk) = export.next_chunk().unwrap() {
         checks.add(chunk.clone()).unwrap();
@@ -62,7 +62,7 @@ fn new_cluster() -> NewCluster {
 
 async fn restore(disk: &FaultyDisk, copied: &StateCopy) -> Result<State, RestoreError> {
     let engine: Arc<dyn Engine> = Arc::new(disk.open()?);
-    let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await?;
+    let mut restoration = BackupRestore::begin(engine, SHARD, "backup", 0).await?;
     for chunk in &copied.chunks {
         restoration.add(chunk.clone()).await?;
     }
@@ -151,7 +151,7 @@ async fn an_interrupted_restore_is_no_node_and_can_be_repeated() {
 
     let disk = FaultyDisk::new(1);
     let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
-    let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await.unwrap();
+    let mut restoration = BackupRestore::begin(engine, SHARD, "backup", 0).await.unwrap();
     restoration.add(copied.chunks[0].clone()).await.unwrap();
     drop(restoration);
     let refused = start(&disk, new.cluster_id, new.node_id).await.unwrap_err();
@@ -225,7 +225,7 @@ async fn replay(
     until: PointInTime,
 ) -> Result<Replayed, ReplayError> {
     let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(9).open().unwrap());
-    let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await.unwrap();
+    let mut restoration = BackupRestore::begin(engine, SHARD, "backup", 0).await.unwrap();
     for chunk in &copied.chunks {
         restoration.add(chunk.clone()).await.unwrap();
     }
@@ -349,7 +349,7 @@ async fn a_replay_notices_missing_entries_and_another_history() {
     copied.position.index -= 2;
     let part = log.read(b, usize::MAX).await.unwrap().unwrap();
     let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(9).open().unwrap());
-    let mut restoration = Restoration::begin(engine, SHARD, "backup", 0).await.unwrap();
+    let mut restoration = BackupRestore::begin(engine, SHARD, "backup", 0).await.unwrap();
     for chunk in &copied.chunks {
         restoration.add(chunk.clone()).await.unwrap();
     }

@@ -42,7 +42,7 @@ async fn a_replaced_row_leaves_the_disks_of_an_idle_cluster() {
         }
         assert_eq!(node.disk.find(b"lovelace"), None);
         assert_eq!(node.group().cleaned(), 0);
-        node.group().set_cleaned(7).await.unwrap();
+        node.group().set_last_compacted_erasure(7).await.unwrap();
     }
 
     // The nodes start and continue with their empty logs.

@@ -126,7 +126,7 @@ impl RocksEngine {
 
     /// Lets the block cache shrink, to half of its size at most, so that the whole process stays
     /// within this many bytes.
-    pub fn keep_process_within(&self, bytes: u64) {
+    pub fn limit_process_memory(&self, bytes: u64) {
         self.core.tuning.cache_size.lock().process_bytes_max = usize::try_from(bytes).ok();
     }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use holdfast_storage::engine::{EngineError, says_disk_full};
+use holdfast_storage::engine::{EngineError, is_disk_full_message};
 use rocksdb::ErrorKind;
 
 use crate::open_files;
@@ -19,7 +19,7 @@ const DISK_FULL_REMEDY: &str = "The disk is full, or its quota is used up, but t
 
 /// Appends the remedy to an operating system error if the disk is full or too many files are open.
 pub(crate) fn with_remedy(message: String) -> String {
-    if says_disk_full(&message) {
+    if is_disk_full_message(&message) {
         format!("{message}. {DISK_FULL_REMEDY}")
     } else if let Some(remedy) = open_files::limit_remedy(&message) {
         format!("{message}. {remedy}")

@@ -8,7 +8,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use holdfast_storage::engine::{EngineError, says_disk_full};
+use holdfast_storage::engine::{EngineError, is_disk_full_message};
 
 use crate::errors::{damaged, io_error};
 use crate::failure_state::refuse_known_damage;
@@ -203,7 +203,7 @@ pub(crate) fn lock(root: &Path) -> Result<Lock, EngineError> {
     match named {
         // A full disk must not prevent the start, and the lock works without the process id. The
         // ballast, which would free some space, is deleted only later.
-        Err(error) if says_disk_full(&error.to_string()) => Ok(Lock(file)),
+        Err(error) if is_disk_full_message(&error.to_string()) => Ok(Lock(file)),
         named => named.map_err(fail).map(|()| Lock(file)),
     }
 }

@@ -5,7 +5,7 @@
 //! other half is for connections. A store with more tables still works, and warns that the limit
 //! should be raised.
 
-use holdfast_storage::engine::says_too_many_files;
+use holdfast_storage::engine::is_too_many_files_message;
 use rustix::process::{Resource, getrlimit};
 
 /// How to raise the limit; part of every message about it.
@@ -40,7 +40,7 @@ fn limit_warning_for(limit: u64, files: u64) -> Option<String> {
 /// What to do about this failure of the operating system, if the process had too many open files.
 pub(crate) fn limit_remedy(message: &str) -> Option<String> {
     // "Too many open files in system" refers to the system-wide limit instead.
-    let is_reached = says_too_many_files(message) && !message.contains("files in system");
+    let is_reached = is_too_many_files_message(message) && !message.contains("files in system");
     is_reached.then(|| {
         format!(
             "The process has reached its limit of {} open files, but the stored data is intact. {LIMIT_REMEDY}",

@@ -6,7 +6,7 @@
 //! shows that the node has been rebuilt before.
 //!
 //! A crash can interrupt this at any point: the new id is stored first, in a file that
-//! [`SetAside::new_id`] finds at the next start.
+//! [`QuarantinedData::new_id`] finds at the next start.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -31,14 +31,14 @@ const STORE_DIRECTORIES: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEP
 
 /// The damaged data that was set aside in a data directory, if there is any.
 #[derive(Debug, Clone)]
-pub struct SetAside {
+pub struct QuarantinedData {
     root: PathBuf,
 }
 
-impl SetAside {
+impl QuarantinedData {
     /// The damaged data that was set aside in the data directory `root`.
     pub fn of(root: impl Into<PathBuf>) -> Self {
-        SetAside { root: root.into() }
+        QuarantinedData { root: root.into() }
     }
 
     /// The directory with the damaged data.
@@ -196,13 +196,13 @@ mod tests {
     use crate::layout::Layout;
 
     /// A data directory with a damaged store of five bytes.
-    fn damaged_directory() -> (tempfile::TempDir, SetAside) {
+    fn damaged_directory() -> (tempfile::TempDir, QuarantinedData) {
         let root = tempfile::tempdir().unwrap();
         drop(Layout::open(root.path()).unwrap());
         fs::create_dir(root.path().join("db")).unwrap();
         fs::write(root.path().join("db/CURRENT"), "wrong").unwrap();
         fs::write(root.path().join("ballast"), "space").unwrap();
-        let data = SetAside::of(root.path());
+        let data = QuarantinedData::of(root.path());
         (root, data)
     }
 

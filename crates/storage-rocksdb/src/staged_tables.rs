@@ -171,7 +171,12 @@ fn read_note(number: u64, path: &Path) -> io::Result<Option<StagedTable>> {
     }))
 }
 
-fn build_table(core: &SharedDatabase, path: &Path, family: Family, rows: Vec<Row>) -> Result<(), EngineError> {
+fn build_table(
+    core: &SharedDatabase,
+    path: &Path,
+    family: Family,
+    rows: Vec<Row>,
+) -> Result<(), EngineError> {
     core.failure_state.check()?;
     // Create a new file: an existing one may be a hard link to a table in the store, which must not
     // be overwritten.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_storage::engine::{NonBlockingRead, Direction, EngineError, Row, View};
+use holdfast_storage::engine::{Direction, EngineError, NonBlockingRead, Row, View};
 use holdfast_types::Family;
 use rocksdb::{ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use self_cell::self_cell;

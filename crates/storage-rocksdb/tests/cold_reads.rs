@@ -3,7 +3,7 @@
 use std::ops::Bound::Unbounded;
 
 use bytes::Bytes;
-use holdfast_storage::engine::{NonBlockingRead, Batch, Direction, Engine};
+use holdfast_storage::engine::{Batch, Direction, Engine, NonBlockingRead};
 use holdfast_types::Family;
 use tokio::runtime::Builder;
 

@@ -70,7 +70,9 @@ impl EngineError {
     /// be restarted once there is free space.
     pub fn disk_is_full(&self) -> bool {
         match self {
-            EngineError::Io { message, .. } | EngineError::Stopped { message } => says_disk_full(message),
+            EngineError::Io { message, .. } | EngineError::Stopped { message } => {
+                is_disk_full_message(message)
+            }
             EngineError::Damaged { .. } | EngineError::NotKept { .. } | EngineError::Locked { .. } => false,
         }
     }
@@ -78,7 +80,7 @@ impl EngineError {
 
 /// Whether this error message reports a full disk or an exceeded quota. For callers that have only
 /// the message.
-pub fn says_disk_full(message: &str) -> bool {
+pub fn is_disk_full_message(message: &str) -> bool {
     // The first two are the system's texts for ENOSPC and EDQUOT, which RocksDB repeats.
     let texts = ["no space left on device", "quota exceeded", "the disk is full"];
     let message = message.to_ascii_lowercase();
@@ -86,7 +88,7 @@ pub fn says_disk_full(message: &str) -> bool {
 }
 
 /// Whether this error message reports that the process or the machine has too many open files.
-pub fn says_too_many_files(message: &str) -> bool {
+pub fn is_too_many_files_message(message: &str) -> bool {
     message.contains("Too many open files")
 }
 

@@ -15,7 +15,7 @@ use foldhash::fast::RandomState;
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
-use crate::engine::{NonBlockingRead, Direction, EngineError, Row, View};
+use crate::engine::{Direction, EngineError, NonBlockingRead, Row, View};
 
 /// Values by key. `None`: there is no row.
 type Values = HashMap<Bytes, Option<Bytes>, RandomState>;

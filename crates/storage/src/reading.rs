@@ -16,7 +16,7 @@ use holdfast_markers::reached;
 use holdfast_types::Family;
 use parking_lot::Mutex;
 
-use crate::engine::{NonBlockingRead, Direction, EngineError, Footprint, Row, View};
+use crate::engine::{Direction, EngineError, Footprint, NonBlockingRead, Row, View};
 
 /// Number of computations whose rows are fetched in one batch. Each row may be up to 1 MiB.
 pub const FETCH_BATCH: usize = 32;
@@ -27,7 +27,7 @@ pub(crate) const ROWS_CAPACITY: usize = 8;
 /// Whether a row that is not in memory probably exists. Until it is read from disk, the computation
 /// is told that it is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Likely {
+pub enum RowExpectation {
     /// The row is probably absent, like the rows of a new account. So the computation continues,
     /// and all further rows that it asks for are fetched in the same batch.
     Absent,
@@ -38,8 +38,8 @@ pub enum Likely {
 
 /// A computation from rows: its result, if it has one, and the rows that it has read.
 pub struct Reading<T> {
-    likely: Likely,
-    /// Whether the computation serves a read request. See [`Reading::for_a_read`].
+    likely: RowExpectation,
+    /// Whether the computation serves a read request. See [`Reading::for_read_request`].
     is_read: bool,
     /// Whether the computation has needed a disk read.
     is_cold: bool,
@@ -72,7 +72,7 @@ impl RowRead {
 
 impl<T> Reading<T> {
     /// A computation that has not run yet.
-    pub fn new(likely: Likely) -> Self {
+    pub fn new(likely: RowExpectation) -> Self {
         Reading {
             likely,
             is_read: false,
@@ -85,7 +85,7 @@ impl<T> Reading<T> {
     /// A computation for a read request. It stays on one view, so it needs no row versions. Once it
     /// has needed a disk read, its later rows probably do too, because reads rarely look for absent
     /// rows.
-    pub fn for_a_read(likely: Likely) -> Self {
+    pub fn for_read_request(likely: RowExpectation) -> Self {
         Reading {
             is_read: true,
             ..Reading::new(likely)
@@ -99,9 +99,9 @@ impl<T> Reading<T> {
             return;
         }
         let result = self.read(view, compute);
-        // With `Likely::Present`, lookups are skipped once a row was assumed absent, so such a
-        // result cannot be kept.
-        if self.likely == Likely::Absent || !self.has_guesses() {
+        // With `RowExpectation::Present`, lookups are skipped once a row was assumed absent, so
+        // such a result cannot be kept.
+        if self.likely == RowExpectation::Absent || !self.has_guesses() {
             self.result = Some(result);
         }
     }
@@ -236,7 +236,7 @@ pub async fn complete<T>(
 /// disk read as absent.
 struct MemoryOnlyView {
     view: Arc<dyn View>,
-    likely: Likely,
+    likely: RowExpectation,
     is_read: bool,
     expects_files: bool,
     rows: Mutex<Vec<RowRead>>,
@@ -249,7 +249,9 @@ impl View for MemoryOnlyView {
             Ok(at) => return Ok(rows[at].value.clone()),
             Err(at) => at,
         };
-        if self.likely == Likely::Present && rows.iter().any(|read| read.is_guess && read.family == family) {
+        if self.likely == RowExpectation::Present
+            && rows.iter().any(|read| read.is_guess && read.family == family)
+        {
             return Ok(None);
         }
         let mut read = RowRead {

@@ -39,7 +39,7 @@ impl System for Schema {
     }
 
     fn program(&self, _holdfast: &Path) -> Result<PathBuf> {
-        SERVER.find(postgres::newest_of_debian().map(|programs| programs.join("postgres")))
+        SERVER.find(postgres::newest_debian_bin_dir().map(|programs| programs.join("postgres")))
     }
 
     fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {

@@ -94,7 +94,8 @@ impl Decision {
         });
         let decided = decision_name(decision).to_lowercase();
         let done = format!("the consent of {} to {} is {decided}", self.account, self.purpose);
-        output::result(global.output, &document, || done.clone()).map_err(|failure| failure.after_success(done))
+        output::result(global.output, &document, || done.clone())
+            .map_err(|failure| failure.after_success(done))
     }
 }
 

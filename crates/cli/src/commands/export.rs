@@ -19,7 +19,7 @@ use holdfast_client::{Client, v1};
 use holdfast_formats::files::{self, beside};
 use holdfast_formats::json::state;
 use holdfast_formats::table::Column;
-use holdfast_formats::write::{Columns, Encoder, DEFAULT_COLUMNS};
+use holdfast_formats::write::{Columns, DEFAULT_COLUMNS, Encoder};
 use holdfast_types::one_or_many;
 use prost_types::FieldMask;
 use serde_json::{Value, json};

@@ -25,7 +25,7 @@ use holdfast_import::dry_run::ItemValidator;
 use holdfast_import::lines::{self, ConversionSettings};
 use holdfast_import::saved_id::{import_id, is_saved, load_or_create_id};
 use holdfast_import::source::{Source, is_special};
-use holdfast_import::{EditArgs, SourceFormatArgs, Input, Mode, InputOptions, Report, SavedProgress, survey};
+use holdfast_import::{EditArgs, Input, InputOptions, Mode, Report, SavedProgress, SourceFormatArgs, survey};
 use holdfast_types::{RequestId, counted};
 use parking_lot::Mutex;
 

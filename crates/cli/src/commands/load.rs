@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use holdfast_formats::text::{self, NamedEncoding};
-use holdfast_import::{SourceFormatArgs, Mode, InputOptions};
+use holdfast_import::{InputOptions, Mode, SourceFormatArgs};
 
 pub(super) use self::new_node::NewNode;
 use self::progress::MessagePrinter;

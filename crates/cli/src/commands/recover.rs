@@ -16,7 +16,9 @@ use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::backup::{RenderedReport, RestoreArgs, TerminalHost, failed, open_engine, read_keys, with_disk_full_hint};
+use super::backup::{
+    RenderedReport, RestoreArgs, TerminalHost, failed, open_engine, read_keys, with_disk_full_hint,
+};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};

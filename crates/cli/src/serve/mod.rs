@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_node::{Config, NodeHandle, StartError, SystemClock};
-use holdfast_storage::engine::{says_disk_full, says_too_many_files};
+use holdfast_storage::engine::{is_disk_full_message, is_too_many_files_message};
 use holdfast_storage_rocksdb::OpenOptions;
 use tokio::signal::unix::{Signal, SignalKind};
 
@@ -112,10 +112,10 @@ fn no_data_error(node_id: u64, reason: &str) -> Failure {
 /// The failure of a node that cannot continue. A lack of disk space or of file descriptors loses no
 /// data, so the node may be restarted.
 fn stop_failure(message: String) -> Failure {
-    if says_disk_full(&message) {
+    if is_disk_full_message(&message) {
         Failure::new(Exit::Unavailable, message)
             .hint("free some disk space and restart this node; its data is intact")
-    } else if says_too_many_files(&message) {
+    } else if is_too_many_files_message(&message) {
         Failure::new(Exit::Unavailable, message)
     } else {
         Failure::new(Exit::Fatal, message)
@@ -185,7 +185,7 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
             Failure::new(Exit::Internal, format!("opening the data directory: {error}"))
         })??;
         let budget_bytes = opened.config.limits.memory_budget_mib << 20;
-        opened.engine.keep_process_within(budget_bytes);
+        opened.engine.limit_process_memory(budget_bytes);
         let started =
             holdfast_node::start(opened.config, Arc::new(opened.engine), Arc::new(SystemClock)).await;
         let node = started.map_err(|error| match error {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use holdfast_node::{Config, DamagedData, NodeHandle};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage_rocksdb::{RocksEngine, SetAside, without_advice};
+use holdfast_storage_rocksdb::{QuarantinedData, RocksEngine, without_advice};
 use holdfast_types::{NodeId, REBUILD_STEP};
 
 use super::{engine_options, stop_failure};
@@ -37,14 +37,14 @@ pub(super) struct OpenedDataDir {
 #[derive(Debug, Clone)]
 pub(super) struct Rebuild {
     is_allowed: bool,
-    aside: SetAside,
+    aside: QuarantinedData,
 }
 
 impl Rebuild {
     pub(super) fn new(config: &Config) -> Self {
         Rebuild {
             is_allowed: config.automation.rebuild_damaged,
-            aside: SetAside::of(&config.node.data_dir),
+            aside: QuarantinedData::of(&config.node.data_dir),
         }
     }
 
@@ -143,7 +143,10 @@ impl Rebuild {
     }
 }
 
-fn trim_damaged_data(aside: &SetAside, free_bytes_min: u64) -> Result<Option<DamagedData>, EngineError> {
+fn trim_damaged_data(
+    aside: &QuarantinedData,
+    free_bytes_min: u64,
+) -> Result<Option<DamagedData>, EngineError> {
     if aside.make_room(free_bytes_min)? {
         tracing::warn!("the damaged data was deleted, because the disk is nearly full");
     }

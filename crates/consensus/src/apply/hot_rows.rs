@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::sizes::HOT_ROW_MARKS;
 use holdfast_markers::{planted, reached, unlucky};
-use holdfast_storage::engine::{NonBlockingRead, Batch, Direction, EngineError, Footprint, Op, Row, View};
+use holdfast_storage::engine::{Batch, Direction, EngineError, Footprint, NonBlockingRead, Op, Row, View};
 use holdfast_storage::schema::claim;
 use holdfast_types::{Family, RowKind};
 use parking_lot::Mutex;
@@ -284,7 +284,9 @@ impl View for RowCacheView {
 
     fn get_if_cached(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         let kept = self.cached_row(family, key);
-        Ok(kept.map_or(NonBlockingRead::NeedsFile, |hot| NonBlockingRead::Known(hot.value)))
+        Ok(kept.map_or(NonBlockingRead::NeedsFile, |hot| {
+            NonBlockingRead::Known(hot.value)
+        }))
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {

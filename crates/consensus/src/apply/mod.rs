@@ -35,14 +35,14 @@ use holdfast_markers::{crash_point, planted, reached};
 use holdfast_metrics::handle;
 use holdfast_storage::command;
 use holdfast_storage::engine::{Batch, Engine, EngineError, View};
-use holdfast_storage::overlay::{WriteOnlyOverlay, Staged};
+use holdfast_storage::overlay::{Staged, WriteOnlyOverlay};
 use holdfast_types::{Family, Millis, ShardId};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 
 use crate::apply::applied::{Applied, StoredState};
 use crate::apply::recent_digests::RecentDigests;
-use crate::disk::codec::{self, SnapshotInstallMarker, LegacyInstallMarker};
+use crate::disk::codec::{self, LegacyInstallMarker, SnapshotInstallMarker};
 use crate::disk::keys;
 use crate::fatal::FatalSink;
 use crate::log::store::LogStore;

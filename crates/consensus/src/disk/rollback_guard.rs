@@ -235,7 +235,11 @@ impl RollbackGuard {
 /// Finds out whether the receiver of a message lacks entries that it has acknowledged. If so,
 /// returns the index that its log should reach. The receiver's log reaches `last`, and its vote has
 /// the term `term`.
-pub(crate) fn missing_acknowledged_index(header: &wire::PeerHeader, last: Option<u64>, term: u64) -> Option<u64> {
+pub(crate) fn missing_acknowledged_index(
+    header: &wire::PeerHeader,
+    last: Option<u64>,
+    term: u64,
+) -> Option<u64> {
     let held = header
         .held
         .iter()
@@ -286,7 +290,10 @@ mod tests {
         let known = RollbackGuard::open(engine.clone(), SHARD).unwrap();
         known.matched(3, 2, 10);
         assert_eq!(known.index_held_by(2), None, "not committed");
-        assert_eq!(missing_acknowledged_index(&header(&known, 2), Some(9), 3), Some(10));
+        assert_eq!(
+            missing_acknowledged_index(&header(&known, 2), Some(9), 3),
+            Some(10)
+        );
         assert_eq!(missing_acknowledged_index(&header(&known, 2), Some(10), 3), None);
         assert_eq!(
             missing_acknowledged_index(&header(&known, 2), Some(4), 4),
@@ -303,7 +310,10 @@ mod tests {
 
         known.committed(3, 7);
         assert_eq!(known.index_held_by(2), Some(7));
-        assert_eq!(missing_acknowledged_index(&header(&known, 2), Some(6), 4), Some(7));
+        assert_eq!(
+            missing_acknowledged_index(&header(&known, 2), Some(6), 4),
+            Some(7)
+        );
         assert_eq!(missing_acknowledged_index(&header(&known, 2), None, 4), Some(7));
 
         // Matched indexes do not carry over to the next term, and late answers from an old term are
@@ -321,7 +331,10 @@ mod tests {
         let other: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
         let third = RollbackGuard::open(other, SHARD).unwrap();
         third.read_header(&header(&later, 3));
-        assert_eq!(missing_acknowledged_index(&header(&third, 2), Some(6), 9), Some(7));
+        assert_eq!(
+            missing_acknowledged_index(&header(&third, 2), Some(6), 9),
+            Some(7)
+        );
         assert_eq!(missing_acknowledged_index(&header(&third, 3), Some(0), 9), None);
     }
 

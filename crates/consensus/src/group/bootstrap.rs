@@ -34,7 +34,7 @@ impl Group {
     }
 
     /// A node that recently contacted this one from a different cluster with the same cluster ID.
-    pub fn called_by_member(&self) -> Option<NodeId> {
+    pub fn caller_from_other_cluster(&self) -> Option<NodeId> {
         self.inner
             .directories
             .other_clusters

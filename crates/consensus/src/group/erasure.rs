@@ -56,7 +56,9 @@ struct PurgeRequest {
 impl ErasureState {
     pub(super) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
         let stored = engine.view().get(Family::RaftMeta, &keys::cleaned(shard))?;
-        let stored = stored.map(|bytes| codec::decode::<LastCompactedErasure>(&bytes)).transpose();
+        let stored = stored
+            .map(|bytes| codec::decode::<LastCompactedErasure>(&bytes))
+            .transpose();
         let stored = stored.map_err(|error| StartError::Damaged(error.to_string()))?;
         Ok(ErasureState {
             engine,
@@ -105,11 +107,15 @@ impl Group {
 
     /// Stores the number of the last compacted erasure. It is durable before [`Group::cleaned`]
     /// returns it. Calls must not overlap.
-    pub async fn set_cleaned(&self, number: u64) -> Result<(), EngineError> {
+    pub async fn set_last_compacted_erasure(&self, number: u64) -> Result<(), EngineError> {
         let cleaning = &self.inner.cleaning;
         let mut batch = Batch::default();
         let key = keys::cleaned(cleaning.shard);
-        batch.put(Family::RaftMeta, key, codec::encode(&LastCompactedErasure(number)));
+        batch.put(
+            Family::RaftMeta,
+            key,
+            codec::encode(&LastCompactedErasure(number)),
+        );
         cleaning.engine.write(batch)?;
         cleaning.engine.sync().await?;
         cleaning.cleaned.store(number, Ordering::SeqCst);

@@ -27,7 +27,7 @@ use crate::apply::Raft;
 use crate::log::store::LogStore;
 use crate::members::quorum::is_majority;
 use crate::network::convert;
-use crate::network::peers::{Peers, ChannelKind};
+use crate::network::peers::{ChannelKind, Peers};
 use crate::runtime::timeout;
 use crate::type_config::{StoredMembership, Vote};
 

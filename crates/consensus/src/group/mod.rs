@@ -42,7 +42,7 @@ use tokio::time::Instant;
 use self::erasure::ErasureState;
 pub use self::erasure::LogPurgeBlocker;
 use self::failover::{Failover, LeaderLiveness};
-pub use self::trust::NotRehearsed;
+pub use self::trust::DryRunError;
 use crate::apply::Raft;
 use crate::apply::applied::Applied;
 use crate::apply::recent_digests::StateDigest;
@@ -625,7 +625,11 @@ impl Group {
         self.change(None, deadline)?.check_quorum(leaves, joins).await
     }
 
-    fn change(&self, expected: Option<String>, deadline: Instant) -> Result<MembershipChange, MembershipError> {
+    fn change(
+        &self,
+        expected: Option<String>,
+        deadline: Instant,
+    ) -> Result<MembershipChange, MembershipError> {
         MembershipChange::begin(&self.inner.raft, &self.inner.peers, expected, deadline)
     }
 
@@ -638,7 +642,8 @@ impl Group {
         deadline: Instant,
     ) -> Result<String, MembershipError> {
         let (raft, peers) = (&self.inner.raft, &self.inner.peers);
-        let ended = members::resolve_stuck_joint_consensus(raft, peers, ask, expected.as_deref(), deadline).await;
+        let ended =
+            members::resolve_stuck_joint_consensus(raft, peers, ask, expected.as_deref(), deadline).await;
         if let Some(ended) = ended {
             return ended;
         }

@@ -35,7 +35,7 @@ use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
 use crate::network::peers::Peers;
 use crate::network::{NetworkFactory, convert, relay};
-use crate::reads::leader_rounds::{FollowerVote, FollowerReadRounds};
+use crate::reads::leader_rounds::{FollowerReadRounds, FollowerVote};
 use crate::reads::leader_state::LeaderError;
 use crate::runtime::{stopped, timeout};
 use crate::snapshot::SnapshotData;
@@ -362,7 +362,8 @@ impl PeerService {
             .await
             .inspect_err(|status| {
                 let own = peers.config.node_id;
-                if status.code() == Code::ResourceExhausted && peers.refusal_log_throttle.due(own, Instant::now())
+                if status.code() == Code::ResourceExhausted
+                    && peers.refusal_log_throttle.due(own, Instant::now())
                 {
                     tracing::warn!("this node cannot receive a snapshot: {}", status.message());
                 }

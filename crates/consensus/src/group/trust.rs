@@ -26,7 +26,7 @@ const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Why a voter has not made the requested dry run of log entries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotRehearsed {
+pub enum DryRunError {
     /// The voter can get the entries only from a leader, for example because it runs release 0.2.0.
     #[error("it can get the entries that it lacks only from a leader")]
     NeedsLeader,
@@ -41,12 +41,12 @@ pub enum NotRehearsed {
 impl Group {
     /// Triggers a comparison of this member's state with the others' now, instead of at the next
     /// interval. Call it if the replica may differ, or if something waits for their answers.
-    pub fn doubt(&self) {
+    pub fn request_state_comparison(&self) {
         self.inner.applied.doubts.compare.notify_one();
     }
 
     /// Waits until there is a reason to compare this member with the others.
-    pub async fn doubted(&self) {
+    pub async fn wait_for_comparison_request(&self) {
         self.inner.applied.doubts.compare.notified().await;
     }
 
@@ -96,7 +96,7 @@ impl Group {
         if !suspicion.replace(disputes) {
             return;
         }
-        self.stand_despite_suspicion(false);
+        self.allow_election_despite_mismatch(false);
         if let Err(error) = suspicion.store().await {
             let why = format!("storing which members have another state failed: {error}");
             self.inner.fatal.report(why);
@@ -105,20 +105,20 @@ impl Group {
 
     /// Lets this node stand for election although its state differs from another voter's. This is
     /// needed when the voter that could break the tie can get the missing entries only from a
-    /// leader ([`NotRehearsed::NeedsLeader`]). As leader, this node then only replicates its log.
-    pub fn stand_despite_suspicion(&self, stands: bool) {
+    /// leader ([`DryRunError::NeedsLeader`]). As leader, this node then only replicates its log.
+    pub fn allow_election_despite_mismatch(&self, stands: bool) {
         let stands = stands || !self.is_suspect() || planted!("suspect-stands-for-election");
         self.inner.raft.runtime_config().elect(stands);
     }
 
     /// Asks a member that has applied the log up to `applied` for a dry run of the later entries
     /// that this node has applied. Returns the member's state digest after them.
-    pub async fn rehearse_on(&self, node: NodeId, applied: u64) -> Result<StateDigest, NotRehearsed> {
+    pub async fn request_dry_run(&self, node: NodeId, applied: u64) -> Result<StateDigest, DryRunError> {
         let (log, peers) = (self.inner.log.clone(), &self.inner.peers);
         if log.purged().is_some_and(|purged| purged.index > applied) {
-            return Err(NotRehearsed::Purged);
+            return Err(DryRunError::Purged);
         }
-        let failed = |why: &dyn std::fmt::Display| NotRehearsed::Failed(why.to_string());
+        let failed = |why: &dyn std::fmt::Display| DryRunError::Failed(why.to_string());
         let member = self.with_member(node, Clone::clone);
         let member = member.ok_or_else(|| failed(&"it is no longer a member"))?;
         let mut header = Some(peers.header(node, member.directory, REHEARSAL_TIMEOUT));
@@ -142,7 +142,7 @@ impl Group {
         {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) if matches!(status.code(), Code::Unimplemented | Code::ResourceExhausted) => {
-                return Err(NotRehearsed::NeedsLeader);
+                return Err(DryRunError::NeedsLeader);
             }
             Ok(Err(status)) => return Err(failed(&status)),
             Err(_) => return Err(failed(&"it did not answer in time")),
@@ -154,7 +154,7 @@ impl Group {
 
     /// Whether applying this node's own log yields the digest that another member reports. `false`
     /// does not prove a difference, because the end of the log may be uncommitted.
-    pub async fn will_reach(&self, theirs: StateDigest) -> bool {
+    pub async fn own_log_yields_digest(&self, theirs: StateDigest) -> bool {
         let reached = self.rehearse_own_log(theirs.index).await;
         reached.is_ok_and(|own| own == theirs)
     }

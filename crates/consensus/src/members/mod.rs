@@ -273,7 +273,11 @@ impl MembershipChange {
 
     /// Checks the quorum after a change that makes `new` a voter. `new` itself must answer, because
     /// a voter that is down only makes a quorum harder to reach.
-    async fn check_quorum_with_new_voter(&self, after: &BTreeSet<NodeId>, new: NodeId) -> Result<(), MembershipError> {
+    async fn check_quorum_with_new_voter(
+        &self,
+        after: &BTreeSet<NodeId>,
+        new: NodeId,
+    ) -> Result<(), MembershipError> {
         self.probe_quorum(after, |holders| {
             holders.contains(&new) && is_majority(after, holders)
         })

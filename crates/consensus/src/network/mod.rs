@@ -52,7 +52,7 @@ use crate::config::PeerAddresses;
 use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
 use crate::network::heartbeats::Heartbeats;
-use crate::network::peers::{Peers, ChannelKind};
+use crate::network::peers::{ChannelKind, Peers};
 use crate::network::stream_timeout::{PendingRequests, TimeoutMultiplier};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;

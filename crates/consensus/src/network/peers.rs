@@ -262,7 +262,9 @@ impl Peers {
             ChannelKind::Common | ChannelKind::Heartbeat => alive * 2,
             ChannelKind::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
             // Pings queue behind the snapshot chunks, and a ping timeout would abort the transfer.
-            ChannelKind::Snapshot => Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2),
+            ChannelKind::Snapshot => {
+                Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2)
+            }
             // Pings queue behind the entries. The stream's own timeout detects a dead connection.
             ChannelKind::Replication => PING_TIMEOUT,
         };

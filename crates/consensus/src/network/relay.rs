@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::{Network, NetworkFactory, convert};
 use crate::apply::Raft;
-use crate::network::peers::{Peers, ChannelKind};
+use crate::network::peers::{ChannelKind, Peers};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::status::SnapshotStep;

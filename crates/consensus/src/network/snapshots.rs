@@ -25,7 +25,7 @@ use crate::apply::suspicion;
 use crate::disk::codec;
 use crate::network::compression::Compressible;
 use crate::network::convert;
-use crate::network::peers::{Peers, ChannelKind};
+use crate::network::peers::{ChannelKind, Peers};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::snapshot::outgoing::{Outgoing, SendAttempt};

@@ -42,7 +42,7 @@ use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::metric_definitions::{BARRIER_BATCH_READERS, BARRIER_ROUND_READERS, BARRIER_SECONDS};
 use crate::network::convert;
-use crate::network::peers::{Peers, ChannelKind};
+use crate::network::peers::{ChannelKind, Peers};
 use crate::network::request_stream::RequestStream;
 use crate::reads::leader_state::LeaderError;
 use crate::reads::own_rounds::LocalReadRounds;

@@ -28,7 +28,7 @@ use tonic::Status;
 
 use crate::config::PeerAddresses;
 use crate::group_parts::GroupParts;
-use crate::network::peers::{Peers, ChannelKind};
+use crate::network::peers::{ChannelKind, Peers};
 use crate::network::request_stream::RequestStream;
 use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
 use crate::runtime::{SharedQueue, stopped, timeout};

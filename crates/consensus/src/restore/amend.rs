@@ -44,17 +44,17 @@ pub(super) fn open_machine(
 }
 
 /// A restored state to which further commands can be applied before the new cluster starts.
-pub struct Amending {
+pub struct AmendableState {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) machine: StateMachine,
 }
 
-impl Amending {
+impl AmendableState {
     /// Applies the whole log of a stopped node to its state. The unapplied entries may have been
     /// acknowledged, so they must precede any further change. Use it on a copy.
     pub async fn of_survivor(engine: Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
         let machine = open_machine(engine.clone(), shard, None)?;
-        let mut amending = Amending { engine, machine };
+        let mut amending = AmendableState { engine, machine };
         loop {
             let (from, to) = (
                 keys::log(shard, amending.position().index + 1),

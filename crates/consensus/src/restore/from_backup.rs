@@ -33,13 +33,13 @@ use crate::apply::applied::StoredState;
 use crate::disk::codec::{self, Identity};
 use crate::disk::identity::FORMAT_UNFINISHED;
 use crate::disk::keys;
-use crate::restore::amend::{self, Amending};
+use crate::restore::amend::{self, AmendableState};
 use crate::restore::bookmark::{Bookmark, RowsSummary, parse_row_name, row_name};
 use crate::restore::new_cluster::NewCluster;
 use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_of};
 use crate::snapshot::staging::{self, NoRoom, Stager};
 use crate::snapshot::stream::ChunkVerifier;
-use crate::snapshot::{Progress, ChunkedRowScan};
+use crate::snapshot::{ChunkedRowScan, Progress};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
 
@@ -119,7 +119,9 @@ pub(super) struct RestoreProgressRow {
 
 impl RestoreProgressRow {
     pub(super) fn read(engine: &dyn Engine, shard: ShardId) -> Result<Option<Self>, EngineError> {
-        let stored = engine.view().get(Family::RaftMeta, &RestoreProgressRow::key(shard))?;
+        let stored = engine
+            .view()
+            .get(Family::RaftMeta, &RestoreProgressRow::key(shard))?;
         Ok(stored.and_then(|stored| RestoreProgressRow::decode(stored).ok()))
     }
 
@@ -164,7 +166,7 @@ pub enum Needed {
 }
 
 /// A state that is being restored.
-pub struct Restoration {
+pub struct BackupRestore {
     engine: Arc<dyn Engine>,
     shard: ShardId,
     mark: RestoreProgressRow,
@@ -180,7 +182,7 @@ struct RowLoader {
     has_ended: bool,
 }
 
-impl Restoration {
+impl BackupRestore {
     /// Marks the directory as unfinished. Keeps the progress of an interrupted attempt with the
     /// same `source`, a string that identifies the backup and its rows. `disk_bytes` is the
     /// approximate size of the state on disk.
@@ -212,7 +214,7 @@ impl Restoration {
                 (mark, Some(Box::new(loading)))
             }
         };
-        Ok(Restoration {
+        Ok(BackupRestore {
             engine,
             shard,
             mark,
@@ -374,10 +376,10 @@ impl Restored {
 
     /// Allows further changes to the state, whose last entry is at `position`. A retry then starts
     /// over, because it may need different changes.
-    pub async fn amend(&self, position: LogPosition) -> Result<Amending, RestoreError> {
+    pub async fn amend(&self, position: LogPosition) -> Result<AmendableState, RestoreError> {
         RestoreProgressRow::remove(&*self.engine, self.shard).await?;
         let machine = amend::open_machine(self.engine.clone(), self.shard, Some(position));
-        Ok(Amending {
+        Ok(AmendableState {
             engine: self.engine.clone(),
             machine: machine.map_err(RestoreError::Unreadable)?,
         })
@@ -450,7 +452,7 @@ mod tests {
     use holdfast_wire::internal as wire;
 
     use super::*;
-    use crate::StateChecks;
+    use crate::ExportVerifier;
     use crate::snapshot::CHUNK_BYTES;
     use crate::snapshot::stream::Chunks;
 
@@ -477,7 +479,7 @@ mod tests {
         }
         original.write(batch).unwrap();
         let disk = FaultyDisk::new(2);
-        let begin = async || Restoration::begin(Arc::new(disk.open().unwrap()), SHARD, "one", 0).await;
+        let begin = async || BackupRestore::begin(Arc::new(disk.open().unwrap()), SHARD, "one", 0).await;
         let mut restoration = begin().await.unwrap();
         let expected = add_all_chunks(&original, &mut restoration).await;
 
@@ -506,9 +508,9 @@ mod tests {
     }
 
     /// Adds the state in this engine, and returns its summary.
-    async fn add_all_chunks(from: &dyn Engine, restoration: &mut Restoration) -> RowsSummary {
+    async fn add_all_chunks(from: &dyn Engine, restoration: &mut BackupRestore) -> RowsSummary {
         let mut chunks = Chunks::without_start(ChunkedRowScan::new(from.view(), SHARD));
-        let mut checks = StateChecks::default();
+        let mut checks = ExportVerifier::default();
         while let Some(part) = chunks.next_chunk().unwrap() {
             let chunk = wire::SnapshotChunk {
                 part: Some(part),
@@ -533,7 +535,7 @@ mod tests {
         newer.write(batch).unwrap();
 
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
-        let mut restoration = Restoration::begin(engine, SHARD, "newer", 0).await.unwrap();
+        let mut restoration = BackupRestore::begin(engine, SHARD, "newer", 0).await.unwrap();
         let expected = add_all_chunks(&newer, &mut restoration).await;
         let error = restoration.finish(&expected).await.err().unwrap();
         assert!(matches!(error, RestoreError::FeatureLevel { .. }), "{error}");

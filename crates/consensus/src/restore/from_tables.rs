@@ -9,7 +9,9 @@ use holdfast_types::{Family, ShardId};
 use prost::Message;
 
 use crate::disk::keys;
-use crate::restore::from_backup::{RestoreError, RestoreProgressRow, Restored, check_unused, mark_unfinished_batch};
+use crate::restore::from_backup::{
+    RestoreError, RestoreProgressRow, Restored, check_unused, mark_unfinished_batch,
+};
 use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
 

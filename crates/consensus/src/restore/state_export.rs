@@ -1,9 +1,9 @@
 //! The whole state of a shard as a stream of chunks, for backups.
 //!
 //! The chunks are those of a snapshot for a member, without its first message (see
-//! [`crate::snapshot::stream`]). Backups store them as they are. [`StateChecks`] reads them again,
-//! and computes a digest of all rows. Unlike the checksums in the stream, this digest does not
-//! depend on how the rows are divided into chunks, so every later release can compare it.
+//! [`crate::snapshot::stream`]). Backups store them as they are. [`ExportVerifier`] reads them
+//! again, and computes a digest of all rows. Unlike the checksums in the stream, this digest does
+//! not depend on how the rows are divided into chunks, so every later release can compare it.
 //!
 //! An export of a retained view can resume after any row. The checks then continue from a
 //! [`Bookmark`], and produce the same end chunk as an uninterrupted stream.
@@ -62,7 +62,8 @@ impl StateExport {
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
             let (family, key) = parse_row_name(last_row)?;
-            self.chunks = Chunks::without_start(ChunkedRowScan::after(self.view.clone(), self.shard, family, key));
+            self.chunks =
+                Chunks::without_start(ChunkedRowScan::after(self.view.clone(), self.shard, family, key));
         }
         Some(self)
     }
@@ -163,17 +164,17 @@ impl From<Status> for DamagedChunk {
 
 /// Checks the chunks of an export, in order.
 #[derive(Default)]
-pub struct StateChecks {
+pub struct ExportVerifier {
     /// Boxed, because the checks are large and would inflate the futures that hold them.
     checks: Box<ChunkVerifier>,
     bookmark: Bookmark,
     has_ended: bool,
 }
 
-impl StateChecks {
+impl ExportVerifier {
     /// The checks for an export that resumes [after](StateExport::after) this bookmark.
     pub fn after(bookmark: Bookmark) -> Self {
-        StateChecks {
+        ExportVerifier {
             checks: Box::new(ChunkVerifier::after(0, parse_row_name(bookmark.last_row()))),
             bookmark,
             has_ended: false,
@@ -271,14 +272,16 @@ mod tests {
         let chunks = chunks();
         let (end, rows) = chunks.split_last().unwrap();
         let expected = (read(chunks.iter().cloned()).unwrap(), end.clone());
-        let mut before = StateChecks::default();
+        let mut before = ExportVerifier::default();
         for chunk in rows {
             let stored = before.add(chunk.clone()).unwrap().unwrap().stored();
             let bookmark = Bookmark::from_stored(&stored).unwrap();
-            let repeated = StateChecks::after(bookmark.clone()).add(chunk.clone()).is_err();
+            let repeated = ExportVerifier::after(bookmark.clone())
+                .add(chunk.clone())
+                .is_err();
             assert!(repeated, "rows before the bookmark are refused");
             let mut rest = export().after(bookmark.last_row()).unwrap();
-            let mut checks = StateChecks::after(bookmark);
+            let mut checks = ExportVerifier::after(bookmark);
             while let Some(chunk) = rest.next_chunk().unwrap() {
                 checks.add(chunk).unwrap();
             }
@@ -310,7 +313,7 @@ mod tests {
     }
 
     fn read(chunks: impl Iterator<Item = Bytes>) -> Result<RowsSummary, DamagedChunk> {
-        let mut checks = StateChecks::default();
+        let mut checks = ExportVerifier::default();
         for chunk in chunks {
             checks.add(chunk)?;
         }

@@ -125,7 +125,9 @@ impl Incoming {
         let mut turn = self.lock_stager()?;
         self.progress.begin();
         if start.after.is_none() && !turn.as_ref().is_some_and(fits) {
-            turn = self.prepare_stager(turn, source.clone(), StagingStart::Anew).await?;
+            turn = self
+                .prepare_stager(turn, source.clone(), StagingStart::Anew)
+                .await?;
         }
         let Some(stager) = turn.as_mut().filter(|stager| fits(stager)) else {
             return Err(Status::aborted("the snapshot does not continue where it stopped"));

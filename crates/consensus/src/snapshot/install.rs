@@ -19,7 +19,7 @@ use holdfast_markers::{crash_point, planted};
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
 use holdfast_types::{Family, ShardId};
 
-use crate::disk::codec::{self, SnapshotInstallMarker, LegacyInstallMarker};
+use crate::disk::codec::{self, LegacyInstallMarker, SnapshotInstallMarker};
 use crate::disk::keys;
 use crate::log::writer::wait_for_stall_end;
 use crate::snapshot::Progress;

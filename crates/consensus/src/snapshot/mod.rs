@@ -322,7 +322,8 @@ mod tests {
         engine.write(batch).unwrap();
 
         let pauses = std::cell::Cell::new(0);
-        let chunk = ChunkedRowScan::new(engine.view(), SHARD).next_chunk_with(&|| pauses.set(pauses.get() + 1));
+        let chunk =
+            ChunkedRowScan::new(engine.view(), SHARD).next_chunk_with(&|| pauses.set(pauses.get() + 1));
         assert_eq!(
             (chunk.unwrap().unwrap().1.len(), pauses.get()),
             (3 * ROWS_BETWEEN_PAUSES, 3)

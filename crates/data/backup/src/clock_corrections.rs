@@ -60,7 +60,7 @@ impl LogArchive {
     ///
     /// # Errors
     /// If a file cannot be read, or the log ends before that time after a correction.
-    pub async fn moment_at(&self, time: Millis, keys: &Keys) -> Result<PointInTime, BackupError> {
+    pub async fn resolve_point_in_time(&self, time: Millis, keys: &Keys) -> Result<PointInTime, BackupError> {
         let files = self.files().await?;
         let ArchivedCorrections { corrections, eras } = self.corrections(&files, keys).await?;
         let (Some(&(second_era, _)), Some(first), Some(last)) = (eras.first(), files.first(), files.last())

@@ -38,7 +38,7 @@ impl Place {
     ///
     /// # Errors
     /// Also if the backup location cannot be reached.
-    pub async fn refuse_copy_of(&self, originals: &[String]) -> Result<(), BackupError> {
+    pub async fn require_unused_by_originals(&self, originals: &[String]) -> Result<(), BackupError> {
         for original in originals {
             if self.knows(original).await? {
                 let (place, original) = (self.shown().to_owned(), original.clone());

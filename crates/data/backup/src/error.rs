@@ -1,7 +1,7 @@
 //! Why a backup cannot be written or read.
 
 use holdfast_consensus::{DamagedChunk, ReplayError, RestoreError};
-use holdfast_storage::engine::{EngineError, says_disk_full};
+use holdfast_storage::engine::{EngineError, is_disk_full_message};
 
 use crate::LedgerProblem;
 
@@ -226,7 +226,7 @@ impl BackupError {
     /// Whether a backup that failed with this error is worth keeping, to resume it later. On a full
     /// disk it is not, because its files would leave no room for the archived log.
     pub fn is_resumable(&self) -> bool {
-        self.fault().is_some() && !says_disk_full(&self.to_string())
+        self.fault().is_some() && !is_disk_full_message(&self.to_string())
     }
 
     /// Whether one backup cannot be read, while the others in its backup location may be.

@@ -136,7 +136,9 @@ impl GenerationFiles {
                 let mut attempt = member.attempts.remove(&number).unwrap_or_default();
                 match kind {
                     "claim" => attempt.claim = file::read(place, directory, name, keys).await?,
-                    "ready" => attempt.ready = member.read_provenance((directory, name), &names, keys).await?,
+                    "ready" => {
+                        attempt.ready = member.read_provenance((directory, name), &names, keys).await?
+                    }
                     "lift" => attempt.lift = file::read(place, directory, name, keys).await?,
                     _ => {}
                 }
@@ -312,7 +314,10 @@ impl Generations {
 
     /// Whether this cluster is certainly not fenced.
     pub fn has_no_successor(&self, cluster_id: &str) -> bool {
-        let distrust_reason = self.members.get(cluster_id).and_then(|one| one.last()?.distrust_reason());
+        let distrust_reason = self
+            .members
+            .get(cluster_id)
+            .and_then(|one| one.last()?.distrust_reason());
         self.successor(cluster_id).is_none() && distrust_reason.is_none()
     }
 
@@ -358,7 +363,11 @@ impl Generations {
 
     /// All clusters that are known to be copies.
     fn test_copies(&self) -> Vec<String> {
-        let lifted = self.members.values().flat_map(GenerationFiles::lifted).map(|(id, _)| id);
+        let lifted = self
+            .members
+            .values()
+            .flat_map(GenerationFiles::lifted)
+            .map(|(id, _)| id);
         let all = self.members.keys().chain(lifted);
         all.filter(|id| self.originals(id).is_some()).cloned().collect()
     }
@@ -371,7 +380,11 @@ impl Generations {
         };
         loop {
             let old = line.newest_id().clone();
-            if let Some(why) = self.members.get(&old).and_then(|one| one.last()?.distrust_reason()) {
+            if let Some(why) = self
+                .members
+                .get(&old)
+                .and_then(|one| one.last()?.distrust_reason())
+            {
                 line.gaps
                     .push(format!("cluster {old} may have been replaced: {why}"));
             }

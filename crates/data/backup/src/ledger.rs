@@ -29,7 +29,7 @@ pub use self::copier::LedgerCopier;
 pub use self::history::LedgerHistory;
 pub use self::later::{LaterErasures, LedgerProblem, Lineage, StateScope};
 pub use self::oldest_data::OldestData;
-pub use self::predecessors::Predecessors;
+pub use self::predecessors::RelatedLedgerCursors;
 use crate::log_archive::{LogArchive, LogFile};
 use crate::{BackupError, Keys, Place};
 

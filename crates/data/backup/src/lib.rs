@@ -59,13 +59,13 @@ pub use clock_corrections::ArchivedCorrections;
 pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError, shell_quote};
 pub use format::Format;
 pub use generations::{
-    BackupQuery, ChosenBackup, ClusterFamily, Fence, Generations, FenceConfirmations, LiftRequest, Liveness,
+    BackupQuery, ChosenBackup, ClusterFamily, Fence, FenceConfirmations, Generations, LiftRequest, Liveness,
     Provenance, Removal, Role, Summary,
 };
 pub use key::{Key, Keys};
 pub use ledger::{
-    LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, Lineage, OldestData, Predecessors,
-    StateScope,
+    LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, Lineage, OldestData,
+    RelatedLedgerCursors, StateScope,
 };
 pub use log_archive::{Continuation, KeyCheckMark, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};

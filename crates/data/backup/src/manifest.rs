@@ -63,7 +63,7 @@ impl Encryption {
     }
 
     /// Whether `encryption` is known to use `key`. Also true if both are `None`.
-    pub fn is_with(encryption: Option<&Self>, key: Option<&Key>) -> bool {
+    pub fn uses_key(encryption: Option<&Self>, key: Option<&Key>) -> bool {
         match (encryption, key) {
             (Some(encryption), Some(key)) => encryption.key_fingerprint == Some(key.fingerprint()),
             (encryption, key) => encryption.is_none() && key.is_none(),
@@ -126,7 +126,7 @@ impl Manifest {
 
     /// Whether the backup's state is not later than this point in time. Only then can a restore to
     /// that point begin with this backup.
-    pub fn is_until(&self, moment: PointInTime) -> bool {
+    pub fn is_at_or_before(&self, moment: PointInTime) -> bool {
         self.shards.iter().all(|shard| match moment {
             PointInTime::Index(index) => shard.log_index <= index,
             PointInTime::Time(time) => shard.time().is_some_and(|state_time| state_time <= time),
@@ -225,14 +225,14 @@ mod tests {
         assert_eq!(shard.summary().unwrap().digest, [0xaa; 32]);
         assert_eq!(shard.authenticated(), "0/3-40/00112233445566778899aabbccddeeff");
         assert_eq!(shard.time(), Some(Millis(1_772_413_199_500)));
-        for (moment, is_until) in [
+        for (moment, is_at_or_before) in [
             (PointInTime::Newest, true),
             (PointInTime::Index(40), true),
             (PointInTime::Index(39), false),
             (PointInTime::Time(Millis(1_772_413_199_500)), true),
             (PointInTime::Time(Millis(1_772_413_199_499)), false),
         ] {
-            assert_eq!(manifest.is_until(moment), is_until, "{moment:?}");
+            assert_eq!(manifest.is_at_or_before(moment), is_at_or_before, "{moment:?}");
         }
         let text = serde_json::to_string(&manifest).unwrap();
         assert_eq!(serde_json::from_str::<Manifest>(&text).unwrap(), manifest);

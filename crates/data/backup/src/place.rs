@@ -197,7 +197,8 @@ impl Place {
             let found = self.store.any_file(&name).await?;
             // A file in a subdirectory does not count. It may belong to a complete backup, if
             // `name` is a folder of backups.
-            let is_begun = found.is_some_and(|file| file == RESERVATION_FILE || file.starts_with(ROWS_PREFIX));
+            let is_begun =
+                found.is_some_and(|file| file == RESERVATION_FILE || file.starts_with(ROWS_PREFIX));
             return Err(if is_begun {
                 BackupError::Unfinished { place, name }
             } else {
@@ -254,7 +255,7 @@ impl Place {
     ) -> Result<Manifest, BackupError> {
         manifests.retain(|manifest| cluster_id.is_none_or(|id| id == manifest.cluster_id));
         let has_any = !manifests.is_empty();
-        manifests.retain(|manifest| manifest.is_until(until));
+        manifests.retain(|manifest| manifest.is_at_or_before(until));
         let clusters = manifests.iter().map(|manifest| manifest.cluster_id.as_str());
         let clusters: Vec<&str> = clusters.collect::<BTreeSet<_>>().into_iter().collect();
         let place = self.shown();

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::BackupError;
 use crate::manifest::random_digits;
-use crate::place::{RESERVATION_FILE, MANIFEST_FILE, PROGRESS, Place, ROWS_PREFIX, check_name};
+use crate::place::{MANIFEST_FILE, PROGRESS, Place, RESERVATION_FILE, ROWS_PREFIX, check_name};
 
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.
@@ -43,7 +43,10 @@ impl Place {
         }
         let text = random_digits();
         let mine = Bytes::from(text.clone());
-        if !self.store.create(name, RESERVATION_FILE, mine.clone().into()).await?
+        if !self
+            .store
+            .create(name, RESERVATION_FILE, mine.clone().into())
+            .await?
             && self.heartbeat(name).await? != Some(mine)
         {
             return Err(taken());
@@ -64,7 +67,9 @@ impl Place {
             _ => return self.reserve(name).await,
         }
         let text = random_digits();
-        self.store.rewrite(name, RESERVATION_FILE, text.clone().into()).await?;
+        self.store
+            .rewrite(name, RESERVATION_FILE, text.clone().into())
+            .await?;
         Ok(Reservation {
             place: self,
             name: name.to_owned(),
@@ -76,7 +81,11 @@ impl Place {
     /// The heartbeat of a backup's writer: a value that keeps changing while it runs
     /// [`Reservation::keep_alive`].
     pub async fn heartbeat(&self, name: &str) -> Result<Option<Bytes>, BackupError> {
-        Ok(self.store.read_newest(name, RESERVATION_FILE).await?.map(|(text, _)| text))
+        Ok(self
+            .store
+            .read_newest(name, RESERVATION_FILE)
+            .await?
+            .map(|(text, _)| text))
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
-use holdfast_consensus::{Bookmark, RowsSummary, StateChecks};
+use holdfast_consensus::{Bookmark, ExportVerifier, RowsSummary};
 use holdfast_markers::{crash_point, planted, reached, unlucky};
 
 use crate::format::{Format, PARTS_AT_ONCE};
@@ -234,7 +234,7 @@ fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
     after: Bookmark,
     workers: &'s Workers,
 ) -> Pieces<'s, Bytes, E> {
-    let begin = Some((chunks, StateChecks::after(after)));
+    let begin = Some((chunks, ExportVerifier::after(after)));
     let pieces = stream::try_unfold(begin, move |state| async move {
         let Some((mut chunks, mut checks)) = state else {
             return Ok(None);

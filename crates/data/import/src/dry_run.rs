@@ -116,7 +116,10 @@ impl ItemValidator {
         });
         let options = options.map_err(|why| Error::invalid(Problem::from(why).message))?;
         let config = realm.and_then(|realm| realm.config.clone());
-        Ok(ItemValidator::new(options, config.map(import_rules).unwrap_or_default()))
+        Ok(ItemValidator::new(
+            options,
+            config.map(import_rules).unwrap_or_default(),
+        ))
     }
 
     fn new(options: ImportOptions, mut config: RealmConfig) -> Self {

@@ -325,7 +325,10 @@ mod tests {
             ..SourceFormatArgs::default()
         };
         assert_eq!(foreign(None, &[]).resume_fingerprint(None), "");
-        assert_eq!(foreign(source_format("auth0"), &[]).resume_fingerprint(None), "auth0");
+        assert_eq!(
+            foreign(source_format("auth0"), &[]).resume_fingerprint(None),
+            "auth0"
+        );
         let mapped = foreign(source_format("csv"), &[("email", "Private mail")]);
         assert_eq!(mapped.resume_fingerprint(None).split_whitespace().count(), 1);
         assert_ne!(

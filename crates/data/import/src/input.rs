@@ -15,7 +15,7 @@ use crate::lines::ConversionSettings;
 use crate::rejects::refuse_other_content;
 use crate::source::{Source, add_options_to_hint, refuse_same_file};
 use crate::survey::{ClaimSorter, Survey};
-use crate::{EditArgs, SourceFormatArgs, Mode};
+use crate::{EditArgs, Mode, SourceFormatArgs};
 
 /// The input file, and the options for reading it.
 #[derive(Debug, Clone, Default)]
@@ -127,7 +127,8 @@ impl Input {
             },
             survey: std::mem::take(&mut self.survey),
             mode,
-            stops_at_ambiguous_field: mode.mirrors() || self.origin.mapping().is_some_and(Mapping::is_confirmed),
+            stops_at_ambiguous_field: mode.mirrors()
+                || self.origin.mapping().is_some_and(Mapping::is_confirmed),
             rules,
             edits: self.reading.edits.clone(),
         }

@@ -92,8 +92,15 @@ pub fn items(
 
 /// The records with their items, in order. A record counts against the memory budget until its
 /// [`PendingRecord`] is dropped.
-pub(super) fn read_all(records: Records, wanted: ConversionSettings) -> impl Iterator<Item = Result<ConvertedRecord, Error>> {
-    let (has_item_numbers, parser, mut repeats) = (records.has_item_numbers(), records.parser(), wanted.repeated_user_check());
+pub(super) fn read_all(
+    records: Records,
+    wanted: ConversionSettings,
+) -> impl Iterator<Item = Result<ConvertedRecord, Error>> {
+    let (has_item_numbers, parser, mut repeats) = (
+        records.has_item_numbers(),
+        records.parser(),
+        wanted.repeated_user_check(),
+    );
     let converted = parallel::convert_records(records, move |record, room| {
         let (mut pending, item) = wanted.convert(record, &parser, has_item_numbers)?;
         pending._room = Some(room);
@@ -105,8 +112,18 @@ pub(super) fn read_all(records: Records, wanted: ConversionSettings) -> impl Ite
 impl ConversionSettings {
     /// Converts a record. `has_item_numbers` is [`Records::has_item_numbers`]. Fails if the import
     /// must stop.
-    pub fn convert(&self, record: Record, parser: &Parser, has_item_numbers: bool) -> Result<ConvertedRecord, Error> {
-        if let Some(ambiguity) = record.rest.ambiguous_fields.first().filter(|_| self.stops_at_ambiguous_field) {
+    pub fn convert(
+        &self,
+        record: Record,
+        parser: &Parser,
+        has_item_numbers: bool,
+    ) -> Result<ConvertedRecord, Error> {
+        if let Some(ambiguity) = record
+            .rest
+            .ambiguous_fields
+            .first()
+            .filter(|_| self.stops_at_ambiguous_field)
+        {
             let error = Error::invalid(format!("line {}: {}", record.line, ambiguity.message));
             return Err(error.hint("the import has stopped before this line"));
         }
@@ -132,7 +149,11 @@ impl ConversionSettings {
 
 /// In mirror mode, turns an invalid line into an item that is marked unreadable. The line may have
 /// a ban or a new password, so its account must not stay as it is.
-fn mark_unreadable((mut pending, item): ConvertedRecord, rules: &ItemValidator, parser: &Parser) -> ConvertedRecord {
+fn mark_unreadable(
+    (mut pending, item): ConvertedRecord,
+    rules: &ItemValidator,
+    parser: &Parser,
+) -> ConvertedRecord {
     let (account_id, why) = match &item {
         Some(item) => (
             AccountId::new(item.account_id.as_str())
@@ -156,7 +177,11 @@ fn mark_unreadable((mut pending, item): ConvertedRecord, rules: &ItemValidator, 
 }
 
 /// Compares the row of another program's user with the earlier rows of the same user.
-fn check_repeated_user((mut pending, item): ConvertedRecord, first_rows: &mut FirstRows, mode: Mode) -> ConvertedRecord {
+fn check_repeated_user(
+    (mut pending, item): ConvertedRecord,
+    first_rows: &mut FirstRows,
+    mode: Mode,
+) -> ConvertedRecord {
     let replaces = mode == Mode::Upsert;
     let repeated = item
         .as_ref()

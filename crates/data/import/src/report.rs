@@ -388,7 +388,12 @@ impl Report {
     }
 
     /// The cluster's message for a rejected record, plus details that only the importer knows.
-    fn rejection_message(&self, result: &v1::ImportItemResult, reason: &str, pending: &PendingRecord) -> String {
+    fn rejection_message(
+        &self,
+        result: &v1::ImportItemResult,
+        reason: &str,
+        pending: &PendingRecord,
+    ) -> String {
         let shared = pending
             .shared
             .as_ref()
@@ -480,7 +485,14 @@ impl Report {
         }
     }
 
-    fn reject(&mut self, pending: &PendingRecord, code: &str, reason: &str, message: &str, violations: Vec<Value>) {
+    fn reject(
+        &mut self,
+        pending: &PendingRecord,
+        code: &str,
+        reason: &str,
+        message: &str,
+        violations: Vec<Value>,
+    ) {
         *self.rejected.entry(reason.to_owned()).or_default() += 1;
         let Some(rejects) = &mut self.rejects else {
             self.unlisted += 1;

@@ -13,7 +13,7 @@ use clap::ValueEnum;
 use holdfast_formats::Error;
 use holdfast_formats::files;
 use holdfast_formats::json::{AccountJson, AttributeForm};
-use holdfast_formats::providers::{AmbiguousField, MappingStats, ExtraData, Mapping};
+use holdfast_formats::providers::{AmbiguousField, ExtraData, Mapping, MappingStats};
 use holdfast_formats::read::{Record, Records};
 
 use crate::{InputOptions, parallel};
@@ -145,7 +145,10 @@ impl Survey {
         if let Some(draft) = &reading.write_mapping {
             write_mapping(census.as_ref(), draft, say)?;
         }
-        let of_all = census.iter().flat_map(MappingStats::ambiguous_fields).map(|ambiguity| (None, ambiguity));
+        let of_all = census
+            .iter()
+            .flat_map(MappingStats::ambiguous_fields)
+            .map(|ambiguity| (None, ambiguity));
         let ambiguous_fields: Vec<_> = ambiguous_fields.into_values().chain(of_all).collect();
         if !ambiguous_fields.is_empty() {
             return Err(ambiguity_error(&reading.file, ambiguous_fields).hint(match census {

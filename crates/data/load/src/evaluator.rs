@@ -85,7 +85,7 @@ impl Evaluator {
         }
         let rows = RowView::new(view, realm.clone())
             .opening(&self.ring)
-            .for_a_plan(&self.state, 0)
+            .for_write_evaluation(&self.state, 0)
             .sharing(Arc::new(AtomicBool::new(true)));
         let now = now().max(self.state.stamp.millis());
         let context = Context {

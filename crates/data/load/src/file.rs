@@ -10,7 +10,9 @@ use holdfast_formats::providers::{ColumnMeanings, Mapping};
 use holdfast_formats::read::{Records, UnparsedRecord};
 use holdfast_import::lines::ConversionSettings;
 use holdfast_import::survey::{self, Claim};
-use holdfast_import::{Input, PendingRecord, InputOptions, Report, SavedProgress, ReportDisplay, Summary, saved_id};
+use holdfast_import::{
+    Input, InputOptions, PendingRecord, Report, ReportDisplay, SavedProgress, Summary, saved_id,
+};
 use holdfast_wire::convert::realms;
 use parking_lot::Mutex;
 
@@ -130,7 +132,8 @@ fn read_file(
     let (found, seen) = earlier.transpose()?.unzip();
     let (mut found, digest) = (found.unwrap_or(0), Digest::new(seen));
     let read_rest = || {
-        let mut records = input.open_records_with(|bytes| Box::new(VerifyingReader(bytes, digest.clone())))?;
+        let mut records =
+            input.open_records_with(|bytes| Box::new(VerifyingReader(bytes, digest.clone())))?;
         if let Some(meanings) = records.meanings() {
             show(meanings);
         }
@@ -203,7 +206,8 @@ fn next_batch(
 /// Fails if a mapped field never occurred, which a stream reveals only at its end. A mistyped name
 /// of a field that blocks accounts would let blocked users log in.
 fn require_fields(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
-    survey::require_mapped_fields_seen(mapping).or_else(|error| load.discard_progress().and(Err(error.into())))
+    survey::require_mapped_fields_seen(mapping)
+        .or_else(|error| load.discard_progress().and(Err(error.into())))
 }
 
 fn report_lines(load: &Load<'_>, wanted: &ConversionSettings, report: &mut Report) -> Result<()> {

@@ -44,7 +44,7 @@ mod workers;
 
 pub use self::error::Error;
 pub use self::file::from_file;
-pub use self::order::{Limits, Observer, LoadParams, Stage};
+pub use self::order::{Limits, LoadParams, Observer, Stage};
 pub use self::view::from_view;
 
 type Result<T, E = Error> = std::result::Result<T, E>;

@@ -28,7 +28,10 @@ pub(crate) struct FinalStage<'l> {
 impl Load<'_> {
     /// Runs the stages after `reading`. `each` must ask for the [result](FinalStage::line_result)
     /// of every line, but may skip a line that duplicates the account of an earlier one.
-    pub(crate) fn settle(&self, mut each: impl FnMut(&mut FinalStage<'_>, Entry) -> Result<()>) -> Result<()> {
+    pub(crate) fn settle(
+        &self,
+        mut each: impl FnMut(&mut FinalStage<'_>, Entry) -> Result<()>,
+    ) -> Result<()> {
         let collisions = self.find_collisions()?;
         let tables = self.sort_row_files(&collisions.deferred)?;
         let (order, staging) = (self.order, self.order.engine.staging());

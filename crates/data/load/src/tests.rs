@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_consensus::{NewCluster, PeerAddresses, Restoration, RestoreError};
+use holdfast_consensus::{BackupRestore, NewCluster, PeerAddresses, RestoreError};
 use holdfast_import::{InputOptions, ReportDisplay, Summary};
 use holdfast_storage::schema::{account, bootstrap, realm, usage};
 use holdfast_storage_testing::faulty::FaultyDisk;
@@ -17,7 +17,7 @@ use holdfast_types::{ClusterId, Family, RealmId, ShardId, SplitMix64};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::{Error, Limits, Observer, LoadParams, Result, Stage, from_file};
+use crate::{Error, Limits, LoadParams, Observer, Result, Stage, from_file};
 
 /// An observer that simulates a power failure after a given number of steps of a stage.
 struct PowerCutObserver {
@@ -248,7 +248,7 @@ fn a_small_disk_is_refused_and_a_larger_one_completes_the_load() {
 fn a_load_and_a_restore_leave_each_other_alone() {
     let restore = |case: &LoadFixture| {
         case.runtime
-            .block_on(Restoration::begin(
+            .block_on(BackupRestore::begin(
                 Arc::new(case.disk.open().unwrap()),
                 ShardId(0),
                 "monday",

@@ -40,7 +40,7 @@ pub fn from_view(mut order: LoadParams, moving: &Move, confirm: &str) -> Result<
     let id = load.evaluator.options.import_id.to_string();
     match load.checkpoint.lock().read.bookmark {
         None => runtime.block_on(loader.begin(&id, confirm))?,
-        Some(_) => runtime.block_on(loader.require_own(&id))?,
+        Some(_) => runtime.block_on(loader.require_queue_complete_since_load(&id))?,
     }
     load.finish(|| {
         read_view(&load, &loader)?;

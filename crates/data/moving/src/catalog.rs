@@ -134,7 +134,10 @@ pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> Retryable
 }
 
 /// A message for each table whose trigger was created for another ID column than the settings name.
-pub(crate) async fn triggers_on_wrong_column(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
+pub(crate) async fn triggers_on_wrong_column(
+    db: &Client,
+    settings: &Settings,
+) -> RetryableResult<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
         SELECT format('the trigger of %s reads another column than %I', tgrelid::regclass, col)

@@ -23,7 +23,8 @@ use crate::put_back::PutBack;
 use crate::session::Session;
 use crate::view::{self, Columns, User, View};
 use crate::{
-    RetryableResult, Move, Progress, catalog, encoding, message_with_hint, problems, realm, timeline, without_retry,
+    Move, Progress, RetryableResult, catalog, encoding, message_with_hint, problems, realm, timeline,
+    without_retry,
 };
 
 /// The disk space of a typical account, an estimate like the rate below. `docs/performance.md` has
@@ -172,7 +173,10 @@ impl Move {
             // No column looks like the ID, so the operator must name it in the mapping.
             Err(_) => {
                 let first = db
-                    .query(&format!("{} LIMIT {}", columns.select(), view::USERS_PER_PAGE), &[])
+                    .query(
+                        &format!("{} LIMIT {}", columns.select(), view::USERS_PER_PAGE),
+                        &[],
+                    )
                     .await;
                 first.map_err(crate::redact_error)?
             }

@@ -6,7 +6,7 @@
 use tokio_postgres::Client;
 
 use crate::state::{self, State};
-use crate::{RetryableResult, Move, catalog};
+use crate::{Move, RetryableResult, catalog};
 
 impl Move {
     /// A description of the fault, if the fence does not match the phase.

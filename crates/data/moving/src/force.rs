@@ -3,13 +3,13 @@
 //! A cluster that this command cannot reach may still serve the application. So the fence stays
 //! until the realm is closed, or an operator has declared the cluster lost.
 
-use holdfast_sinks::{Error, ErrorKind, Trouble};
+use holdfast_sinks::{AttemptError, Error, ErrorKind};
 use serde::Serialize;
 use tokio_postgres::Client;
 
 use crate::session::Lock;
 use crate::state::{Phase, State};
-use crate::{RetryableResult, Move, problems, realm, refusal, timeline, without_retry};
+use crate::{Move, RetryableResult, problems, realm, refusal, timeline, without_retry};
 
 /// The result of `back --force`, a rollback to the source without Holdfast's last changes.
 #[derive(Debug, Serialize)]
@@ -40,7 +40,9 @@ impl Move {
                     }
                     Some(found)
                 }
-                Err(Trouble::Passing(why)) => require_declared_lost(&state, lost, &why).map(|()| None)?,
+                Err(AttemptError::Passing(why)) => {
+                    require_declared_lost(&state, lost, &why).map(|()| None)?
+                }
                 Err(lasting) => return Err(lasting),
             };
             db.batch_execute("UPDATE holdfast_move.state SET verified_with = NULL")
@@ -68,11 +70,11 @@ impl Move {
             self.require_no_other_realm(state).await?;
         }
         let realm = match self.get_realm().await {
-            Err(Trouble::Lasting(Error {
+            Err(AttemptError::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
                 ..
             })) if cause.reason == "REALM_NOT_FOUND" => return Ok(()),
-            Err(Trouble::Passing(why)) => {
+            Err(AttemptError::Passing(why)) => {
                 return Err(refusal(
                     format!("a node still runs, but the realm cannot be closed ({why})"),
                     "restore the quorum, or stop all nodes for good and add --lost-cluster",

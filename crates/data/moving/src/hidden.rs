@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_sinks::Trouble;
+use holdfast_sinks::AttemptError;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
@@ -16,7 +16,7 @@ use crate::{RetryableResult, message_with_hint, refusal};
 /// How many pages of a table are read at once.
 const PAGES_PER_READ: i32 = 64;
 
-fn function_error(name: &str, error: tokio_postgres::Error) -> Trouble {
+fn function_error(name: &str, error: tokio_postgres::Error) -> AttemptError {
     match error.code() {
         Some(&SqlState::INSUFFICIENT_PRIVILEGE) => refusal(
             message_with_hint(&error.into()),

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, ColumnReference, Comparison, FromSource, ViewQueries, QueryFacts};
+use self::origins::{Column, ColumnReference, Comparison, FromSource, QueryFacts, ViewQueries};
 use self::tree::Tree;
 use crate::catalog::{self, Schema, TableColumn};
 use crate::settings::Settings;
@@ -36,7 +36,11 @@ pub(crate) struct IdCheck {
 impl IdCheck {
     /// Checks the ID columns in the settings against the view, whose ID is in the column at
     /// `id_at`.
-    pub(crate) async fn analyze_view(db: &Client, settings: &Settings, id_at: usize) -> RetryableResult<Self> {
+    pub(crate) async fn analyze_view(
+        db: &Client,
+        settings: &Settings,
+        id_at: usize,
+    ) -> RetryableResult<Self> {
         let schema = catalog::schema(db, settings, id_at as u32 + 1).await?;
         let views = schema
             .queries

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use futures::channel::mpsc;
 use holdfast_client::{Import, ImportEvent, ImportOptions, new_request_id, v1};
-use holdfast_sinks::Trouble;
+use holdfast_sinks::AttemptError;
 use tokio::time::Instant;
 
 use crate::view::{USERS_PER_PAGE, User};
-use crate::{RetryableResult, Move};
+use crate::{Move, RetryableResult};
 
 /// A stream is replaced at this age, before a node would end it for being idle.
 const STREAM_AGE_MAX: Duration = Duration::from_secs(300);
@@ -70,7 +70,7 @@ impl<'m> Importer<'m> {
             item.index = self.index;
             self.items
                 .unbounded_send(item)
-                .map_err(|why| Trouble::Passing(why.to_string()))?;
+                .map_err(|why| AttemptError::Passing(why.to_string()))?;
         }
         let mut results = Results::new();
         for (id, user) in users {
@@ -96,8 +96,8 @@ impl<'m> Importer<'m> {
                     error.outcome = holdfast_client::Outcome::NotApplied;
                     return Err(error.into());
                 }
-                Some(Err(error)) => return Err(Trouble::Passing(format!("Holdfast: {error}"))),
-                None => return Err(Trouble::Passing("the import has ended early".to_owned())),
+                Some(Err(error)) => return Err(AttemptError::Passing(format!("Holdfast: {error}"))),
+                None => return Err(AttemptError::Passing("the import has ended early".to_owned())),
             }
         }
     }

@@ -64,7 +64,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client};
-use holdfast_sinks::{Error, ErrorKind, Notify, PostgresServer, Trouble};
+use holdfast_sinks::{AttemptError, Error, ErrorKind, Notify, PostgresServer};
 use parking_lot::Mutex;
 
 pub use self::check::{Checked, Finding};
@@ -82,7 +82,7 @@ pub use self::view::Rows;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of work that may succeed if it is tried again.
-type RetryableResult<T> = Result<T, Trouble>;
+type RetryableResult<T> = Result<T, AttemptError>;
 
 /// A callback that receives the number of processed users, and the estimated total.
 pub type Progress<'p> = &'p dyn Fn(u64, u64);
@@ -124,17 +124,19 @@ impl Move {
 }
 
 /// Runs a command once, and turns a transient failure into an error that suggests a retry.
-async fn without_retry<T>(work: std::pin::Pin<Box<impl Future<Output = RetryableResult<T>>>>) -> Result<T, Error> {
+async fn without_retry<T>(
+    work: std::pin::Pin<Box<impl Future<Output = RetryableResult<T>>>>,
+) -> Result<T, Error> {
     work.await.map_err(|trouble| match trouble {
-        Trouble::Lasting(error) => error,
-        Trouble::Passing(why) => Error::new(ErrorKind::Unavailable, why).hint(
+        AttemptError::Lasting(error) => error,
+        AttemptError::Passing(why) => Error::new(ErrorKind::Unavailable, why).hint(
             "it is safe to retry the command; `holdfast move status` shows which side takes the writes",
         ),
     })
 }
 
 /// An error for a command that the state of the move does not allow.
-fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Trouble {
+fn refusal(why: impl Into<String>, hint: impl Into<String>) -> AttemptError {
     Error::new(ErrorKind::Conflict, why).hint(hint).into()
 }
 
@@ -150,7 +152,7 @@ fn data_error_state(error: &tokio_postgres::Error) -> Option<&str> {
 
 /// Converts an error of the view or of `put_back`. PostgreSQL's message is dropped if it may quote
 /// a value, which could be a secret.
-fn redact_error(error: tokio_postgres::Error) -> Trouble {
+fn redact_error(error: tokio_postgres::Error) -> AttemptError {
     match data_error_state(&error) {
         Some(state) => Error::invalid(format!(
             "a user's value causes the error {state}, which PostgreSQL's log explains"
@@ -161,13 +163,13 @@ fn redact_error(error: tokio_postgres::Error) -> Trouble {
 }
 
 /// The message and the hint of a failure, in one line.
-fn message_with_hint(trouble: &Trouble) -> String {
+fn message_with_hint(trouble: &AttemptError) -> String {
     match trouble {
-        Trouble::Lasting(Error {
+        AttemptError::Lasting(Error {
             message,
             hint: Some(hint),
             ..
         }) => format!("{message}; {hint}"),
-        Trouble::Lasting(Error { message, .. }) | Trouble::Passing(message) => message.clone(),
+        AttemptError::Lasting(Error { message, .. }) | AttemptError::Passing(message) => message.clone(),
     }
 }

@@ -14,7 +14,7 @@ use tokio_postgres::Client;
 use crate::session::Lock;
 use crate::state::State;
 use crate::view::{Rows, User, View};
-use crate::{RetryableResult, Move, catalog, queue, realm, refusal, timeline, without_retry};
+use crate::{Move, RetryableResult, catalog, queue, realm, refusal, timeline, without_retry};
 
 /// Comes before the load's ID in the column `reading`.
 const LOAD_ID_PREFIX: &str = "load ";
@@ -134,7 +134,7 @@ impl Loader<'_> {
     }
 
     /// Fails unless the queue has all changes since this load began.
-    pub async fn require_own(&self, id: &str) -> Result<(), Error> {
+    pub async fn require_queue_complete_since_load(&self, id: &str) -> Result<(), Error> {
         without_retry(Box::pin(async {
             let state = self.state().await?;
             if state.target.as_ref() == Some(&self.target)
@@ -174,7 +174,7 @@ impl Loader<'_> {
 
     /// Marks the initial copy as complete, so that `run` skips it.
     pub async fn end(&self, id: &str, users: u64) -> Result<(), Error> {
-        self.require_own(id).await?;
+        self.require_queue_complete_since_load(id).await?;
         without_retry(Box::pin(async {
             // The problems that were found with an earlier cluster must be checked again.
             queue::add_problems(&self.db, false).await?;

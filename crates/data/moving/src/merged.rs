@@ -11,7 +11,7 @@ use holdfast_client::v1::AccountState::{Deleted, Merged};
 use tokio_postgres::Client;
 
 use crate::RetryableResult;
-use crate::problems::{Cause, ProblemColumns, Problem, UNREADABLE};
+use crate::problems::{Cause, Problem, ProblemColumns, UNREADABLE};
 use crate::session::Session;
 
 const MERGED_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \

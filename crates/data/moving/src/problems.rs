@@ -183,7 +183,12 @@ pub(crate) async fn stop_retries(db: &Client) -> RetryableResult<()> {
 /// A problem that a comparison finds gets [`NO_RETRY`], until an import has written the account
 /// (`is_written`). A collision of identifiers is retried, because it implies that all else is
 /// equal. No other problem replaces [`PURGED`].
-pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_written: bool) -> RetryableResult<()> {
+pub(crate) async fn store(
+    db: &Client,
+    users: &Users,
+    problems: &[Problem],
+    is_written: bool,
+) -> RetryableResult<()> {
     if users.is_empty() {
         return Ok(());
     }

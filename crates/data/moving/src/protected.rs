@@ -84,7 +84,12 @@ pub(crate) async fn update_entries(
 
 /// Updates the list with the problems `found` by an import or a comparison of these users. Hidden
 /// users must already be [treated as soft-deleted](hidden::treat_as_soft_deleted).
-pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_switched: bool) -> RetryableResult<()> {
+pub(crate) async fn update(
+    db: &Client,
+    users: &Users,
+    found: &[Problem],
+    is_switched: bool,
+) -> RetryableResult<()> {
     if users.is_empty() || Setup::detect(db).await? != Setup::Current {
         return Ok(());
     }
@@ -112,7 +117,8 @@ impl Session<'_> {
     /// Protects the soft-deleted and unreadable rows of a page, unless the epoch has changed.
     pub(crate) async fn protect_page(&self, db: &Client, page: &Users, epoch: i64) -> RetryableResult<()> {
         let ids = page.keys().filter(|id| !matches!(page[*id], User::Present(_)));
-        self.add_to_protected_list(db, ids.cloned().collect(), epoch).await
+        self.add_to_protected_list(db, ids.cloned().collect(), epoch)
+            .await
     }
 
     /// Protects all rows that the view hides, unless the epoch has changed.
@@ -124,7 +130,12 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn add_to_protected_list(&self, db: &Client, ids: BTreeSet<String>, epoch: i64) -> RetryableResult<()> {
+    async fn add_to_protected_list(
+        &self,
+        db: &Client,
+        ids: BTreeSet<String>,
+        epoch: i64,
+    ) -> RetryableResult<()> {
         if ids.is_empty() {
             return Ok(());
         }

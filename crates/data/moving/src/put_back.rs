@@ -8,7 +8,7 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use holdfast_formats::json::AccountJson;
 use holdfast_formats::providers::Converted;
-use holdfast_sinks::{Error, Trouble};
+use holdfast_sinks::{AttemptError, Error};
 use holdfast_types::Secret;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement};
@@ -69,7 +69,7 @@ impl PutBack {
     ) -> RetryableResult<Vec<Arguments>> {
         let ids = changes.iter().map(|change| session.user_of(change)).collect();
         let rows = session.view.users(session.db, &ids).await?;
-        let stores_lockouts = session.view.mapping.has_end_of(LOCKED_OUT);
+        let stores_lockouts = session.view.mapping.can_store_restriction_end(LOCKED_OUT);
         let (mut all, mut called) = (Vec::new(), BTreeSet::new());
         for mut change in changes {
             let (id, is_automatic) = (session.user_of(&change), withheld::is_automatic(&change));
@@ -158,11 +158,11 @@ fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &Converted) -> Opti
 /// The ID of the account for which `put_back` has failed, and PostgreSQL's error.
 pub(crate) struct FailedCall(String, tokio_postgres::Error);
 
-impl From<FailedCall> for Trouble {
+impl From<FailedCall> for AttemptError {
     /// The error is transient, because the operator can replace the function while `run` retries.
     fn from(FailedCall(id, error): FailedCall) -> Self {
         let why = message_with_hint(&redact_error(error));
-        Trouble::Passing(format!("put_back fails for the account {id}: {why}"))
+        AttemptError::Passing(format!("put_back fails for the account {id}: {why}"))
     }
 }
 
@@ -237,7 +237,7 @@ impl Session<'_> {
                 Err(FailedCall(id, error)) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                     let writer = catalog::oldest_writer(db, &migration.settings).await?;
                     let why = format!("a long transaction holds the rows of the user {id} ({writer})");
-                    return Err(Trouble::Passing(why));
+                    return Err(AttemptError::Passing(why));
                 }
                 Err(failed) => {
                     let hint = "fix the function or its privileges; nothing was changed";

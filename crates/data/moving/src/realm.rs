@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{Watch, v1};
-use holdfast_sinks::{Acknowledger, Trouble};
+use holdfast_sinks::{Acknowledger, AttemptError};
 use holdfast_types::AccountId;
 use tokio_postgres::Client;
 
 use crate::session::Session;
 use crate::state::State;
-use crate::{RetryableResult, Move, refusal, timeline};
+use crate::{Move, RetryableResult, refusal, timeline};
 
 /// The consumer's name under which the source appears in erasure receipts.
 const CONSUMER_NAME: &str = "moved-from-postgres";
@@ -229,7 +229,7 @@ impl Move {
         confirm: &str,
     ) -> RetryableResult<u64> {
         if State::read(db).await?.epoch != state.epoch {
-            return Err(Trouble::Passing(
+            return Err(AttemptError::Passing(
                 "another command has changed the phase".to_owned(),
             ));
         }
@@ -258,7 +258,7 @@ impl Move {
                 }
                 Ok(generation)
             }
-            Err(error) if error.reason == "ETAG_MISMATCH" => Err(Trouble::Passing(error.to_string())),
+            Err(error) if error.reason == "ETAG_MISMATCH" => Err(AttemptError::Passing(error.to_string())),
             Err(error) if error.violations.iter().any(|wrong| wrong.field == "confirm") => Err(refusal(
                 format!(
                     "{} has had accounts, which the move may overwrite or delete",

@@ -106,7 +106,10 @@ fn was_absent_before(change: &v1::AccountChange) -> bool {
 
 impl Session<'_> {
     /// The changed users that the list of protected rows would contain, if the setup had one.
-    pub(crate) async fn guess_protected(&self, changes: &[v1::AccountChange]) -> RetryableResult<BTreeSet<String>> {
+    pub(crate) async fn guess_protected(
+        &self,
+        changes: &[v1::AccountChange],
+    ) -> RetryableResult<BTreeSet<String>> {
         let Session { db, view, .. } = self;
         let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
         let users = Box::pin(view.users(db, &ids.iter().cloned().collect())).await?;

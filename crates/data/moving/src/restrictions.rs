@@ -187,7 +187,12 @@ impl Session<'_> {
 
     /// Queues the users whose bans differ. Earlier releases have judged them by other rules.
     pub(crate) async fn queue_differing_bans(&self) -> RetryableResult<()> {
-        queue::add(self.db, &self.users_differing_in(&[FIELD, EXPIRE_TIME]).await?, true).await
+        queue::add(
+            self.db,
+            &self.users_differing_in(&[FIELD, EXPIRE_TIME]).await?,
+            true,
+        )
+        .await
     }
 
     /// Reports each account whose bans a return replaces. Their terms are stored nowhere else.

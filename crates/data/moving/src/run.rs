@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use holdfast_client::v1;
-use holdfast_sinks::{Error, ErrorKind, Outage, Trouble};
+use holdfast_sinks::{AttemptError, Error, ErrorKind, Outage};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
@@ -25,7 +25,8 @@ use crate::session::{Lock, PROTECTION_SUFFIX, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
 use crate::{
-    RetryableResult, Move, hidden, message_with_hint, pooler, problems, protected, realm, timeline, without_retry,
+    Move, RetryableResult, hidden, message_with_hint, pooler, problems, protected, realm, timeline,
+    without_retry,
 };
 
 /// How often `run` checks the realm, the view and the fence.
@@ -95,9 +96,9 @@ impl Move {
             let why = message_with_hint(&trouble);
             let is_connected =
                 db.batch_execute("ROLLBACK").await.is_ok() && state::note(&db, &why).await.is_ok();
-            if let Trouble::Lasting(error) = trouble {
+            if let AttemptError::Lasting(error) = trouble {
                 // A pooler in transaction mode causes misleading errors, so check for one first.
-                if let Err(Trouble::Lasting(cause)) =
+                if let Err(AttemptError::Lasting(cause)) =
                     Box::pin(pooler::require_own_session(&db, &self.server)).await
                 {
                     return Err(cause);
@@ -256,7 +257,12 @@ impl Move {
     }
 
     /// Accepts a restored cluster as the target, if both sides agree on which one takes the writes.
-    async fn accept_restored_cluster(&self, db: &Client, state: &State, confirm: &str) -> RetryableResult<()> {
+    async fn accept_restored_cluster(
+        &self,
+        db: &Client,
+        state: &State,
+        confirm: &str,
+    ) -> RetryableResult<()> {
         let (found, realm) = (self.target().await?, self.get_realm().await?);
         if state.target.as_ref().is_none_or(|known| *known == found) {
             return Ok(());

@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 use crate::ids::IdCheck;
 use crate::released::Setup;
 use crate::view::View;
-use crate::{RetryableResult, Move, catalog, pooler, refusal};
+use crate::{Move, RetryableResult, catalog, pooler, refusal};
 
 /// Row-level security would make a row look deleted, so it raises an error instead. Values get one
 /// text format, whatever the server's defaults are. Keepalives free a dead command's locks within

@@ -11,7 +11,7 @@ use holdfast_client::v1::AccountState::{Active, Suspended};
 use holdfast_client::v1::add_restriction_request::End;
 use holdfast_client::v1::credential::Value::PasswordHash;
 use holdfast_client::{ImportEvent, ImportOptions, new_request_id, v1};
-use holdfast_sinks::{Error, Trouble};
+use holdfast_sinks::{AttemptError, Error};
 use prost_types::Timestamp;
 
 use crate::importer::Importer;
@@ -23,7 +23,7 @@ use crate::state::{Phase, State};
 use crate::status::POSITION_LOST_MESSAGE;
 use crate::view::User;
 use crate::withheld::{SOURCE_DELETED, SOURCE_UNREADABLE, has_restriction};
-use crate::{RetryableResult, Move, protected, queue, refusal, without_retry};
+use crate::{Move, RetryableResult, protected, queue, refusal, without_retry};
 
 /// The side whose profile and identifiers win.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,7 +186,12 @@ impl Move {
     /// Adds the row's credentials of each kind that the account lacks. The mirror had revoked all,
     /// so any that the account has are newer. An import cannot do this, because it skips revoked
     /// secrets.
-    async fn copy_credentials(&self, name: &str, of_row: Vec<v1::Credential>, keep: Side) -> RetryableResult<()> {
+    async fn copy_credentials(
+        &self,
+        name: &str,
+        of_row: Vec<v1::Credential>,
+        keep: Side,
+    ) -> RetryableResult<()> {
         let request = v1::ListCredentialsRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -239,7 +244,7 @@ impl Move {
                 }
             }
         }
-        Err(Trouble::Passing("the import has ended early".to_owned()))
+        Err(AttemptError::Passing("the import has ended early".to_owned()))
     }
 }
 

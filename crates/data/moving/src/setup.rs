@@ -7,7 +7,7 @@ use tokio_postgres::Client;
 
 use crate::ids::IdCheck;
 use crate::view::{Columns, mapping_error};
-use crate::{RetryableResult, Move, catalog, message_with_hint, without_retry};
+use crate::{Move, RetryableResult, catalog, message_with_hint, without_retry};
 
 impl Move {
     /// The SQL for queue, triggers and fence. Changes nothing. Refuses triggers that would queue

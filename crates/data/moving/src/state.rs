@@ -1,6 +1,6 @@
 //! The row `holdfast_move.state`, which stores the phase and the progress of the move.
 
-use holdfast_sinks::{Error, Trouble};
+use holdfast_sinks::{AttemptError, Error};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -9,8 +9,8 @@ use crate::encoding::EncodingSupport;
 use crate::{RetryableResult, refusal};
 
 /// The error for a fence that could not get its table locks. `by` is appended to the message.
-pub(crate) fn fence_lock_timeout(by: &str) -> Trouble {
-    Trouble::Passing(format!("a long transaction on the tables holds up the fence{by}"))
+pub(crate) fn fence_lock_timeout(by: &str) -> AttemptError {
+    AttemptError::Passing(format!("a long transaction on the tables holds up the fence{by}"))
 }
 
 /// Which side takes the writes.
@@ -104,7 +104,12 @@ impl State {
     /// Enters a phase, and in the same transaction sets the fence and stores this state's note and
     /// cursor. The phase times out after `seconds_max`. Fails with a transient error if another
     /// command has changed the phase since this state was read.
-    pub(crate) async fn enter(&self, db: &Client, phase: Phase, seconds_max: Option<f64>) -> RetryableResult<()> {
+    pub(crate) async fn enter(
+        &self,
+        db: &Client,
+        phase: Phase,
+        seconds_max: Option<f64>,
+    ) -> RetryableResult<()> {
         match self.try_enter(db, phase, seconds_max).await? {
             true => Ok(()),
             false => Err(fence_lock_timeout("")),
@@ -132,7 +137,7 @@ impl State {
             .await;
         match entered {
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Ok(false),
-            Ok(0) => Err(Trouble::Passing(
+            Ok(0) => Err(AttemptError::Passing(
                 "another command has changed the phase".to_owned(),
             )),
             entered => Ok(entered.map(|_| true)?),
@@ -159,7 +164,10 @@ impl State {
 /// Stores the last error, which `status` shows.
 pub(crate) async fn note(db: &Client, text: &str) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET note = $1 WHERE note IS DISTINCT FROM $1";
-    db.execute(sql, &[&EncodingSupport::default().replace_unsupported(db, text).await?])
-        .await?;
+    db.execute(
+        sql,
+        &[&EncodingSupport::default().replace_unsupported(db, text).await?],
+    )
+    .await?;
     Ok(())
 }

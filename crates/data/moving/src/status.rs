@@ -6,10 +6,10 @@ use holdfast_client::v1;
 use holdfast_sinks::Error;
 use serde::Serialize;
 
-use crate::problems::{ProblemColumns, OpenProblems, Problem};
+use crate::problems::{OpenProblems, Problem, ProblemColumns};
 use crate::session::{Session, is_running};
 use crate::state::{Phase, State};
-use crate::{RetryableResult, Move, catalog, message_with_hint, realm, timeline, without_retry};
+use crate::{Move, RetryableResult, catalog, message_with_hint, realm, timeline, without_retry};
 
 pub(crate) const POSITION_LOST_MESSAGE: &str = "the source has lost its position in Holdfast's change feed; `holdfast \
      move verify` names the users that differ, and with --repair it overwrites their rows; if the rows are newer, \

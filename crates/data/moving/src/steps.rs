@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use holdfast_client::v1;
-use holdfast_sinks::{Error, Trouble};
+use holdfast_sinks::{AttemptError, Error};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
@@ -12,7 +12,7 @@ use crate::session::{Lock, require_run_connected};
 use crate::state::{Phase, State, fence_lock_timeout};
 use crate::status::POSITION_LOST_MESSAGE;
 use crate::{
-    RetryableResult, Move, POLL_INTERVAL, catalog, merged, problems, realm, refusal, restrictions, timeline,
+    Move, POLL_INTERVAL, RetryableResult, catalog, merged, problems, realm, refusal, restrictions, timeline,
     without_retry,
 };
 
@@ -72,8 +72,8 @@ impl Move {
             self.require_target(&state)
                 .await
                 .map_err(|trouble| match trouble {
-                    Trouble::Passing(why) => {
-                        Trouble::Passing(format!("{why}; --force returns without its last changes"))
+                    AttemptError::Passing(why) => {
+                        AttemptError::Passing(format!("{why}; --force returns without its last changes"))
                     }
                     lasting => lasting,
                 })?;
@@ -193,7 +193,7 @@ impl Move {
             biased;
             ended = Box::pin(worker.replicate_to_source(state)) => {
                 ended?;
-                return Err(Trouble::Passing("the move has changed meanwhile".to_owned()));
+                return Err(AttemptError::Passing("the move has changed meanwhile".to_owned()));
             }
             open = observer.persistent_problems(&accept) => open?,
         };
@@ -224,7 +224,12 @@ impl Move {
 
     /// Enters a phase. While open transactions block the fence's locks, it retries, and lets other
     /// writers proceed in between. Returns how long the last attempt took.
-    pub(crate) async fn enter(&self, db: &Client, mut state: State, phase: Phase) -> RetryableResult<Duration> {
+    pub(crate) async fn enter(
+        &self,
+        db: &Client,
+        mut state: State,
+        phase: Phase,
+    ) -> RetryableResult<Duration> {
         let seconds_max = self.settings.pause_seconds_max();
         let first = Instant::now();
         state.note = None;
@@ -232,7 +237,7 @@ impl Move {
             let began = Instant::now();
             match state.try_enter(db, phase, Some(seconds_max)).await {
                 Ok(true) => return Ok(began.elapsed()),
-                Ok(false) | Err(Trouble::Passing(_))
+                Ok(false) | Err(AttemptError::Passing(_))
                     if first.elapsed().as_secs_f64() < seconds_max
                         && State::read(db).await?.epoch == state.epoch => {}
                 Ok(false) => {
@@ -269,12 +274,12 @@ impl Move {
                     match state.abort(db, why.clone()).await {
                         Ok(()) => return Err(refusal(why, "the source takes the writes again")),
                         // `run` may have changed the phase first. The next poll shows that.
-                        Err(Trouble::Passing(_)) => {}
+                        Err(AttemptError::Passing(_)) => {}
                         Err(lasting) => return Err(lasting),
                     }
                 }
                 phase if began.elapsed().as_secs_f64() > self.settings.pause_seconds_max() + 30.0 => {
-                    return Err(Trouble::Passing(format!(
+                    return Err(AttemptError::Passing(format!(
                         "the move is stuck in the phase {}, until `holdfast move run` reaches both sides",
                         phase.name()
                     )));

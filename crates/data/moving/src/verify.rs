@@ -17,7 +17,7 @@ use crate::released::Setup;
 use crate::run::has_reached;
 use crate::session::{Session, require_run_connected};
 use crate::state::{Phase, State};
-use crate::{RetryableResult, Move, POLL_INTERVAL, Progress, queue, refusal, status, without_retry};
+use crate::{Move, POLL_INTERVAL, Progress, RetryableResult, queue, refusal, status, without_retry};
 
 /// How long `run` may take to notice a new mapping.
 const MAPPING_RELOAD_SECONDS: u64 = 10;

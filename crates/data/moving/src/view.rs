@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_client::v1;
 use holdfast_formats::providers::{self, Converted, Mapping};
-use holdfast_sinks::{Error, ErrorKind, Trouble};
+use holdfast_sinks::{AttemptError, Error, ErrorKind};
 use tokio::time::Instant;
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Row};
@@ -115,10 +115,10 @@ pub(crate) fn mapping_error(error: holdfast_formats::Error) -> Error {
 }
 
 /// Converts the error of a query that selects only IDs. A data error then comes from a condition.
-fn id_query_error(error: tokio_postgres::Error) -> Trouble {
+fn id_query_error(error: tokio_postgres::Error) -> AttemptError {
     let is_of_value = data_error_state(&error).is_some();
     match redact_error(error) {
-        Trouble::Lasting(error) if is_of_value => error
+        AttemptError::Lasting(error) if is_of_value => error
             .hint("it arises in the view's WHERE or a join, which names no user; make the condition a column")
             .into(),
         trouble => trouble,
@@ -171,7 +171,11 @@ impl Columns {
 }
 
 impl View {
-    pub(crate) async fn open(db: &Client, settings: &Settings, rules: &v1::RealmConfig) -> RetryableResult<Self> {
+    pub(crate) async fn open(
+        db: &Client,
+        settings: &Settings,
+        rules: &v1::RealmConfig,
+    ) -> RetryableResult<Self> {
         let columns = Columns::read(db, settings).await?;
         let mapping = Mapping::load(&settings.mapping).map_err(mapping_error)?;
         Self::new(&columns, mapping, settings, rules)

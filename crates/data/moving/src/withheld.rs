@@ -7,10 +7,10 @@ use holdfast_accounts::LOCKOUT_REASON;
 use holdfast_client::v1;
 use holdfast_client::v1::AccountState::{Active, Deleted, Suspended};
 use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted, Updated};
-use holdfast_sinks::Trouble;
+use holdfast_sinks::AttemptError;
 use tokio_postgres::Client;
 
-use crate::problems::{self, Cause, DIFFERS, ProblemColumns, NO_RETRY, Problem, UNREADABLE};
+use crate::problems::{self, Cause, DIFFERS, NO_RETRY, Problem, ProblemColumns, UNREADABLE};
 use crate::protected::{self, Protected, Protection, Reason};
 use crate::released::Setup;
 use crate::session::Session;
@@ -151,7 +151,7 @@ impl Session<'_> {
                 // The next attempt reads the account again.
                 Err(error) if ["STATE_FORBIDS", "ACCOUNT_PURGED"].contains(&error.reason.as_str()) => {
                     let why = format!("{} has changed before it could be restricted", account.name);
-                    return Err(Trouble::Passing(why));
+                    return Err(AttemptError::Passing(why));
                 }
                 added => drop(added?),
             }

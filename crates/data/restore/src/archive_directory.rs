@@ -7,7 +7,7 @@ use holdfast_backup::{
     BackupError, Format, Keys, Ledger, Liveness, LogArchive, LogContent, LogFile, Place, RefusalKind,
     StopRecord, StopRecords,
 };
-use holdfast_consensus::{Amending, LogPosition, Survivor, archived_command, stored_entries};
+use holdfast_consensus::{AmendableState, LogPosition, Survivor, archived_command, stored_entries};
 use holdfast_machine::{Body, State};
 use holdfast_storage::engine::{Engine, View};
 
@@ -84,7 +84,9 @@ async fn archive_whole_log(
     };
     life.require_key(keys)?;
     archive.require_key(&end, keys).await?;
-    let whole = Amending::of_survivor(copy, SHARD).await.map_err(local_error)?;
+    let whole = AmendableState::of_survivor(copy, SHARD)
+        .await
+        .map_err(local_error)?;
     let (view, state, ledger) = (whole.view(), whole.state(), Ledger::new(place, &id));
     ledger.complete(&*view, state.stamp.millis(), keys).await?;
     complete_log(&archive, &*view, state, keys).await?;

@@ -362,9 +362,10 @@ impl<'t> AccountComparison<'t> {
             all.filter(|(new, _)| new.is_in_force(now) && !covers_restriction(restored, new))
         {
             let steps = || self.group.steps().filter(|step| step.is_spared == is_spared);
-            let attribution =
-                Attribution::from_steps(steps().filter(|step| step.restriction_set_by_step(&new.code).is_some()))
-                    .or_else(|| Attribution::from_steps(steps().filter(|step| is_merge(step))));
+            let attribution = Attribution::from_steps(
+                steps().filter(|step| step.restriction_set_by_step(&new.code).is_some()),
+            )
+            .or_else(|| Attribution::from_steps(steps().filter(|step| is_merge(step))));
             let authors = attribution.unwrap_or_default().authors;
             name(Change::Restricted, new, Attribution { authors, is_spared });
         }

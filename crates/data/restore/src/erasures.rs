@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use holdfast_accounts::{DueAction, Reinstatement, Versioned, View as _};
 use holdfast_backup::{BackupError, LaterErasures};
-use holdfast_consensus::Amending;
+use holdfast_consensus::AmendableState;
 use holdfast_keys::Keyring;
 use holdfast_machine::{Body, Mutation};
 use holdfast_storage::engine::{EngineError, View};
@@ -128,7 +128,7 @@ impl ErasureReplay<'_> {
     /// # Errors
     /// If the disk fails, a key is missing, or the rules refuse a change. The state must then not
     /// be used.
-    pub(crate) async fn apply(&self, state: &mut Amending) -> Result<Reapplied, BackupError> {
+    pub(crate) async fn apply(&self, state: &mut AmendableState) -> Result<Reapplied, BackupError> {
         let applied = self.apply_erasures(state).await;
         applied
             .map_err(|error| BackupError::Erasures(format!("later erasures cannot be re-applied: {error}")))
@@ -138,7 +138,7 @@ impl ErasureReplay<'_> {
     /// [`ErasureReplay::apply`].
     pub(crate) async fn reapply_protection(
         &self,
-        state: &mut Amending,
+        state: &mut AmendableState,
         realm: &Arc<Versioned<Realm>>,
         account: &AccountId,
         change: Reinstatement,
@@ -161,7 +161,7 @@ impl ErasureReplay<'_> {
         protected.await.map_err(failed)
     }
 
-    async fn apply_erasures(&self, state: &mut Amending) -> Result<Reapplied, ReplayFailure> {
+    async fn apply_erasures(&self, state: &mut AmendableState) -> Result<Reapplied, ReplayFailure> {
         self.undo_clock_leap(state).await?;
         let (then, mut repeated) = (state.state().stamp.millis(), Reapplied::default());
         let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
@@ -289,7 +289,7 @@ impl ErasureReplay<'_> {
     /// can be undone until then. Without a pause, it only counts them.
     async fn postpone_purges(
         &self,
-        state: &mut Amending,
+        state: &mut AmendableState,
         repeated: &mut Reapplied,
     ) -> Result<(), ReplayFailure> {
         let purge_time = self.now.plus(self.pause_ms);
@@ -326,7 +326,7 @@ impl ErasureReplay<'_> {
         Ok(())
     }
 
-    async fn record_spared(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
+    async fn record_spared(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         // The ledger entries about spared accounts must sort after the erasures that they overrule,
         // even if this machine's clock is behind.
         let newest = self
@@ -354,7 +354,7 @@ impl ErasureReplay<'_> {
     }
 
     /// Records the operator's decisions.
-    async fn audit_decisions(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
+    async fn audit_decisions(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         if !state.state().has(Feature::AuditLog) {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_backup::{BackupError, Liveness};
-use holdfast_consensus::{Amending, LogPosition, PointInTime};
+use holdfast_consensus::{AmendableState, LogPosition, PointInTime};
 use holdfast_machine::State;
 use holdfast_markers::reached;
 use holdfast_storage::engine::View;
@@ -313,7 +313,7 @@ impl<'a> LaterChanges<'a> {
     /// re-applies the changes that are not spared.
     pub(crate) async fn reapply(
         mut self,
-        state: &mut Amending,
+        state: &mut AmendableState,
         erasure_replay: Option<&ErasureReplay<'_>>,
         host: &mut dyn RestoreHost,
     ) -> Result<Changes, BackupError> {
@@ -325,14 +325,14 @@ impl<'a> LaterChanges<'a> {
             Box::pin(self.store_start(state.view(), is_known, &changes.ending, host)).await?;
         }
         Box::pin(self.read_related_logs(state, erasure_replay, &mut changes, host)).await?;
-        host.found_all(&changes)?;
+        host.finish_findings(&changes)?;
         Ok(changes)
     }
 
     /// Counts and reports the differences between the state and the history.
     async fn report_differences(
         &self,
-        state: &mut Amending,
+        state: &mut AmendableState,
         erasure_replay: Option<&ErasureReplay<'_>>,
         changes: &mut Changes,
         host: &mut dyn RestoreHost,

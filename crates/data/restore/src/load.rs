@@ -10,7 +10,7 @@ use holdfast_backup::{
     BackupError, ChosenBackup, Continuation, Keys, LogArchive, LogFile, Manifest, Place, Reader, ShardCopy,
     digest_text, spawn_eager, time_text,
 };
-use holdfast_consensus::{Needed, PointInTime, Replay, Replayed, Restoration, Restored};
+use holdfast_consensus::{BackupRestore, Needed, PointInTime, Replay, Replayed, Restored};
 use holdfast_markers::reached;
 use holdfast_storage::engine::Engine;
 use holdfast_types::{Millis, ShardId};
@@ -173,7 +173,10 @@ impl ArchiveReach {
 
 /// Prepares the engine, and keeps the rows of an interrupted restore. Fails if the engine belongs
 /// to a node, or its disk is too small.
-pub(crate) async fn begin(manifest: &Manifest, engine: Arc<dyn Engine>) -> Result<Restoration, BackupError> {
+pub(crate) async fn begin(
+    manifest: &Manifest,
+    engine: Arc<dyn Engine>,
+) -> Result<BackupRestore, BackupError> {
     let shard = manifest.shard()?;
     let source = format!(
         "{}/{}/{}",
@@ -183,7 +186,7 @@ pub(crate) async fn begin(manifest: &Manifest, engine: Arc<dyn Engine>) -> Resul
     );
     // Release 0.2.0 did not compress its backups, but RocksDB compresses its tables.
     let disk_bytes = shard.disk_bytes.unwrap_or(manifest.bytes() / 4);
-    Ok(Restoration::begin(engine, ShardId(shard.shard), &source, disk_bytes).await?)
+    Ok(BackupRestore::begin(engine, ShardId(shard.shard), &source, disk_bytes).await?)
 }
 
 /// Whether an earlier attempt has applied entries after this point in time.

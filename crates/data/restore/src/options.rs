@@ -166,7 +166,7 @@ pub trait RestoreHost {
     ///
     /// # Errors
     /// If the findings cannot be stored.
-    fn found_all(&mut self, _changes: &Changes) -> Result<(), BackupError> {
+    fn finish_findings(&mut self, _changes: &Changes) -> Result<(), BackupError> {
         Ok(())
     }
 }

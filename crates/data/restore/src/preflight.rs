@@ -155,7 +155,7 @@ impl<'o> Preflight<'o> {
                 ),
             ));
         }
-        if let Some(doubt) = later.doubt(options.accepts_gaps) {
+        if let Some(doubt) = later.distrust_reason(options.accepts_gaps) {
             return Err(doubt.into());
         }
         later.gaps.extend(self.kin.gaps.iter().cloned());
@@ -229,7 +229,7 @@ impl<'o> Preflight<'o> {
             let place = self
                 .new_place
                 .insert(place.configured_as(self.kin.places.first()));
-            place.refuse_copy_of(&self.copy_of).await?;
+            place.require_unused_by_originals(&self.copy_of).await?;
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_backup::{BackupError, ChosenBackup, Fence, LaterErasures, Provenance, RefusalKind, StateScope};
-use holdfast_consensus::{Amending, LogPosition, Restored, bootstrap_from_survivor};
+use holdfast_consensus::{AmendableState, LogPosition, Restored, bootstrap_from_survivor};
 use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::Engine;
@@ -158,7 +158,7 @@ impl Restore<'_> {
             fence.claim(host.now()).await?;
         }
         let Origin::Backup(chosen) = &self.preflight.origin else {
-            let survivor = Amending::of_survivor(engine.clone(), SHARD)
+            let survivor = AmendableState::of_survivor(engine.clone(), SHARD)
                 .await
                 .map_err(local_error)?;
             return Ok(CopiedState {
@@ -310,7 +310,7 @@ impl Restore<'_> {
         let options = self.preflight.options;
         let mut state = match &copied.restored {
             Some(restored) => restored.amend(copied.position).await?,
-            None => Amending::of_survivor(copied.engine.clone(), SHARD)
+            None => AmendableState::of_survivor(copied.engine.clone(), SHARD)
                 .await
                 .map_err(local_error)?,
         };

@@ -5,7 +5,7 @@ mod lost;
 use std::sync::Arc;
 
 use holdfast_backup::{BackupError, LaterErasures, RefusalKind};
-use holdfast_consensus::Amending;
+use holdfast_consensus::AmendableState;
 use holdfast_keys::{DataKey, Keyring, ReceiptKey, RootKeyError, RootKeys};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::keys::{self, Keys, WrappedKey};
@@ -143,7 +143,7 @@ impl DataKeys {
     /// did.
     pub(crate) async fn apply(
         &self,
-        state: &mut Amending,
+        state: &mut AmendableState,
         later: &LaterErasures,
         options: &RestoreOptions,
         host: &mut dyn RestoreHost,

@@ -2,7 +2,7 @@
 //! and later uses of codes. That takes one write for each realm.
 
 use holdfast_backup::BackupError;
-use holdfast_consensus::Amending;
+use holdfast_consensus::AmendableState;
 use holdfast_machine::Body;
 use holdfast_markers::planted;
 use holdfast_storage::schema::realm;
@@ -13,7 +13,7 @@ use crate::support::local_error;
 
 /// Ends all sessions and codes. This changes the rows of the realms, so it must follow all changes
 /// of accounts.
-pub(crate) async fn end_all(state: &mut Amending) -> Result<EndedSessions, BackupError> {
+pub(crate) async fn end_all(state: &mut AmendableState) -> Result<EndedSessions, BackupError> {
     let all: Vec<_> = realm::all(&*state.view()).collect::<Result<_, _>>()?;
     let mut ended = EndedSessions {
         realms: Vec::new(),

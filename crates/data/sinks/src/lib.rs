@@ -37,7 +37,7 @@ pub use self::encoding::{ChangeFormat, Origin};
 pub use self::error::{Error, ErrorKind};
 pub use self::follow::follow;
 pub use self::lines::Lines;
-pub use self::outage::{Outage, Trouble};
+pub use self::outage::{AttemptError, Outage};
 pub use self::postgres::server::Server as PostgresServer;
 pub use self::selection::Selection;
 pub use self::sink::{Batch, Notify, RefusedCursor, Sink, Written};

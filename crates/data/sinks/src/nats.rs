@@ -32,7 +32,7 @@ use self::erase::Purge;
 use crate::address::Address;
 use crate::destination::Options;
 use crate::encoding::{ChangeFormat, Origin, OutgoingChange, unique_name};
-use crate::outage::{self, Outage, Trouble};
+use crate::outage::{self, AttemptError, Outage};
 use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
 
@@ -191,8 +191,8 @@ impl Nats {
         loop {
             match erase::erase_history(&stream, &purge).await {
                 Ok(()) => return Ok(()),
-                Err(Trouble::Passing(why)) => self.wait_for_reconnect(&why).await?,
-                Err(Trouble::Lasting(error)) => return Err(outage::with_destination(&self.name, error)),
+                Err(AttemptError::Passing(why)) => self.wait_for_reconnect(&why).await?,
+                Err(AttemptError::Lasting(error)) => return Err(outage::with_destination(&self.name, error)),
             }
         }
     }

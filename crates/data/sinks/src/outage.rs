@@ -15,25 +15,25 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Why an attempt failed.
 #[derive(Debug)]
-pub enum Trouble {
+pub enum AttemptError {
     /// A transient failure: a retry may succeed.
     Passing(String),
     /// A permanent failure, which an operator must fix.
     Lasting(Error),
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for AttemptError {
     fn from(error: Error) -> Self {
         match error.kind {
             ErrorKind::Cluster(cause) if cause.is_retryable() => {
-                Trouble::Passing(format!("Holdfast: {cause}"))
+                AttemptError::Passing(format!("Holdfast: {cause}"))
             }
-            _ => Trouble::Lasting(error),
+            _ => AttemptError::Lasting(error),
         }
     }
 }
 
-impl From<ClientError> for Trouble {
+impl From<ClientError> for AttemptError {
     fn from(error: ClientError) -> Self {
         let message = error.to_string();
         Error::new(ErrorKind::Cluster(Box::new(error)), message).into()
@@ -87,15 +87,15 @@ pub(crate) async fn retry_first_connect<T, F>(
     attempt: impl Fn() -> F,
 ) -> Result<T, Error>
 where
-    F: Future<Output = Result<T, Trouble>>,
+    F: Future<Output = Result<T, AttemptError>>,
 {
     let end = Instant::now() + connect_timeout;
     let mut outage = Outage::new(notify);
     loop {
         let why = match attempt().await {
             Ok(found) => return Ok(found),
-            Err(Trouble::Lasting(failure)) => return Err(with_destination(name, failure)),
-            Err(Trouble::Passing(why)) => format!("{name}: {why}"),
+            Err(AttemptError::Lasting(failure)) => return Err(with_destination(name, failure)),
+            Err(AttemptError::Passing(why)) => format!("{name}: {why}"),
         };
         if Instant::now() >= end {
             let hint = "check --to; if it is right, the same command may succeed later";

@@ -26,7 +26,7 @@ use self::server::Server;
 use self::table::{CursorUpdate, Table};
 use crate::address::Address;
 use crate::destination::Options;
-use crate::outage::{self, Outage, Trouble};
+use crate::outage::{self, AttemptError, Outage};
 use crate::sink::{Batch, Notify, RefusedCursor, Sink, Written};
 use crate::{Error, ErrorKind};
 
@@ -85,7 +85,7 @@ impl Postgres {
     }
 
     /// Tries one transaction. If it fails, the next one uses a new connection.
-    async fn commit(&mut self, rows: &RowChanges, cursor: &[u8]) -> Result<Written, Trouble> {
+    async fn commit(&mut self, rows: &RowChanges, cursor: &[u8]) -> Result<Written, AttemptError> {
         let mut client = match self.connection.take() {
             Some(client) if !client.is_closed() => client,
             _ => self.server.connect().await?,
@@ -107,7 +107,9 @@ impl Postgres {
         if self.has_rows && !self.table.has_rows(&transaction).await? {
             let why = format!("the table {} was emptied or replaced", self.table.name);
             let hint = "run the command again, which copies all accounts";
-            return Err(Trouble::Lasting(Error::new(ErrorKind::Conflict, why).hint(hint)));
+            return Err(AttemptError::Lasting(
+                Error::new(ErrorKind::Conflict, why).hint(hint),
+            ));
         }
         match moved {
             CursorUpdate::Now => self.table.write(&transaction, rows).await?,
@@ -115,7 +117,9 @@ impl Postgres {
             CursorUpdate::Elsewhere(_) => {
                 let why = format!("another process has written to the table {}", self.table.name);
                 let hint = "only one `holdfast watch` at a time can follow the accounts in a table";
-                return Err(Trouble::Lasting(Error::new(ErrorKind::Conflict, why).hint(hint)));
+                return Err(AttemptError::Lasting(
+                    Error::new(ErrorKind::Conflict, why).hint(hint),
+                ));
             }
         }
         let has_rows = self.table.has_rows(&transaction).await?;
@@ -164,10 +168,10 @@ impl Sink for Postgres {
             let ended = tokio::time::timeout(TRANSACTION_TIMEOUT, commit).await;
             let why = match ended {
                 Ok(Ok(written)) => break written,
-                Ok(Err(Trouble::Lasting(failure))) => {
+                Ok(Err(AttemptError::Lasting(failure))) => {
                     return Err(outage::with_destination(&self.server.name, failure));
                 }
-                Ok(Err(Trouble::Passing(why))) => why,
+                Ok(Err(AttemptError::Passing(why))) => why,
                 Err(_) => format!("a transaction took more than {} s", TRANSACTION_TIMEOUT.as_secs()),
             };
             self.outage.wait(&format!("{}: {why}", self.server.name)).await;
@@ -202,7 +206,7 @@ impl Sink for Postgres {
 }
 
 /// Connects, prepares the table and reads its position.
-async fn connect_and_prepare(server: &Server, table: &Table) -> Result<(Client, Vec<u8>), Trouble> {
+async fn connect_and_prepare(server: &Server, table: &Table) -> Result<(Client, Vec<u8>), AttemptError> {
     let mut client = server.connect().await?;
     let cursor = table.prepare(&mut client).await?;
     Ok((client, cursor))

@@ -216,11 +216,11 @@ async fn choose_backup(backups: &Backups, cluster: &str, time: Option<Millis>) -
                 reverted by another restore";
     }
     let mut moment = PointInTime::Time(time);
-    if !own.iter().any(|one| one.is_until(moment)) {
+    if !own.iter().any(|one| one.is_at_or_before(moment)) {
         // A backup taken while the clock was wrong has a wrong time, so look the time up in the
         // log.
         moment = match LogArchive::new(place, cluster)
-            .moment_at(time, &backups.keys)
+            .resolve_point_in_time(time, &backups.keys)
             .await
         {
             Err(BackupError::LogEnds { index, .. }) => PointInTime::Index(index),
@@ -228,7 +228,7 @@ async fn choose_backup(backups: &Backups, cluster: &str, time: Option<Millis>) -
         };
     }
     own.into_iter()
-        .rfind(|one| one.is_until(moment))
+        .rfind(|one| one.is_at_or_before(moment))
         .ok_or(Error::NotCovered(why))
 }
 

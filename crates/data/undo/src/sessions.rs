@@ -126,7 +126,7 @@ fn adds_login_method(from: &Option<Value>, to: &Option<Value>) -> bool {
 impl Edit {
     /// Whether an attacker may still be able to log in: either a conflict kept an identifier or a
     /// credential that the job added, or someone added another one afterwards.
-    pub fn keeps_a_way_in(&self) -> bool {
+    pub fn may_leave_attacker_login(&self) -> bool {
         let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
         self.has_later_login_method || self.changes.iter().filter(is_left).any(removes_login_method)
     }

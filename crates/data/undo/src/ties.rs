@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-use holdfast_accounts::{ChangeKind, ItemKey, ItemsDone, Outcome};
+use holdfast_accounts::{ChangeKind, ItemKey, ItemStepResults, Outcome};
 use holdfast_machine::{SequencedRow, envelope};
 use holdfast_storage::schema::{account, item, request};
 use holdfast_types::{AccountId, Family, Millis, Realm, Stamp};
@@ -228,7 +228,7 @@ struct EventlessItemChanges {
     items: Vec<(AccountId, String, Option<Stamp>)>,
     /// The results of the entry's transactions. Filled only if the entry has such items or creates
     /// an account.
-    records: HashMap<Stamp, ItemsDone>,
+    records: HashMap<Stamp, ItemStepResults>,
 }
 
 impl EventlessItemChanges {

@@ -24,7 +24,7 @@ use holdfast_types::{
 };
 use unicode_segmentation::UnicodeSegmentation;
 
-pub use self::credential::credential_faults;
+pub use self::credential::credential_violations;
 use crate::limits::*;
 use crate::normalize::{canonicalize_new, canonicalize_restored, check_issuer, recognize};
 use crate::{

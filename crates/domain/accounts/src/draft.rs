@@ -14,7 +14,7 @@ use crate::check::Check;
 use crate::items::WorkingSet;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
-    ChangeKind, Claim, Context, ItemKey, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request,
+    ChangeKind, Claim, Context, ItemKey, ItemStepResults, Kind, Lifecycle, Operation, Outcome, Plan, Request,
     Right, Row, RowKey, Versioned, View, kind,
 };
 
@@ -63,7 +63,7 @@ pub(crate) struct AccountEffect {
     /// does not change.
     pub(crate) about: Option<IdentifierKind>,
     /// What a transaction did with items.
-    pub(crate) items: Option<ItemsDone>,
+    pub(crate) items: Option<ItemStepResults>,
     /// Set if part of the request was refused. The rest still takes effect.
     pub(crate) refusal: Option<Refusal>,
 }
@@ -312,8 +312,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// Whether the cluster has ever discarded secrets after losing a root key. Earlier backups may
     /// then contain secrets that the current state has no record of.
-    pub(crate) fn has_given_up_secrets(&self) -> OpResult<bool, V> {
-        self.view.has_given_up_secrets().map_err(OperationError::View)
+    pub(crate) fn has_discarded_secrets(&self) -> OpResult<bool, V> {
+        self.view.has_discarded_secrets().map_err(OperationError::View)
     }
 
     /// Records that the caller needs this right for the plan.

@@ -4,7 +4,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Feature, IdentifierKind, Refusal, Rejection, RequestId};
 
 use crate::digest::digest;
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OtherAccount, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, OtherAccount, PlanDraft};
 use crate::limits::{ATTRIBUTES_MAX, CLOCK_SKEW_MS_MAX};
 use crate::lookup::stored_id;
 use crate::size::record_bytes;
@@ -162,7 +162,10 @@ fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffec
 type OperationResult = (Outcome, Vec<ChangeEvent>, Option<Account>);
 
 /// Writes the accounts that the operation changed, and the side effects of those changes.
-fn write_effect<V: View>(draft: &mut PlanDraft<'_, V>, effect: AccountEffect) -> OpResult<OperationResult, V> {
+fn write_effect<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    effect: AccountEffect,
+) -> OpResult<OperationResult, V> {
     side_effects::add_credential_effects(draft, &effect)?;
     let request = draft.request;
     let account = request.account.clone();
@@ -314,7 +317,7 @@ pub(crate) fn check_limits(
 /// replicas share. While the log clock is unconfirmed, the window covers both the earliest and the
 /// latest possible time.
 fn check_request_age(id: RequestId, ctx: &Context<'_>) -> Result<(), Rejection> {
-    let oldest = ctx.sure_time().minus(ctx.realm.config.request_window_ms);
+    let oldest = ctx.safe_time().minus(ctx.realm.config.request_window_ms);
     let latest = ctx.now.plus(ctx.doubt.ignored_ms + CLOCK_SKEW_MS_MAX);
     match id.birth() {
         birth if birth < oldest => {

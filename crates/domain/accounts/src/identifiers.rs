@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 
 use crate::check::{IdentifierArg, IdentifierToAdd};
-use crate::draft::{PlanDraft, OpResult, OperationError};
+use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::limits::IDENTIFIERS_MAX;
 use crate::normalize::{current_form, form_as_typed, is_legacy, is_same, is_same_mailbox, other_forms};
 use crate::operation::check_count_limit;
@@ -256,7 +256,11 @@ impl Entry {
     }
 }
 
-fn acquire_claim<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier, index: u32) -> OpResult<(), V> {
+fn acquire_claim<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    identifier: &Identifier,
+    index: u32,
+) -> OpResult<(), V> {
     let request = draft.request;
     match draft.claim(&identifier.canonical)? {
         Some(claim) if !is_claimable(draft, &claim)? => {
@@ -289,7 +293,7 @@ fn acquire_claim<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier,
 /// proved control of it, so no quarantine applies, unless that would bypass a restriction or a hold
 /// of the former owner. In a mirrored realm, the source database decides.
 fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bool, V> {
-    if claim.is_claimable_by(&draft.request.account, draft.ctx.sure_time()) {
+    if claim.is_claimable_by(&draft.request.account, draft.ctx.safe_time()) {
         return Ok(true);
     }
     match (&draft.request.operation, claim.state) {
@@ -410,7 +414,7 @@ fn touch_current_claim<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Ident
     let claim = draft.claim(&form)?.unwrap_or_else(|| Claim {
         owner: draft.request.account.clone(),
         state: ClaimState::Quarantined {
-            until: draft.ctx.sure_time(),
+            until: draft.ctx.safe_time(),
         },
     });
     draft.put(RowKey::Claim(form), Row::Claim(claim));
@@ -453,7 +457,10 @@ fn release_claim<V: View>(draft: &mut PlanDraft<'_, V>, canonical: &CanonicalIde
 }
 
 /// Reads the claim of an identifier that the account lists, and checks that the account holds it.
-fn require_own_claim<V: View>(draft: &mut PlanDraft<'_, V>, canonical: &CanonicalIdentifier) -> OpResult<(), V> {
+fn require_own_claim<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    canonical: &CanonicalIdentifier,
+) -> OpResult<(), V> {
     let account = &draft.request.account;
     match draft.claim(canonical)? {
         Some(Claim {

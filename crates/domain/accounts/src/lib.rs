@@ -77,26 +77,28 @@ mod verification;
 mod view;
 
 pub use availability::{Availability, availability};
-pub use check::{credential_faults, hash};
+pub use check::{credential_violations, hash};
 pub use digest::digest;
 pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind, ItemChange, SESSIONS_FIELD};
 pub use items::{
-    Found, Keyed, end_stale_sessions, find_inventory, find_item, held_copy, is_listed, item_bytes, key_claim,
-    key_home, look_up_item, needs_cleanup, taken_by,
+    Found, Keyed, end_stale_sessions, find_inventory, find_item, is_listed, item_bytes, key_claim,
+    legal_hold_copy, look_up_item, needs_cleanup, placeholder_account_for_key, read_taken_items,
 };
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
 pub use lookup::{
-    LoginName, LookedUp, find_account, find_person, look_up, look_up_login, look_up_passkey, read_account,
-    read_credentials, refresh_undo_time,
+    LoginName, LookupResult, find_account, find_final_survivor, look_up, look_up_login, look_up_passkey,
+    read_account, read_credentials, refresh_undo_time,
 };
 pub use merge::{Moved, Remains};
 pub use normalize::canonicalize;
 pub use operation::{LOCKED_OUT, LOCKOUT_REASON};
 pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
-pub use realm::{check_config, is_attribute_name, is_collection_name, renames_claims};
-pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, PartDone, RequestRecord};
+pub use realm::{changes_claim_keys, check_config, is_attribute_name, is_collection_name};
+pub use record::{
+    Claim, ClaimState, DueAction, ImportAction, ItemStepResults, Outcome, PartResult, RequestRecord,
+};
 pub use request::{
     ChangeIdentifiers, CredentialTimes, Expire, Expiry, ExportedForm, IdentifierChange, IdentifierOperation,
     IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login,

@@ -14,7 +14,7 @@ use crate::{Claim, ClaimState, IdentifierRef, Versioned, View, kind};
 
 /// The result of a lookup.
 #[derive(Debug, Clone, PartialEq)]
-pub enum LookedUp {
+pub enum LookupResult {
     /// The account, and its identifier that matched.
     Found(Box<Account>, Identifier),
     /// No account has the identifier.
@@ -41,11 +41,11 @@ pub fn look_up<V: View>(
     named: &CanonicalIdentifier,
     login_only: bool,
     realm: &Realm,
-) -> Result<LookedUp, V::Error> {
+) -> Result<LookupResult, V::Error> {
     let config = &realm.config;
     let as_typed = form_as_typed(&typed.value, named, realm);
     let others = std::iter::once_with(|| other_forms(named, realm)).flatten();
-    let mut nothing = LookedUp::Nothing;
+    let mut nothing = LookupResult::Nothing;
     for form in as_typed.into_iter().chain([named.clone()]).chain(others) {
         let Some(Versioned {
             value:
@@ -69,10 +69,10 @@ pub fn look_up<V: View>(
                 if !recheck
                     || is_same(&matched, named, config) && is_findable(&matched, login_only, config) =>
             {
-                return Ok(LookedUp::Found(Box::new(account), matched));
+                return Ok(LookupResult::Found(Box::new(account), matched));
             }
             (Some(_), _) => {}
-            (None, _) => nothing = LookedUp::Disagreement,
+            (None, _) => nothing = LookupResult::Disagreement,
         }
     }
     Ok(nothing)
@@ -94,7 +94,7 @@ pub struct LoginName {
 ///
 /// # Errors
 /// If a row cannot be read.
-pub fn look_up_login<V: View>(view: &V, name: &LoginName, realm: &Realm) -> Result<LookedUp, V::Error> {
+pub fn look_up_login<V: View>(view: &V, name: &LoginName, realm: &Realm) -> Result<LookupResult, V::Error> {
     // Canonical forms of different kinds never collide, so at most one of these kinds finds an
     // account.
     const LOGIN_KINDS: [IdentifierKind; 3] = [
@@ -106,7 +106,7 @@ pub fn look_up_login<V: View>(view: &V, name: &LoginName, realm: &Realm) -> Resu
         Some(kind) => std::slice::from_ref(kind),
         None => &LOGIN_KINDS,
     };
-    let mut nothing = LookedUp::Nothing;
+    let mut nothing = LookupResult::Nothing;
     let issuer = &realm.config.username_issuer;
     let may_be_refused_name = !issuer.is_empty() && kinds.contains(&IdentifierKind::Username);
     let last = may_be_refused_name.then_some((IdentifierKind::External, issuer));
@@ -120,8 +120,8 @@ pub fn look_up_login<V: View>(view: &V, name: &LoginName, realm: &Realm) -> Resu
             continue;
         };
         match look_up(view, view, &typed, &named, true, realm)? {
-            LookedUp::Nothing => {}
-            LookedUp::Disagreement => nothing = LookedUp::Disagreement,
+            LookupResult::Nothing => {}
+            LookupResult::Disagreement => nothing = LookupResult::Disagreement,
             found => return Ok(found),
         }
     }
@@ -218,7 +218,7 @@ pub fn refresh_undo_time<V: View>(view: &V, mut account: Account) -> Result<Acco
 ///
 /// # Errors
 /// If a row cannot be read.
-pub fn find_person<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>, V::Error> {
+pub fn find_final_survivor<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>, V::Error> {
     let (mut id, mut seen) = (
         stored_id(view, id)?.unwrap_or_else(|| id.clone()),
         BTreeSet::new(),

@@ -9,7 +9,10 @@ use holdfast_types::{RealmConfig, Refusal, Rejection};
 use crate::draft::OperationError;
 use crate::{Lifecycle, Mirroring, Operation, Privacy, Request};
 
-pub(crate) fn check_mirror_allows<E>(config: &RealmConfig, request: &Request) -> Result<(), OperationError<E>> {
+pub(crate) fn check_mirror_allows<E>(
+    config: &RealmConfig,
+    request: &Request,
+) -> Result<(), OperationError<E>> {
     let mirror = config.mirrored();
     let is_allowed = match &request.operation {
         Operation::Mirror(Mirroring { generation: None, .. }) => true,

@@ -25,7 +25,7 @@ pub struct Context<'a> {
 impl Context<'_> {
     /// The time that has certainly passed, even if the log clock is ahead. It governs irreversible
     /// actions, such as a purge or the end of a quarantine.
-    pub fn sure_time(&self) -> Millis {
+    pub fn safe_time(&self) -> Millis {
         self.log_clock.minus(self.doubt.unconfirmed_ms)
     }
 

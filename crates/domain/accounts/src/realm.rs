@@ -50,7 +50,9 @@ fn session_violation(rules: &Collection) -> Option<(&'static str, &'static str)>
             "default_ttl",
             "is the idle timeout, and must be at most the absolute timeout in `ttl_max`",
         ),
-        _ if evicts && !rules.tracks_login_sessions() => ("items_max", "must be at most 32 with `evict_oldest`"),
+        _ if evicts && !rules.tracks_login_sessions() => {
+            ("items_max", "must be at most 32 with `evict_oldest`")
+        }
         _ if !rules.unique_keys => ("unique_keys", "must be true, because its key finds a session"),
         _ if rules.secret != Some(true) => ("secret", "must be true, because a session lets a person in"),
         _ if rules.on_merge != OnMerge::Delete => ("on_merge", "must be DELETE for sessions"),
@@ -208,7 +210,7 @@ fn is_default_region(region: &str) -> bool {
 /// Whether the new rules change the keys of claims. Such a change is allowed only before the
 /// realm's first account is created. Otherwise the same address could get a second claim, and with
 /// it a second owner.
-pub fn renames_claims(before: &RealmConfig, after: &RealmConfig) -> bool {
+pub fn changes_claim_keys(before: &RealmConfig, after: &RealmConfig) -> bool {
     before.email_local_part_case_insensitive != after.email_local_part_case_insensitive
 }
 

@@ -70,7 +70,7 @@ pub enum Outcome {
         /// The account's revision after the request.
         revision: u64,
         /// The result of its item steps.
-        items: ItemsDone,
+        items: ItemStepResults,
     },
     /// The request was refused. A retry with the same id is refused again.
     Refused {
@@ -83,7 +83,7 @@ pub enum Outcome {
 
 /// What a transaction did with items.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ItemsDone {
+pub struct ItemStepResults {
     /// The inventory's revision after the transaction, which is the etag of the items that it
     /// wrote.
     pub revision: u64,
@@ -95,7 +95,7 @@ pub struct ItemsDone {
     /// The new counter values after the increments in `writes`, in request order.
     pub counters: Vec<i64>,
     /// The results of the transaction's parts, if it has any.
-    pub parts: Vec<PartDone>,
+    pub parts: Vec<PartResult>,
     /// Whether the transaction involves items of the realm, and all its writes appear in change
     /// events. Many requests write such items in one log entry, so `holdfast undo` could not infer
     /// this from the rows.
@@ -104,7 +104,7 @@ pub struct ItemsDone {
 
 /// What a transaction did in one of its accounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PartDone {
+pub struct PartResult {
     /// The account's revision after the request.
     pub revision: u64,
     /// The etag of the items that the part wrote.

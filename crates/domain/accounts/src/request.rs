@@ -140,7 +140,7 @@ pub enum Operation {
 impl Operation {
     /// Whether the operation may depend on a deadline that has not passed yet, such as the end of a
     /// code or of a grace period. Then its evaluation holds only until the log clock moves.
-    pub fn has_deadline(&self) -> bool {
+    pub fn depends_on_log_clock(&self) -> bool {
         matches!(
             self,
             Operation::Undelete { .. }

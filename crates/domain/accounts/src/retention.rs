@@ -7,7 +7,7 @@
 
 use holdfast_types::{Account, AccountState, Feature, Idle, LoginActivity, Millis, Retention, Stamp};
 
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::operation::LOCKED_OUT;
 use crate::{ChangeKind, Row, RowKey, Versioned, View, kind};
 
@@ -20,7 +20,7 @@ pub enum Expired {
     Attributes(Vec<String>),
 }
 
-/// What the retention rules would delete of this account at `sure_time`.
+/// What the retention rules would delete of this account at `safe_time`.
 ///
 /// # Errors
 /// If a row cannot be read.
@@ -28,13 +28,13 @@ pub fn expired<V: View>(
     view: &V,
     rules: &Retention,
     account: &Versioned<Account>,
-    sure_time: Millis,
+    safe_time: Millis,
 ) -> Result<Option<Expired>, V::Error> {
     let Versioned {
         value: account,
         stamp,
     } = account;
-    if let Some(limit) = inactivity_cutoff(rules, account, sure_time) {
+    if let Some(limit) = inactivity_cutoff(rules, account, safe_time) {
         let activity = view.get::<kind::Activity>(&account.id)?.map(|row| row.value);
         let used = last_use(account, *stamp, &activity.unwrap_or_default());
         if used <= limit {
@@ -45,14 +45,14 @@ pub fn expired<V: View>(
             }
         }
     }
-    let names = expired_attributes(rules, account, sure_time);
+    let names = expired_attributes(rules, account, safe_time);
     Ok((!names.is_empty()).then_some(Expired::Attributes(names)))
 }
 
 /// Whether the realm's rules delete this account, which the plan has read.
 pub(crate) fn is_inactive<V: View>(draft: &mut PlanDraft<'_, V>, account: &Account) -> OpResult<bool, V> {
     let (ctx, id) = (draft.ctx, &account.id);
-    let Some(limit) = inactivity_cutoff(&ctx.realm.config.retention, account, ctx.sure_time()) else {
+    let Some(limit) = inactivity_cutoff(&ctx.realm.config.retention, account, ctx.safe_time()) else {
         return Ok(false);
     };
     let activity = draft.read_or_default::<kind::Activity>(id)?;
@@ -64,15 +64,15 @@ pub(crate) fn is_inactive<V: View>(draft: &mut PlanDraft<'_, V>, account: &Accou
 
 /// The cutoff for inactivity: the account is deleted if it was not used after this time. `None`: it
 /// is exempt.
-fn inactivity_cutoff(rules: &Retention, account: &Account, sure_time: Millis) -> Option<Millis> {
-    let limit = Millis(sure_time.0.checked_sub(rules.inactive_ms?)?);
+fn inactivity_cutoff(rules: &Retention, account: &Account, safe_time: Millis) -> Option<Millis> {
+    let limit = Millis(safe_time.0.checked_sub(rules.inactive_ms?)?);
     // Deleting a suspended account would lift its restriction.
     let is_exempt = account.state() != AccountState::Active || !account.legal_holds.is_empty();
     (!is_exempt && account.create_time <= limit).then_some(limit)
 }
 
-/// The attributes that the retention rules remove from this account at `sure_time`.
-pub fn expired_attributes(rules: &Retention, account: &Account, sure_time: Millis) -> Vec<String> {
+/// The attributes that the retention rules remove from this account at `safe_time`.
+pub fn expired_attributes(rules: &Retention, account: &Account, safe_time: Millis) -> Vec<String> {
     if !account.legal_holds.is_empty()
         || !matches!(account.state(), AccountState::Active | AccountState::Suspended)
     {
@@ -80,7 +80,7 @@ pub fn expired_attributes(rules: &Retention, account: &Account, sure_time: Milli
     }
     let names = account.attributes.iter().filter(|(name, attribute)| {
         let kept_ms = rules.attributes_ms.get(*name);
-        kept_ms.is_some_and(|ms| attribute.update_time.plus(*ms) <= sure_time)
+        kept_ms.is_some_and(|ms| attribute.update_time.plus(*ms) <= safe_time)
     });
     names.map(|(name, _)| name.clone()).collect()
 }

@@ -228,7 +228,7 @@ pub struct ExpiryKey {
 /// The key of a session's deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionDueKey {
-    /// The deadline. It is due once `Context::sure_time` has reached it.
+    /// The deadline. It is due once `Context::safe_time` has reached it.
     pub deadline: Millis,
     /// The session.
     pub item: ItemKey,

@@ -191,7 +191,8 @@ fn plain_word_suffixes(name: &str) -> Vec<String> {
     let begins_word = |(at, character): &(usize, &str)| {
         let before = name[..*at].chars().next_back();
         *character != " "
-            && (character.starts_with(is_in_script_without_spaces) || before.is_none_or(|c| c == ' ' || is_in_script_without_spaces(c)))
+            && (character.starts_with(is_in_script_without_spaces)
+                || before.is_none_or(|c| c == ' ' || is_in_script_without_spaces(c)))
     };
     let starts = name.grapheme_indices(true).filter(begins_word);
     starts

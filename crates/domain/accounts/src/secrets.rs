@@ -42,7 +42,11 @@ pub(crate) fn secrets(credentials: &[Credential]) -> impl Iterator<Item = (Crede
 
 /// Whether two credentials have the same secrets, ignoring their usage.
 pub(crate) fn has_same_secrets(one: &CredentialValue, other: &CredentialValue) -> bool {
-    let secrets = |value| secrets_with_replay_counters(value).into_iter().map(|(secret, _)| secret);
+    let secrets = |value| {
+        secrets_with_replay_counters(value)
+            .into_iter()
+            .map(|(secret, _)| secret)
+    };
     one.kind() == other.kind() && secrets(one).eq(secrets(other))
 }
 
@@ -65,7 +69,10 @@ fn to_retired_secrets(realm: &Realm, value: &CredentialValue) -> Vec<RetiredSecr
             .fill(&mut fingerprint);
         RetiredSecret { fingerprint, used }
     };
-    secrets_with_replay_counters(value).into_iter().map(remember).collect()
+    secrets_with_replay_counters(value)
+        .into_iter()
+        .map(remember)
+        .collect()
 }
 
 /// The fingerprint and the replay protection of each secret of these credentials.
@@ -96,9 +103,16 @@ pub(crate) fn max_counters(known: impl Iterator<Item = RetiredSecret>) -> BTreeM
 
 /// Sets each secret's replay counter to its value in `highest`, which must contain all their
 /// fingerprints.
-pub(crate) fn raise_replay_counters(realm: &Realm, credentials: &mut [Credential], highest: &BTreeMap<[u8; 16], u64>) {
+pub(crate) fn raise_replay_counters(
+    realm: &Realm,
+    credentials: &mut [Credential],
+    highest: &BTreeMap<[u8; 16], u64>,
+) {
     for credential in credentials {
-        for (at, secret) in to_retired_secrets(realm, &credential.value).into_iter().enumerate() {
+        for (at, secret) in to_retired_secrets(realm, &credential.value)
+            .into_iter()
+            .enumerate()
+        {
             let used = highest[&secret.fingerprint];
             match &mut credential.value {
                 _ if used == secret.used => {}

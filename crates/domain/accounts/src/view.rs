@@ -65,7 +65,7 @@ pub trait View {
 
     /// Whether the cluster has ever discarded its secrets after losing a root key. Once true, it
     /// stays true.
-    fn has_given_up_secrets(&self) -> Result<bool, Self::Error> {
+    fn has_discarded_secrets(&self) -> Result<bool, Self::Error> {
         Ok(false)
     }
 }

@@ -156,12 +156,12 @@ impl TestRealm {
         let typed = identifier_ref(kind, value);
         let recognized = normalize::recognize(&typed, &self.realm.config).ok()?;
         match look_up(&self.view, &self.view, &typed, &recognized, false, &self.realm).unwrap() {
-            LookedUp::Found(account, matched) => {
+            LookupResult::Found(account, matched) => {
                 assert!(account.identifiers.contains(&matched));
                 Some(account.id.to_string())
             }
-            LookedUp::Nothing => None,
-            LookedUp::Disagreement => panic!("claims and accounts agree"),
+            LookupResult::Nothing => None,
+            LookupResult::Disagreement => panic!("claims and accounts agree"),
         }
     }
 

@@ -151,7 +151,7 @@ impl Corrections {
     /// Corrects the expiry `end` of a row that was written with the stamp `row`, perhaps while the
     /// log clock was ahead. An expiry far earlier than the wrong clock's time was computed before
     /// the clock jumped, and is left unchanged. Any other is moved back by the clock's error.
-    pub fn end_of(&self, row: Stamp, end: Millis) -> Millis {
+    pub fn corrected_expiry(&self, row: Stamp, end: Millis) -> Millis {
         let error_ms = row.millis().0 - self.time_of(row).0;
         let near = row.millis().minus(error_ms / 2);
         match self.first_of(row) {
@@ -162,7 +162,7 @@ impl Corrections {
 
     /// Whether the log clock was ahead at this stamp, and the leader trusted it: an operator had
     /// confirmed the time, or the leader ran an earlier release.
-    pub fn was_trusted(&self, stamp: Stamp) -> bool {
+    pub fn was_ahead_and_trusted(&self, stamp: Stamp) -> bool {
         self.first_of(stamp).is_some_and(|(one, stamp)| stamp <= one.from)
     }
 
@@ -244,7 +244,8 @@ mod tests {
             assert_eq!(corrections.stamp_at(Millis(time)), stamp);
             assert_eq!(corrections.time_of(stamp), Millis(time));
         }
-        let ends = [900, 5_900].map(|end| corrections.end_of(Stamp::first_of(Millis(5_250)), Millis(end)));
+        let ends =
+            [900, 5_900].map(|end| corrections.corrected_expiry(Stamp::first_of(Millis(5_250)), Millis(end)));
         assert_eq!(
             ends,
             [Millis(900); 2],
@@ -261,8 +262,11 @@ mod tests {
         };
         let corrections = Corrections(vec![step(0, 0), step(1, 5_000)]);
         let row = Stamp::first_of(Millis(5_200));
-        assert!(corrections.was_trusted(row) && !corrections.was_trusted(Stamp::first_of(Millis(100))));
-        assert_eq!(corrections.end_of(row, Millis(5_260)), Millis(260));
+        assert!(
+            corrections.was_ahead_and_trusted(row)
+                && !corrections.was_ahead_and_trusted(Stamp::first_of(Millis(100)))
+        );
+        assert_eq!(corrections.corrected_expiry(row, Millis(5_260)), Millis(260));
     }
 
     #[test]

@@ -346,7 +346,10 @@ mod tests {
             }
         }
         for kept in ["Ann", "E621E1F8-C36C-495A-93FC-0C247A3E6E5F"] {
-            assert_eq!(AccountId::new(kept).unwrap().spelling_for_new_account().as_str(), kept);
+            assert_eq!(
+                AccountId::new(kept).unwrap().spelling_for_new_account().as_str(),
+                kept
+            );
         }
     }
 

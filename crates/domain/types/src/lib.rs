@@ -76,7 +76,8 @@ pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
 pub use plural::{counted, one_or_many, span_text, thousands};
 pub use position::{Delivered, OlderChange, StreamPosition};
 pub use privacy::{
-    CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention, every_key_of,
+    CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention,
+    wildcard_key_id,
 };
 pub use realm::{ClaimKey, Mirror, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};

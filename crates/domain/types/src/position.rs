@@ -32,7 +32,7 @@ impl StreamPosition {
     }
 
     /// Whether this is the position of a stream whose realm is purged.
-    pub fn is_ending(&self) -> bool {
+    pub fn is_of_purged_realm(&self) -> bool {
         self.sequence == Self::REALM_PURGED_SEQUENCE
     }
 }

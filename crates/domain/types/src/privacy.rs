@@ -70,7 +70,7 @@ pub type PurposeKeyId = [u8; 8];
 
 /// The wildcard id for all keys of a purpose. The ledger needs it for keys whose own ids were
 /// discarded with the secrets. It is a keyed hash, because the name of a purpose may be revealing.
-pub fn every_key_of(realm: &Realm, purpose: &str) -> PurposeKeyId {
+pub fn wildcard_key_id(realm: &Realm, purpose: &str) -> PurposeKeyId {
     let material = [&realm.slot_key[..], purpose.as_bytes()].concat();
     let hash = blake3::derive_key("holdfast 2026 every key of a purpose v1", &material);
     std::array::from_fn(|at| hash[at])
@@ -166,7 +166,7 @@ pub enum Erasure {
     Withdrawn {
         /// The accounts that have held the key.
         accounts: Vec<AccountId>,
-        /// The key, or [`every_key_of`] its purpose.
+        /// The key, or [`wildcard_key_id`] its purpose.
         key: PurposeKeyId,
     },
     /// The purge of the realm has begun.

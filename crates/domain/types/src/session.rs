@@ -141,16 +141,16 @@ impl SessionRules {
     pub const LISTED_MAX: u64 = 32;
 
     /// Records a raise of the absolute timeout, if these rules replace `old` at this stamp.
-    /// `sure_time` is a time that has certainly passed.
-    pub fn follow(&mut self, old: &SessionRules, stamp: Stamp, sure_time: Millis) {
+    /// `safe_time` is a time that has certainly passed.
+    pub fn follow(&mut self, old: &SessionRules, stamp: Stamp, safe_time: Millis) {
         let is_raised = |old_ms: &u64| self.lifetime_max_ms.is_none_or(|ms| ms > *old_ms);
         self.raise = match old.lifetime_max_ms.filter(is_raised) {
             Some(old_ms) => {
                 // Ignore the previous raise's cutoff if it lies in the future, which happens after
                 // the log clock was set back.
                 let earlier = old.raise.map(|raise| raise.ended_through);
-                let earlier = earlier.filter(|time| *time <= sure_time).unwrap_or_default();
-                let ended_through = sure_time.minus(old_ms).max(earlier);
+                let earlier = earlier.filter(|time| *time <= safe_time).unwrap_or_default();
+                let ended_through = safe_time.minus(old_ms).max(earlier);
                 Some(Raise { stamp, ended_through })
             }
             None => old.raise,

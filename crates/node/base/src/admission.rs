@@ -11,8 +11,8 @@
 //!
 //! A small request can have a large response. A read that never waits holds memory for at most one
 //! response per thread, until the transport accounts for it. A read that waits must first reserve
-//! memory for its partial response, as a [`Draft`]. The size of rows on disk is not known in
-//! advance, so the number of concurrent fetches is limited instead.
+//! memory for its partial response, as a [`ResponseReservation`]. The size of rows on disk is not
+//! known in advance, so the number of concurrent fetches is limited instead.
 
 use std::sync::Arc;
 
@@ -100,7 +100,7 @@ pub struct Admission {
 
 /// The memory reserved for a response that is still being built. It is released on drop.
 #[derive(Debug, Default)]
-pub struct Draft(Option<OwnedSemaphorePermit>);
+pub struct ResponseReservation(Option<OwnedSemaphorePermit>);
 
 /// The permit for one piece of work. It is released on drop.
 #[derive(Debug)]
@@ -123,7 +123,9 @@ impl Admission {
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
             imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_DIVISOR) as usize)),
-            drafts: Arc::new(Semaphore::new((kibibytes_max / PARTIAL_RESPONSE_DIVISOR) as usize)),
+            drafts: Arc::new(Semaphore::new(
+                (kibibytes_max / PARTIAL_RESPONSE_DIVISOR) as usize,
+            )),
             fetched_rows: Semaphore::new((kibibytes_max as usize / 256).max(FETCHED_ROWS_MIN)),
         }
     }
@@ -199,7 +201,7 @@ impl Admission {
     ///
     /// # Errors
     /// `Overloaded` if the memory is not free. Waiting for it could deadlock two partial responses.
-    pub fn grow(&self, draft: &mut Draft, bytes: usize) -> Result<(), Failure> {
+    pub fn grow(&self, draft: &mut ResponseReservation, bytes: usize) -> Result<(), Failure> {
         let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let wanted = bytes
             .div_ceil(1024)
@@ -326,15 +328,17 @@ mod tests {
             ..LimitsSection::default()
         };
         let admission = Admission::new(&limits);
-        let mut drafts: Vec<_> = (0..2).map(|_| Draft::default()).collect();
+        let mut drafts: Vec<_> = (0..2).map(|_| ResponseReservation::default()).collect();
         for bytes in [1 << 20, 4 << 20, 2 << 20] {
             for draft in &mut drafts {
                 admission.grow(draft, bytes).unwrap();
             }
         }
-        let mut next = Draft::default();
+        let mut next = ResponseReservation::default();
         admission.grow(&mut next, SMALL_PARTIAL_RESPONSE_BYTES).unwrap();
-        let refusal = admission.grow(&mut next, SMALL_PARTIAL_RESPONSE_BYTES + 1).unwrap_err();
+        let refusal = admission
+            .grow(&mut next, SMALL_PARTIAL_RESPONSE_BYTES + 1)
+            .unwrap_err();
         assert_eq!(refusal.reason(), Reason::Overloaded);
         assert!(admission.admit(Work::Write, 4 << 20).is_ok());
         drop(drafts);

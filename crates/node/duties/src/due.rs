@@ -65,7 +65,7 @@ async fn run_due_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> R
             // A change that is due only because of an unconfirmed clock jump is held back. Item
             // cleanup is exempt, because it also finishes purges and merges.
             let is_held =
-                |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.sure_time;
+                |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.safe_time;
             dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
                 .filter(|row| !row.as_ref().is_ok_and(is_held))
                 .take(DUE_MAX)
@@ -150,7 +150,11 @@ async fn run_step(
     let entries = build_entries(calls, task, rows, steps).await?;
     let cleanups = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
     let items = entries.iter().map(|entry| entry.items).sum();
-    let at_once = if budget::is_urgent() { URGENT_LOG_ENTRIES_MAX } else { 1 };
+    let at_once = if budget::is_urgent() {
+        URGENT_LOG_ENTRIES_MAX
+    } else {
+        1
+    };
     let executed = stream::iter(entries).map(|entry| execute_entry(calls, task, entry));
     let unfinished = executed.buffered(at_once).try_concat().await?;
     pace.end_step(cleanups, items);
@@ -168,7 +172,7 @@ async fn build_entries(
     let turn = task.turn().await;
     let read = rows.chunks(READ_BATCH_ROWS).map(<[DueRow]>::to_vec).map(|rows| {
         task.read(move |input| {
-            let now = input.state.stamp.era().at(input.sure_time);
+            let now = input.state.stamp.era().at(input.safe_time);
             let request = |row| due_requests(&input.shard, &input.view, row, now, steps);
             rows.iter().map(request).collect::<Result<Vec<_>, _>>()
         })

@@ -65,10 +65,10 @@ fn request_horizon(shard: &Shard) -> Result<Option<Millis>, Failure> {
     let windows = all_realms(shard)?
         .into_iter()
         .map(|realm| realm.value.config.request_window_ms);
-    let sure_time = shard.sure_time(&*shard.group.view())?;
+    let safe_time = shard.safe_time(&*shard.group.view())?;
     let horizon = windows
         .max()
-        .map(|window_ms| sure_time.minus(window_ms + window_ms / 10));
+        .map(|window_ms| safe_time.minus(window_ms + window_ms / 10));
     Ok(horizon.filter(|horizon| *horizon > Millis(0)))
 }
 

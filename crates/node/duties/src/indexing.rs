@@ -66,7 +66,7 @@ async fn index_accounts(
     }
     let (number, all, turn) = (realm.value.number, accounts.clone(), task.turn().await);
     let on_disk = task
-        .read(move |input| sweep::lists_on_disk(&*input.view, number, &all))
+        .read(move |input| sweep::uncached_index_list_keys(&*input.view, number, &all))
         .await?;
     // Prefetched, so that the steps find these rows in memory.
     for rows in on_disk.chunks(READS_PER_STEP) {

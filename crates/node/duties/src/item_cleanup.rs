@@ -53,13 +53,13 @@ pub async fn finish_move(
 fn next_move(writer: &Writer, number: RealmNumber, merged: &AccountId) -> Result<Option<Request>, Failure> {
     let shard = &writer.shard;
     let view: Arc<dyn View> = shard.group.view();
-    let sure_time = shard.sure_time(&*view)?;
+    let safe_time = shard.safe_time(&*view)?;
     let rows = RowView::new(view.clone(), realms::by_number(shard, &view, number)?);
     let step = || -> Result<Option<Request>, EngineError> {
         let Some(merged) = accounts::find_account(&rows, merged)?.map(|row| row.value.id) else {
             return Ok(None);
         };
-        let step = schema::item::next_move(&rows, &shard.keys.ring, &merged, sure_time)?;
+        let step = schema::item::next_move(&rows, &shard.keys.ring, &merged, safe_time)?;
         Ok(step.map(|(from, step)| request(number, &from, Operation::Tidy(step), "")))
     };
     step().map_err(|error| shard.stop_on_unreadable_row(&error))

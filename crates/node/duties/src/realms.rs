@@ -14,7 +14,7 @@ use super::runner::{ScanStep, Task};
 
 /// Purges the realms that are due. One that fails does not block the others.
 pub async fn purge_due(task: &Task) -> Result<(), Failure> {
-    let now = task.shard.sure_time(&*task.shard.group.view())?;
+    let now = task.shard.safe_time(&*task.shard.group.view())?;
     for realm in all_realms(&task.shard)? {
         if let Some(deletion) = realm.value.deletion.filter(|deletion| deletion.purge_time <= now) {
             task.record_error(purge_realm(task, &realm, deletion).await);

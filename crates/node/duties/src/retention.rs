@@ -33,7 +33,7 @@ pub async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
             if *is_done {
                 return Ok(None);
             }
-            let oldest = input.sure_time.minus(days * DAY_MS);
+            let oldest = input.safe_time.minus(days * DAY_MS);
             let writes = schema::audit::expired(&*input.view, kind, oldest, mib << 20, AUDIT_ROWS_MAX)?;
             *is_done = writes.len() < AUDIT_ROWS_MAX;
             Ok((!writes.is_empty()).then(|| {
@@ -60,14 +60,14 @@ pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
         .view_at()
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     if let Some(index) = task
-        .read(move |input| first_retained_index(&*view, applied, by_entries, input.sure_time))
+        .read(move |input| first_retained_index(&*view, applied, by_entries, input.safe_time))
         .await?
     {
         let trim = propose(shard, Body::TrimChanges { index });
         task.writer.between_entries(trim).await?;
     }
     task.scan((), |input, ()| {
-        let before = input.sure_time.minus(IMPORT_IDLE_MS);
+        let before = input.safe_time.minus(IMPORT_IDLE_MS);
         Ok(schema::import::forget(&*input.view, before, IMPORTS_MAX)?.map(ScanStep::write))
     })
     .await
@@ -81,7 +81,7 @@ fn first_retained_index(
     view: &dyn View,
     applied: u64,
     by_entries: u64,
-    sure_time: Millis,
+    safe_time: Millis,
 ) -> Result<Option<u64>, EngineError> {
     let log = ChangeLog::open(view, SHARD, applied)?;
     let (mut retention_ms, mut bytes_max) = (0, 0);
@@ -90,7 +90,7 @@ fn first_retained_index(
         retention_ms = config.change_retention_ms.max(retention_ms);
         bytes_max = config.change_log_bytes_max.max(bytes_max);
     }
-    let oldest = schema::clock::corrections(view)?.stamp_at(sure_time.minus(retention_ms));
+    let oldest = schema::clock::corrections(view)?.stamp_at(safe_time.minus(retention_ms));
     let by_time = log.first_at(oldest)?;
     let by_time = by_time.map_or(applied + 1, |place| place.index);
     let by_size = log.newest_within(bytes_max)?;

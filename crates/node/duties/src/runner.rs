@@ -121,7 +121,7 @@ pub struct StepInput {
     /// The state machine's metadata in that view.
     pub(crate) state: State,
     /// The log clock of that view minus its unconfirmed jumps.
-    pub(crate) sure_time: Millis,
+    pub(crate) safe_time: Millis,
 }
 
 /// The effects of one step of a scan. A step may have none, and only advance the position.
@@ -226,7 +226,7 @@ impl Task {
     ) -> Result<T, Failure> {
         let (shard, view) = (self.shard.clone(), self.shard.group.view());
         let (state, budget) = (shard.state_in(&*view)?, &self.shard.node.budget);
-        let sure_time = shard.sure_time(&*view)?;
+        let safe_time = shard.safe_time(&*view)?;
         let (_, read) = budget
             .run(
                 budget.priority(),
@@ -234,7 +234,7 @@ impl Task {
                     shard,
                     view,
                     state,
-                    sure_time,
+                    safe_time,
                 },
                 |input| read(input),
             )

@@ -18,7 +18,7 @@ use holdfast_node_config::{Config, ConfigProblem, Found};
 use holdfast_node_shard::Shard;
 use holdfast_node_transport::start_error::StartError;
 use holdfast_types::NodeId;
-use holdfast_wire::convert::members::Excused;
+use holdfast_wire::convert::members::BootstrapSkips;
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
@@ -49,7 +49,10 @@ enum BootstrapTrigger {
     /// The node's configuration triggers the bootstrap.
     Configured,
     /// An operator's command. The backup location must answer within `timeout`.
-    Commanded { excused: Excused, timeout: Duration },
+    Commanded {
+        excused: BootstrapSkips,
+        timeout: Duration,
+    },
 }
 
 /// Refuses to start an initial member that can never join. Bootstraps the cluster if that needs no
@@ -85,7 +88,7 @@ async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
     let has_failed = tokio::time::timeout(MEMBER_CALL_TIMEOUT, shard.node.fatal.wait())
         .await
         .is_ok();
-    match shard.group.called_by_member() {
+    match shard.group.caller_from_other_cluster() {
         Some(node) if has_failed || !has_data(shard) => Err(StartError::Config(vec![ConfigProblem {
             field: "cluster.join".to_owned(),
             message: format!(
@@ -149,7 +152,11 @@ pub async fn wait_until_joined(members: Arc<Members>) {
 }
 
 /// Executes InitCluster. Returns whether this call bootstrapped the cluster.
-pub async fn init_cluster(shard: &Shard, excused: Excused, deadline: Deadline) -> Result<bool, Failure> {
+pub async fn init_cluster(
+    shard: &Shard,
+    excused: BootstrapSkips,
+    deadline: Deadline,
+) -> Result<bool, Failure> {
     if has_data(shard) {
         return Ok(false);
     }
@@ -192,14 +199,14 @@ async fn bootstrap(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitE
 /// the cluster.
 async fn require_unknown_cluster(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitError> {
     let config = &shard.node.config;
-    if let Some(node) = shard.group.called_by_member() {
+    if let Some(node) = shard.group.caller_from_other_cluster() {
         return Err(InitError::Exists(format!("node {node}")));
     }
     if trigger == BootstrapTrigger::Configured && config.cluster.found == Found::OnCommand {
         return Err(InitError::NoCommand);
     }
     let (excused, timeout) = match trigger {
-        BootstrapTrigger::Configured => (Excused::default(), BACKUP_LOCATION_TIMEOUT),
+        BootstrapTrigger::Configured => (BootstrapSkips::default(), BACKUP_LOCATION_TIMEOUT),
         BootstrapTrigger::Commanded { excused, timeout } => (excused, timeout),
     };
     match require_empty_seeds(shard).await {

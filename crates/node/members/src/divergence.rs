@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use holdfast_consensus::{Disputes, NotRehearsed, StateDigest};
+use holdfast_consensus::{Disputes, DryRunError, StateDigest};
 use holdfast_markers::reached;
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_shard::Shard;
@@ -176,26 +176,34 @@ async fn collect_evidence(
     voters: &VoterSets,
 ) -> BTreeMap<NodeId, u64> {
     let disputes = members.shard.group.disputes();
-    let is_witness =
-        |node| voters.contains(node) && !disputes.contains_key(&node) && !found.is_confirmed_by_member(node, &disputes);
+    let is_witness = |node| {
+        voters.contains(node)
+            && !disputes.contains_key(&node)
+            && !found.is_confirmed_by_member(node, &disputes)
+    };
     let (mut reached, mut too_far_behind, mut needs_leader) = (BTreeMap::new(), BTreeSet::new(), false);
     for other in others.iter_mut().filter(|other| is_witness(other.node)) {
         let applied = members.shard.group.applied_index();
         if other.applied < applied {
-            match members.shard.group.rehearse_on(other.node, other.applied).await {
+            match members
+                .shard
+                .group
+                .request_dry_run(other.node, other.applied)
+                .await
+            {
                 Ok(digest) => other.digests.push(digest),
-                Err(NotRehearsed::NeedsLeader) => needs_leader = true,
-                Err(NotRehearsed::Purged) => drop(too_far_behind.insert(other.node)),
+                Err(DryRunError::NeedsLeader) => needs_leader = true,
+                Err(DryRunError::Purged) => drop(too_far_behind.insert(other.node)),
                 Err(error) => tracing::debug!(node = other.node, %error, "a voter has not rehearsed entries"),
             }
         } else if let Some(newest) = other.digests.iter().max_by_key(|digest| digest.index)
             && newest.index > applied
-            && members.shard.group.will_reach(*newest).await
+            && members.shard.group.own_log_yields_digest(*newest).await
         {
             reached.insert(other.node, newest.index);
         }
     }
-    members.shard.group.stand_despite_suspicion(needs_leader);
+    members.shard.group.allow_election_despite_mismatch(needs_leader);
     members.differing.0.lock().too_far_behind = too_far_behind;
     reached
 }
@@ -381,7 +389,10 @@ mod tests {
         ] {
             let found = compare_digests(own_digests(&[1, 2, 3], None), &others, &voters(count));
             assert_eq!((found.differing.len(), found.outvoted_at), (others.len(), None));
-            assert_eq!(found.is_confirmed_by_majority(1, &found.differing, &voters(count)), is_acquitted);
+            assert_eq!(
+                found.is_confirmed_by_majority(1, &found.differing, &voters(count)),
+                is_acquitted
+            );
         }
     }
 }

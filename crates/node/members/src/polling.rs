@@ -88,7 +88,7 @@ pub async fn run(members: Arc<Members>) {
             () = tokio::time::sleep(pause) => {}
             // Poll early if a state digest is in doubt, but pause briefly so that all members can
             // apply the same entries first.
-            () = members.shard.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(STARTUP_INTERVAL).await,
+            () = members.shard.group.wait_for_comparison_request(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(STARTUP_INTERVAL).await,
         }
         let status = members.shard.group.status();
         let began = (members.node.clock.now(), Instant::now());
@@ -122,7 +122,10 @@ pub async fn run(members: Arc<Members>) {
 
 /// Asks a member for its clock, its disk and the digests of its state. `None`: it did not answer in
 /// time.
-async fn poll_member(members: &Members, member: &MemberStatus) -> Option<(ClockAndDiskReport, ReplicaReport)> {
+async fn poll_member(
+    members: &Members,
+    member: &MemberStatus,
+) -> Option<(ClockAndDiskReport, ReplicaReport)> {
     let mut client = members.node.peers.client(&member.addresses.peer).ok()?;
     let (index, state) = members.shard.group.applied();
     let digest = state.digest;

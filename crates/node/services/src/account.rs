@@ -1,6 +1,6 @@
 //! AccountService.
 
-use holdfast_accounts::{self as accounts, LookedUp};
+use holdfast_accounts::{self as accounts, LookupResult};
 use holdfast_api::encoded::account_service_server::AccountService;
 use holdfast_api::encoded::{Encoded, Served};
 use holdfast_markers::planted;
@@ -93,7 +93,7 @@ impl Read for v1::LookupAccountRequest {
                 accounts::look_up(claims, rows, typed, &named, read.login_only, realm)
             });
             match looked_up.await? {
-                LookedUp::Found(account, matched) => {
+                LookupResult::Found(account, matched) => {
                     let account = messages::to_message(&realm.id, *account);
                     return Ok(v1::LookupAccountResponse {
                         account: Some(read.mask.apply(account)),
@@ -104,11 +104,11 @@ impl Read for v1::LookupAccountRequest {
                 // An identifier's index row (claim) names an account that does not have the
                 // identifier. That cannot happen while both are read from one view, but it can once
                 // they are in different shards. Then the lookup is retried as a linearizable read.
-                LookedUp::Disagreement if again => {
+                LookupResult::Disagreement if again => {
                     again = false;
                     read.freshness = Freshness::default();
                 }
-                LookedUp::Nothing | LookedUp::Disagreement => {
+                LookupResult::Nothing | LookupResult::Disagreement => {
                     return Err(Failure::new(
                         Reason::IdentifierNotFound,
                         "no account matches this identifier",

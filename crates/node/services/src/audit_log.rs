@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use holdfast_accounts::find_account;
 use holdfast_api::methods;
-use holdfast_node_base::admission::Draft;
+use holdfast_node_base::admission::ResponseReservation;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::audit::is_stored;
@@ -43,7 +43,7 @@ pub(super) async fn read_page(
         stores_records: is_stored(shard),
         ..v1::ListAuditRecordsResponse::default()
     };
-    let (mut read, mut bytes, mut draft) = (0, 0, Draft::default());
+    let (mut read, mut bytes, mut draft) = (0, 0, ResponseReservation::default());
     for row in MergedRows::new(&*fresh.view, filter, list.start) {
         let (place, groups) = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         if place.time < filter.since {

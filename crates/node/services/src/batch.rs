@@ -10,7 +10,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, LookedUp};
+use holdfast_accounts::{self as accounts, LookupResult};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
@@ -77,7 +77,7 @@ async fn lookup_results(
         };
         for found in fresh.read_each(&named, find).await? {
             let error = match found {
-                Ok(LookedUp::Found(account, matched)) => {
+                Ok(LookupResult::Found(account, matched)) => {
                     let found = v1::BatchLookupResult {
                         account: Some(read.mask.apply(messages::to_message(&realm.id, *account))),
                         matched_identifier: Some(messages::identifier_to_message(matched)),
@@ -91,8 +91,8 @@ async fn lookup_results(
                     }
                     response_full_error(with_this)
                 }
-                Ok(LookedUp::Disagreement) if again => return Ok(None),
-                Ok(LookedUp::Nothing | LookedUp::Disagreement) => {
+                Ok(LookupResult::Disagreement) if again => return Ok(None),
+                Ok(LookupResult::Nothing | LookupResult::Disagreement) => {
                     Problem::new(Reason::IdentifierNotFound, "no account matches this identifier")
                 }
                 Err(wrong) => wrong.into(),

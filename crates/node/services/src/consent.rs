@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_accounts::{View as _, find_account, find_person, kind};
+use holdfast_accounts::{View as _, find_account, find_final_survivor, kind};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::random::random;
@@ -47,7 +47,7 @@ impl OnLeader<Service> for v1::RecordConsentRequest {
 fn consents_of_person(rows: &RowView, id: &AccountId) -> Result<Consents, EngineError> {
     let mut found = rows.get::<kind::Consents>(id)?;
     if found.is_none()
-        && let Some(person) = find_person(rows, id)?.filter(|person| person.id != *id)
+        && let Some(person) = find_final_survivor(rows, id)?.filter(|person| person.id != *id)
     {
         found = rows.get::<kind::Consents>(&person.id)?;
     }

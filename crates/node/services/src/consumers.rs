@@ -17,7 +17,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, rules};
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::{self, Consumer};
 use holdfast_storage::schema::realm;
@@ -178,16 +178,18 @@ impl OnLeader<Service> for v1::DeleteConsumerRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         let (name, shard) = (messages::delete_consumer(&self)?, &calls.shard);
-        let changed = calls
-            .writer
-            .change("the consumer", ReadFreshness::Acknowledged(call.deadline), |view| {
+        let changed = calls.writer.change(
+            "the consumer",
+            ReadFreshness::Acknowledged(call.deadline),
+            |view| {
                 let number = KnownRealm::find(shard, view, (&name, None), (&call.caller, &[]))?.number();
                 let row = consumer::read(&**view, number, &self.consumer)
                     .map_err(|error| shard.stop_on_unreadable_row(&error))?;
                 Ok(row
                     .stamp
                     .map_or(Decision::keep(number), |_| Decision::write(row.removal(), number)))
-            });
+            },
+        );
         let changed = changed.await?;
         Ok(v1::DeleteConsumerResponse {
             existed: changed.is_written,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, ItemsDone, View as _, kind};
+use holdfast_accounts::{self as accounts, ItemStepResults, View as _, kind};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
@@ -226,7 +226,7 @@ async fn execute_login(
     login: mutations::WriteRequest,
     call: &Call,
     permit: Option<Arc<Permit>>,
-) -> Result<(v1::RecordLoginResponse, ItemsDone), Failure> {
+) -> Result<(v1::RecordLoginResponse, ItemStepResults), Failure> {
     let (done, rows, index) = execute_and_read(calls, login, call, permit).await?;
     let row = rows
         .get::<kind::Activity>(&done.account.id)

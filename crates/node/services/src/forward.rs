@@ -111,7 +111,7 @@ fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) ->
     if reported.is_some_and(|reported| divergence::is_new_divergence(&observer.members, sender, reported)) {
         // The state digests differ. This node may be the one that diverged, so it starts a
         // comparison too.
-        observer.shard.group.doubt();
+        observer.shard.group.request_state_comparison();
     }
     let digests = observer.shard.group.digests().into_iter();
     let usage = observer.shard.engine.usage().unwrap_or_default();

@@ -13,7 +13,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::{FETCH_BATCH, Likely};
+use holdfast_storage::reading::{FETCH_BATCH, RowExpectation};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{Account, AccountId, AccountState, Family, Millis, RealmId, Rejection};
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -38,7 +38,7 @@ impl PointRead for v1::GetAccountRequest {
 impl Query for GetAccount {
     type Response = v1::GetAccountResponse;
     type Rows = Option<Account>;
-    const UNCACHED_ROW_HINT: Likely = Likely::Present;
+    const UNCACHED_ROW_HINT: RowExpectation = RowExpectation::Present;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (self.realm.clone(), self.freshness)

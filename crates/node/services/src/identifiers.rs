@@ -39,8 +39,8 @@ impl Read for v1::CheckIdentifierRequest {
         let (realm, typed) = (fresh.realm(), &read.identifier);
         let named = accounts::normalize::recognize(typed, &realm.config)
             .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
-        let sure_time = calls.shard.sure_time(&*fresh.view)?;
-        let found = fresh.read(|rows| accounts::availability(rows, typed, &named, realm, sure_time));
+        let safe_time = calls.shard.safe_time(&*fresh.view)?;
+        let found = fresh.read(|rows| accounts::availability(rows, typed, &named, realm, safe_time));
         Ok(v1::CheckIdentifierResponse {
             consistency_token: fresh.token(),
             ..messages::checked(&realm.id, found.await?)

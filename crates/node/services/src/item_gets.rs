@@ -5,7 +5,7 @@ use holdfast_api::encoded::Encoded;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::Likely;
+use holdfast_storage::reading::RowExpectation;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{Account, Feature, Item, ItemObstacle, Millis, RealmId, Rejection};
 use holdfast_wire::convert::accounts::{state, to_message};
@@ -30,7 +30,7 @@ impl PointRead for v1::GetItemRequest {
 impl Query for GetItems {
     type Response = v1::GetItemResponse;
     type Rows = accounts::Found<Option<Item>>;
-    const UNCACHED_ROW_HINT: Likely = Likely::Present;
+    const UNCACHED_ROW_HINT: RowExpectation = RowExpectation::Present;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (realm_of(self), self.freshness)
@@ -88,7 +88,7 @@ impl Query for LookupItem {
     type Response = v1::LookupItemResponse;
     /// The item, and its account if the request has a mask.
     type Rows = (Keyed, Option<Box<Account>>);
-    const UNCACHED_ROW_HINT: Likely = Likely::Absent;
+    const UNCACHED_ROW_HINT: RowExpectation = RowExpectation::Absent;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (self.realm.clone(), self.freshness)

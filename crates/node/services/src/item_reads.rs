@@ -19,7 +19,7 @@ use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::reading::FETCH_BATCH;
 use holdfast_storage::schema::RowView;
-use holdfast_storage::schema::item::{self, KeyRange, Scanned, Scope};
+use holdfast_storage::schema::item::{self, KeyRange, ScannedItem, Scope};
 use holdfast_types::{
     AccountId, AuditKind, Collection, FieldViolation, HELD_ITEMS, Inventory, Item, Millis, RealmId, Rejection,
 };
@@ -319,7 +319,7 @@ impl ItemPage<'_> {
         };
         let (mut bytes, mut scanned, mut end) = (0, 0_usize, None);
         while let Some(row) = rows.next() {
-            let Scanned { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+            let ScannedItem { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
             scanned += 1;
             if let Some((key, item)) = item
                 && let Some((key, item)) = self.list_entry(key, item).await?
@@ -354,7 +354,7 @@ impl ItemPage<'_> {
         if !self.inventory(&key.account).await?.is_some_and(is_gone) {
             return Ok(None);
         }
-        let (place, copy) = accounts::held_copy(&key.place, item);
+        let (place, copy) = accounts::legal_hold_copy(&key.place, item);
         let is_wanted = range_of(self.list).has(&place.key);
         Ok(is_wanted.then_some((ItemKey { place, ..key }, copy)))
     }

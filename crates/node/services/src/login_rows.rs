@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_accounts::{self as accounts, LookedUp, Row, RowKey, Versioned, View, kind};
+use holdfast_accounts::{self as accounts, LookupResult, Row, RowKey, Versioned, View, kind};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
@@ -57,7 +57,7 @@ enum LoginMiss {
     /// The account does not exist, or has this state.
     Account(Option<AccountState>),
     Identifier,
-    /// An identifier's index row and its account disagree. See [`LookedUp::Disagreement`].
+    /// An identifier's index row and its account disagree. See [`LookupResult::Disagreement`].
     Disagreement,
     Passkey,
     /// The passkey index is still being built after an upgrade, so the passkey may exist.
@@ -99,9 +99,9 @@ impl LoginRows<'_> {
                 other => Err(LoginMiss::Account(other.map(|account| account.state()))),
             },
             LoginAccount::Typed(name) => match accounts::look_up_login(self, name, self.rows.realm())? {
-                LookedUp::Found(account, matched) => Ok((*account, Some(matched))),
-                LookedUp::Nothing => Err(LoginMiss::Identifier),
-                LookedUp::Disagreement => Err(LoginMiss::Disagreement),
+                LookupResult::Found(account, matched) => Ok((*account, Some(matched))),
+                LookupResult::Nothing => Err(LoginMiss::Identifier),
+                LookupResult::Disagreement => Err(LoginMiss::Disagreement),
             },
         })
     }

@@ -8,7 +8,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Feature, FieldViolation, Realm, Rejection};
@@ -62,7 +62,9 @@ fn decide_mirror(
             let why = "must be the realm's name, because the realm has accounts, which the new source can overwrite";
             return Err(Rejection::Invalid(vec![FieldViolation::new("confirm", why)]).into());
         }
-        mutation.guards.push(schema::inhabited::none_yet(realm.number));
+        mutation
+            .guards
+            .push(schema::inhabited::no_account_guard(realm.number));
     }
     Ok(match request.validate_only {
         true => Decision::keep(realm),

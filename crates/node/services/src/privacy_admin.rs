@@ -230,7 +230,7 @@ impl Read for v1::ListRetentionEffectsRequest {
         let found = retaining::find(
             &rows,
             rules,
-            calls.shard.sure_time(&*fresh.view)?,
+            calls.shard.safe_time(&*fresh.view)?,
             list.after.as_ref(),
             PAGE_SIZE_MAX,
         );

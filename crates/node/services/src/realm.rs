@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{Versioned, check_config, renames_claims};
+use holdfast_accounts::{Versioned, changes_claim_keys, check_config};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
@@ -11,7 +11,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::reads::{fresh_view, read_barrier};
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_node_write::{declarations, features};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -157,13 +157,13 @@ fn decide_update(
 ) -> Result<Decision<Realm>, Failure> {
     let found = realm_with_etag(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
-    let (stamp, sure_time) = (shard.state_in(&**view)?.stamp, shard.sure_time(&**view)?);
+    let (stamp, safe_time) = (shard.state_in(&**view)?.stamp, shard.safe_time(&**view)?);
     for (name, collection) in &mut config.collections {
         let before = found.value.config.collections.get(name);
         if let Some(before) = before {
             collection
                 .session_rules
-                .follow(&before.session_rules, stamp, sure_time);
+                .follow(&before.session_rules, stamp, safe_time);
         }
         // A client from before 0.4.0 sends all collections back without this field.
         collection.secret = collection.secret.or(before.and_then(|before| before.secret));
@@ -207,7 +207,7 @@ fn check_immutable_rules(
     realm: &Realm,
     config: &RealmConfig,
 ) -> Result<Option<FieldViolation>, Failure> {
-    if !renames_claims(&realm.config, config) {
+    if !changes_claim_keys(&realm.config, config) {
         return Ok(None);
     }
     let inhabited = schema::inhabited::read(view, realm.number);

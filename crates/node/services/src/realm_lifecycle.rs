@@ -12,7 +12,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_node_write::features;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;

@@ -11,7 +11,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_members::overviews;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_transport::Tls;
-use holdfast_node_write::change::{ReadFreshness, Changed, Decision};
+use holdfast_node_write::change::{Changed, Decision, ReadFreshness};
 use holdfast_node_write::feature_level;
 use holdfast_storage::schema;
 use holdfast_types::{

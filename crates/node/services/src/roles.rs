@@ -12,7 +12,7 @@ use holdfast_node_shard::node::Node;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::realms;
 use holdfast_node_transport as transport;
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_node_write::features;
 use holdfast_storage::schema;
 use holdfast_types::{

@@ -16,7 +16,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Feature, Realm, SessionReach};

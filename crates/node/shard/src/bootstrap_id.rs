@@ -83,7 +83,9 @@ impl Shard {
                 let originals = self
                     .read_applied(ledger::stages)
                     .map(|stages| stages.value.copy_of);
-                place.refuse_copy_of(&originals.unwrap_or_default()).await?;
+                place
+                    .require_unused_by_originals(&originals.unwrap_or_default())
+                    .await?;
                 Ok(false)
             }
         }

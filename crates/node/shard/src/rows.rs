@@ -2,18 +2,18 @@
 //!
 //! A call that finds its rows in memory is answered at once. Otherwise the rows are fetched on
 //! other threads, many at a time ([`holdfast_storage::reading`]). Before a call waits for anything,
-//! it reserves memory for its partial response, as a [`Draft`].
+//! it reserves memory for its partial response, as a [`ResponseReservation`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
-use holdfast_node_base::admission::Draft;
+use holdfast_node_base::admission::ResponseReservation;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::reading::{self, Likely, Reading};
+use holdfast_storage::reading::{self, Reading, RowExpectation};
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::account::Detail;
 use holdfast_types::{Account, Feature, Item, ItemPlace, Millis, Realm, RealmId, SessionStamp, Stamp};
@@ -45,7 +45,7 @@ pub struct FreshRows<'s> {
     detail: Detail,
     /// An upper bound on the row data that the call has retained, in bytes.
     kept: AtomicUsize,
-    draft: Mutex<Draft>,
+    draft: Mutex<ResponseReservation>,
 }
 
 /// Waits until this node's state is as fresh as required, and finds the realm in it.
@@ -147,7 +147,7 @@ impl FreshRows<'_> {
     /// Runs `read`, fetching rows from disk as needed. `read` may run several times, and early runs
     /// see uncached rows as absent, so it must have no side effects.
     pub async fn read<T>(&self, read: impl Fn(&RowView) -> Result<T, EngineError>) -> Result<T, Failure> {
-        let mut readings = [Reading::for_a_read(Likely::Present)];
+        let mut readings = [Reading::for_read_request(RowExpectation::Present)];
         self.run_readings(&mut readings, |_, rows| read(rows)).await?;
         self.result(&mut readings[0])
     }
@@ -161,7 +161,7 @@ impl FreshRows<'_> {
     ) -> Result<Vec<T>, Failure> {
         let mut readings: Vec<_> = items
             .iter()
-            .map(|_| Reading::for_a_read(Likely::Present))
+            .map(|_| Reading::for_read_request(RowExpectation::Present))
             .collect();
         self.run_readings(&mut readings, |at, rows| read(rows, &items[at]))
             .await?;

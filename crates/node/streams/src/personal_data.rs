@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::Stream;
-use holdfast_accounts::{View as _, find_person, kind};
+use holdfast_accounts::{View as _, find_final_survivor, kind};
 use holdfast_api::methods;
 use holdfast_keys::Keyring;
 use holdfast_node_base::admission::Permit;
@@ -25,12 +25,12 @@ use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::change::{ChangeLog, Found};
-use holdfast_storage::schema::item::{self, Scanned, Scope};
+use holdfast_storage::schema::item::{self, ScannedItem, Scope};
 use holdfast_types::{
     Account, AccountId, AccountState, Collection, Credential, ItemPlace, LoginActivity, Millis, OlderChange,
     Realm, Rejection,
 };
-use holdfast_wire::convert::privacy::{AboutAccount, decision_to_message};
+use holdfast_wire::convert::privacy::{AccountReadRequest, decision_to_message};
 use holdfast_wire::convert::{accounts, credentials, items, time};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
@@ -57,7 +57,7 @@ const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 /// Begins an export. With `with_session_values`, it has the values of sessions, but not their keys.
 pub async fn start(
     streams: &Arc<Streams>,
-    about: AboutAccount,
+    about: AccountReadRequest,
     with_session_values: bool,
     call: &Call,
     permit: Option<Permit>,
@@ -72,7 +72,9 @@ pub async fn start(
             break fresh;
         }
     };
-    let person = fresh.read(|rows| find_person(rows, &about.account)).await?;
+    let person = fresh
+        .read(|rows| find_final_survivor(rows, &about.account))
+        .await?;
     let person = person.ok_or_else(|| Problem::not_readable(None))?.id;
     let inventory = fresh.read(|rows| rows.get::<kind::Inventory>(&person)).await?;
     if inventory.is_some_and(|row| row.value.moving.is_some()) {
@@ -246,10 +248,9 @@ impl Export {
         let collections = inventory
             .into_iter()
             .flat_map(|row| row.value.collections.into_keys());
-        self.withheld.extend(
-            collections
-                .filter(|name| !ItemPlace::new(name, "").is_internal() && is_secret_collection(rows.realm(), name)),
-        );
+        self.withheld.extend(collections.filter(|name| {
+            !ItemPlace::new(name, "").is_internal() && is_secret_collection(rows.realm(), name)
+        }));
         Ok(())
     }
 
@@ -322,7 +323,9 @@ impl Export {
                 Found::Expired => return Ok(None),
             };
             let mut change = changes::to_message(&realm.id, change, account.as_ref());
-            change.items.retain(|item| !is_secret_collection(realm, &item.collection));
+            change
+                .items
+                .retain(|item| !is_secret_collection(realm, &item.collection));
             if change.fields != ["legal_holds"] {
                 change.fields.retain(|field| field != "legal_holds");
                 answer.changes.push(change);
@@ -356,7 +359,7 @@ impl Export {
             Scope::Account(id),
             after,
         )) {
-            let Scanned { position, item } = row?;
+            let ScannedItem { position, item } = row?;
             if let Some((key, item)) = item
                 && !key.place.is_internal()
                 && inventory.has(&key.place.collection, &item, self.expiry_clock)

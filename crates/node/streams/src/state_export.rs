@@ -101,7 +101,10 @@ fn view_name(name: Uuid) -> String {
 
 /// The export of a kept view and the view's name: either the rest of an earlier export, or a new
 /// one. `None`: the caller does not want a kept view, or the engine cannot keep one.
-async fn resumable_export(shard: &Shard, request: &ExportState) -> Result<Option<(StateExport, Uuid)>, Failure> {
+async fn resumable_export(
+    shard: &Shard,
+    request: &ExportState,
+) -> Result<Option<(StateExport, Uuid)>, Failure> {
     let views = shard.engine.kept_views();
     if let Some((name, last_row)) = &request.continued
         && let Ok(Some(view)) = views.open(&view_name(*name)).await

@@ -160,7 +160,10 @@ impl Certificates {
                 self.what, needs.peer_name
             )
         };
-        self.missing_hosts(&needs.hosts).into_iter().map(message).collect()
+        self.missing_hosts(&needs.hosts)
+            .into_iter()
+            .map(message)
+            .collect()
     }
 }
 

@@ -78,7 +78,11 @@ impl ExpiringCerts {
     pub(super) fn warnings(&self, now: Millis, is_revoked: impl Fn(&SerialNumber) -> bool) -> Vec<String> {
         let mut used = self.used.lock();
         used.retain(|serial, used| {
-            let kept_ms = if used.is_renewed { RENEWED_CERT_TTL_MS } else { UNUSED_CERT_TTL_MS };
+            let kept_ms = if used.is_renewed {
+                RENEWED_CERT_TTL_MS
+            } else {
+                UNUSED_CERT_TTL_MS
+            };
             now < used.last.plus(kept_ms) && !is_revoked(serial)
         });
         self.any.store(!used.is_empty(), Ordering::Relaxed);
@@ -150,7 +154,9 @@ mod tests {
         expiring.record_use("crm", &expiring_on_day(200), Millis(NOW + 1));
         assert_eq!(warnings(1).len(), 3, "another process may still use the old one");
         assert_eq!(warnings(RENEWED_CERT_TTL_MS).len(), 2);
-        let without_lake = expiring.warnings(Millis(NOW + RENEWED_CERT_TTL_MS), |serial| serial.as_str() == "0a");
+        let without_lake = expiring.warnings(Millis(NOW + RENEWED_CERT_TTL_MS), |serial| {
+            serial.as_str() == "0a"
+        });
         assert!(matches!(&without_lake[..], [desk] if desk.contains("desk")));
         assert_eq!(warnings(UNUSED_CERT_TTL_MS), [""; 0]);
     }

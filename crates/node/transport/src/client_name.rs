@@ -101,7 +101,10 @@ fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Res
     }
     let local = local.or(shared.into_iter().min());
     let common = common.filter(|name| local.is_none() || !is_local(name));
-    common.map(|name| format!("CN={name}")).or(local).ok_or(NO_NAME_ERROR)
+    common
+        .map(|name| format!("CN={name}"))
+        .or(local)
+        .ok_or(NO_NAME_ERROR)
 }
 
 fn parse_ip(bytes: &[u8]) -> Option<IpAddr> {

@@ -59,15 +59,15 @@ pub use buffers::{Backlog, Charge};
 pub use health::Health;
 #[cfg(not(madsim))]
 pub use real::{
-    Listener, caller_address, caller_certificate, connect, install_recorder, authenticates_callers, only_peers,
-    peer_server, public_server, serve_clients, serve_grpc, serve_http, with_max_connection_age,
-    with_health_and_reflection,
+    Listener, authenticates_callers, caller_address, caller_certificate, connect, install_recorder,
+    only_peers, peer_server, public_server, serve_clients, serve_grpc, serve_http,
+    with_health_and_reflection, with_max_connection_age,
 };
 #[cfg(madsim)]
 pub use simulated::{
-    Backlog, Charge, Health, Listener, SpanExporter, Tls, caller_address, caller_certificate, connect,
-    install_recorder, authenticates_callers, only_peers, peer_server, public_server, serve_clients, serve_grpc,
-    serve_http, with_max_connection_age, with_health_and_reflection,
+    Backlog, Charge, Health, Listener, SpanExporter, Tls, authenticates_callers, caller_address,
+    caller_certificate, connect, install_recorder, only_peers, peer_server, public_server, serve_clients,
+    serve_grpc, serve_http, with_health_and_reflection, with_max_connection_age,
 };
 #[cfg(not(madsim))]
 pub use span_exporter::SpanExporter;

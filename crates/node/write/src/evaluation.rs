@@ -5,7 +5,7 @@ use holdfast_storage::engine::EngineError;
 use std::collections::BTreeSet;
 
 use holdfast_accounts::{
-    self as accounts, EvaluateError, Evaluation, ItemsDone, Outcome, Plan, Request, Right, View as _,
+    self as accounts, EvaluateError, Evaluation, ItemStepResults, Outcome, Plan, Request, Right, View as _,
 };
 use holdfast_markers::planted;
 use holdfast_node_base::clock::EXPIRY_LATE_MS_MAX;
@@ -160,9 +160,9 @@ pub(crate) fn applied_answer(plan: Plan, request: &Request, index: u64) -> Resul
 fn outcome_parts(
     outcome: Outcome,
     request: &Request,
-) -> Result<(u64, Option<accounts::ImportAction>, ItemsDone), Problem> {
+) -> Result<(u64, Option<accounts::ImportAction>, ItemStepResults), Problem> {
     match outcome {
-        Outcome::Done { revision, action, .. } => Ok((revision, action, ItemsDone::default())),
+        Outcome::Done { revision, action, .. } => Ok((revision, action, ItemStepResults::default())),
         Outcome::Transacted { revision, items, .. } => Ok((revision, None, items)),
         Outcome::Refused { refusal, .. } => Err(Problem::refused(&refusal, &request.operation)),
     }
@@ -191,7 +191,7 @@ fn replayed_answer(
         return Ok(NoPlan::Inconsistent("a recorded change has no account".into()));
     };
     let taken = match request.operation.transaction() {
-        Some(all) => accounts::taken_by(rows, all, &id, &items)?,
+        Some(all) => accounts::read_taken_items(rows, all, &id, &items)?,
         None => Some(Vec::new()),
     };
     let Some(taken) = taken else {

@@ -18,7 +18,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{ProposedView, Written};
-use holdfast_storage::reading::{self, Likely, Reading};
+use holdfast_storage::reading::{self, Reading, RowExpectation};
 use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
 use holdfast_types::{
     AccountId, ClockUncertainty, Erasure, Family, ItemPlace, Millis, Payer, Realm, RealmNumber, Usage,
@@ -87,7 +87,7 @@ impl EvaluationInputs {
     fn is_valid_at(&self, later: &EvaluationInputs, request: &Request) -> bool {
         let is_same_realm =
             matches!((&self.realm, &later.realm), (Some(one), Some(other)) if Arc::ptr_eq(one, other));
-        let is_in_time = match request.operation.has_deadline() {
+        let is_in_time = match request.operation.depends_on_log_clock() {
             true => self.log_clock == later.log_clock,
             false => self.log_clock <= later.log_clock,
         };
@@ -116,9 +116,9 @@ impl EvaluationResult {
 pub(super) fn reading_for(request: &Request) -> Reading<EvaluationResult> {
     Reading::new(match &request.operation {
         // These operations read many rows of one column family, which are then fetched together.
-        Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => Likely::Absent,
-        other if other.transaction().is_some() || other.creates() => Likely::Absent,
-        _ => Likely::Present,
+        Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => RowExpectation::Absent,
+        other if other.transaction().is_some() || other.creates() => RowExpectation::Absent,
+        _ => RowExpectation::Present,
     })
 }
 
@@ -232,9 +232,9 @@ impl Evaluator {
         let rows = self
             .shard
             .rows(view, realm)
-            .for_a_plan(&self.state, self.doubt.unconfirmed_ms);
+            .for_write_evaluation(&self.state, self.doubt.unconfirmed_ms);
         match request.operation.transaction().is_some_and(|one| one.by_key) {
-            true => rows.without_account(&request.account),
+            true => rows.with_placeholder_id(&request.account),
             false => rows,
         }
     }

@@ -199,7 +199,7 @@ async fn wait_for_support(
             return Err(unfinished_error(&lacking));
         }
         // Triggers an early poll of the other members, which report their feature levels.
-        writer.shard.group.doubt();
+        writer.shard.group.request_state_comparison();
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use holdfast_accounts::{ImportAction, ItemKey, ItemsDone, Request};
+use holdfast_accounts::{ImportAction, ItemKey, ItemStepResults, Request};
 use holdfast_consensus::{Committed, ProposeError};
 use holdfast_machine::Mutation;
 use holdfast_markers::{planted, reached};
@@ -34,7 +34,7 @@ pub struct Done {
     /// How many of the imported item's credentials were ignored. 0 for a replayed request.
     pub credentials_ignored: u32,
     /// What a transaction did with items.
-    pub items: ItemsDone,
+    pub items: ItemStepResults,
     /// The items that the transaction read and deleted with `take`.
     pub taken: Vec<(ItemKey, Item)>,
     /// The realm that the request was executed in.

@@ -66,7 +66,11 @@ pub(super) async fn evaluate(
         let mut evaluator = Evaluator::new(&writer.shard, leader_term(&writer.shard)?, Vec::new(), None)?;
         loop {
             let mut state = (evaluator, requests, early);
-            let compute = move |(evaluator, requests, early): &mut (Evaluator, Vec<Request>, SpeculativeEvaluations)| {
+            let compute = move |(evaluator, requests, early): &mut (
+                Evaluator,
+                Vec<Request>,
+                SpeculativeEvaluations,
+            )| {
                 evaluator.compute(&requests[from..to], &mut early.readings[from..to]);
             };
             if is_bulk {

@@ -10,7 +10,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::stages::{self, Stage};
 use holdfast_node_shard::Shard;
 use holdfast_storage::command;
-use holdfast_storage::reading::{Likely, Reading};
+use holdfast_storage::reading::{Reading, RowExpectation};
 use holdfast_types::{Rejection, Stamp};
 use holdfast_wire::status::{Problem, Reason};
 use tokio::sync::oneshot;
@@ -61,7 +61,7 @@ pub(super) async fn propose(
         let (answer, outcome) = oneshot::channel();
         let rows = RawMutation {
             mutation,
-            guards: Reading::new(Likely::Absent),
+            guards: Reading::new(RowExpectation::Absent),
             term,
             answer,
         };

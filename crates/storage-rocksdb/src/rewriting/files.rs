@@ -18,7 +18,7 @@ use crate::database::SharedDatabase;
 use crate::diagnosis;
 use crate::errors::{io_error, rocks_error};
 use crate::file_system::sync_directory;
-use crate::set_aside::SetAside;
+use crate::set_aside::QuarantinedData;
 use crate::wal::Batches;
 
 /// The file names in a directory. Empty if the directory does not exist.
@@ -69,7 +69,11 @@ pub(super) struct CleanLogs {
 impl CleanLogs {
     /// Whether all logs are clean. Logs numbered `first` or higher were started during the erasure
     /// compaction.
-    pub(super) fn are_old_bytes_gone(&mut self, core: &SharedDatabase, first: u64) -> Result<bool, EngineError> {
+    pub(super) fn are_old_bytes_gone(
+        &mut self,
+        core: &SharedDatabase,
+        first: u64,
+    ) -> Result<bool, EngineError> {
         let store = core.layout.db();
         let logs = file_numbers(&file_names(&store)?, "", ".log");
         let mut are_all = true;
@@ -120,9 +124,12 @@ pub(super) fn kept_view_before(core: &SharedDatabase, manifest: u64) -> Result<O
 
 /// Deletes the leftover files from before the erasure compaction where that is allowed, and reports
 /// what remains.
-pub(super) fn delete_stale(core: &SharedDatabase, first_clean_manifest: u64) -> Result<Option<Obstacle>, EngineError> {
+pub(super) fn delete_stale(
+    core: &SharedDatabase,
+    first_clean_manifest: u64,
+) -> Result<Option<Obstacle>, EngineError> {
     let layout = &core.layout;
-    let set_aside = SetAside::of(layout.root());
+    let set_aside = QuarantinedData::of(layout.root());
     if !file_names(&layout.staged())?.is_empty() || !file_names(&layout.ingest())?.is_empty() {
         return Ok(Some(Obstacle::StagedTables));
     }

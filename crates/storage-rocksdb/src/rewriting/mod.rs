@@ -300,7 +300,12 @@ impl RewriteState {
     }
 
     /// Updates the progress: everything before the table `next` of this family counts as done.
-    fn set_progress(&mut self, core: &SharedDatabase, family: Family, next: Option<Table>) -> Result<(), EngineError> {
+    fn set_progress(
+        &mut self,
+        core: &SharedDatabase,
+        family: Family,
+        next: Option<Table>,
+    ) -> Result<(), EngineError> {
         let mut left = match next {
             Some(next) => tables::bytes_from(&tables::list_family(core, family)?, &next.first_key),
             None => 0,

@@ -112,7 +112,11 @@ pub(super) fn compact(core: &SharedDatabase, family: Family, first: &[u8], last:
 
 /// Runs `work` with blob garbage collection on, so that its compactions copy live blobs to new
 /// files. The option is not reloaded at startup, so a crash resets it.
-pub(super) fn with_blob_gc(core: &SharedDatabase, family: Family, work: impl FnOnce()) -> Result<(), EngineError> {
+pub(super) fn with_blob_gc(
+    core: &SharedDatabase,
+    family: Family,
+    work: impl FnOnce(),
+) -> Result<(), EngineError> {
     let collect = |is_on| {
         let options = [
             ("enable_blob_garbage_collection", is_on),

@@ -90,12 +90,14 @@ pub(super) fn correct_expiries(
         (RowKey::Item(key), Row::Item(item)) => correct_item(view, realm, key, row.stamp, item)?,
         (_, Row::Inventory(inventory)) => {
             let corrections = corrections(view)?;
-            inventory.soonest = inventory.soonest.map(|time| corrections.end_of(row.stamp, time));
+            inventory.soonest = inventory
+                .soonest
+                .map(|time| corrections.corrected_expiry(row.stamp, time));
         }
         (_, Row::VerificationCodes(codes)) => {
             let corrections = corrections(view)?;
             for code in codes {
-                code.expire_time = corrections.end_of(row.stamp, code.expire_time);
+                code.expire_time = corrections.corrected_expiry(row.stamp, code.expire_time);
             }
         }
         _ => {}
@@ -122,10 +124,10 @@ pub(super) fn correct_item(
         if error_ms > 0 {
             (item.expire_time, item.counted_from) = (Some(end.minus(error_ms)), Some(corrected));
         }
-    } else if corrections.was_trusted(stamp) && !key.place.is_internal() {
+    } else if corrections.was_ahead_and_trusted(stamp) && !key.place.is_internal() {
         // The item does not record whether its expiry was computed from the wrong clock. Assume so,
         // because a session must not outlive its `ttl`.
-        item.expire_time = Some(corrections.end_of(stamp, end));
+        item.expire_time = Some(corrections.corrected_expiry(stamp, end));
     }
     session::fill_session_data(realm, &corrections, (key, stamp), item);
     Ok(())

@@ -140,7 +140,9 @@ impl DiscardStep<'_> {
     fn rows(&self, number: RealmNumber) -> Result<Option<RowView>, EngineError> {
         let stays = |realm: &Versioned<Realm>| realm.value.deletion.is_none_or(|one| !one.purged);
         let realm = realm::read(&**self.view, number)?.filter(stays);
-        Ok(realm.map(|realm| RowView::new(self.view.clone(), Arc::new(realm)).for_a_plan(self.state, 0)))
+        Ok(realm.map(|realm| {
+            RowView::new(self.view.clone(), Arc::new(realm)).for_write_evaluation(self.state, 0)
+        }))
     }
 
     /// Runs the account rules to discard the secret row with this key.

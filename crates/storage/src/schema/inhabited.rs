@@ -39,7 +39,7 @@ pub fn write(realm: RealmNumber) -> Write {
 }
 
 /// A guard that holds while the realm has had no account.
-pub fn none_yet(realm: RealmNumber) -> Guard {
+pub fn no_account_guard(realm: RealmNumber) -> Guard {
     row::guard(KIND, key(realm), Expect::Absent)
 }
 

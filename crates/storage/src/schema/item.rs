@@ -13,7 +13,7 @@ use holdfast_types::{
 
 pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{
-    Census, KeyRange, Scanned, Scope, census_step, cleanup_step, find_session, inventory, next_move, scan,
+    Census, KeyRange, ScannedItem, Scope, census_step, cleanup_step, find_session, inventory, next_move, scan,
 };
 use super::{Damaged, account, bytes, credential, message, session, to_array};
 use crate::proto;
@@ -224,11 +224,14 @@ mod tests {
     #[test]
     fn golden_bytes_of_unique_keys() {
         use crate::schema::{claim, collection};
-        use holdfast_accounts::{key_claim, key_home};
+        use holdfast_accounts::{key_claim, placeholder_account_for_key};
         let (realm, place) = (arbitrary::realm(7), ItemPlace::new("a", "b/é"));
         let claim = claim::key(&realm, claim::newest(&realm), &key_claim(&place));
         assert_eq!(
-            (hex(&claim).as_str(), key_home(&realm, &place).as_str()),
+            (
+                hex(&claim).as_str(),
+                placeholder_account_for_key(&realm, &place).as_str()
+            ),
             (
                 "00008d9e000000070201d2dc4bd0078249eee439b2b7339d52f42a6a942d041ab81258557ef9821c1f1c",
                 "8d9e3ac6919670aa"

@@ -166,7 +166,7 @@ mod tests {
     fn view_in(engine: &MemoryStore, state: &State) -> RowView {
         let view: Arc<dyn engine::View> = Arc::from(engine.view());
         let realm = realm::read(&*view, RealmNumber(1)).unwrap().unwrap();
-        RowView::new(view, Arc::new(realm)).for_a_plan(state, 0)
+        RowView::new(view, Arc::new(realm)).for_write_evaluation(state, 0)
     }
 
     /// An engine with one realm.

@@ -10,7 +10,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_accounts::{Versioned, renames_claims};
+use holdfast_accounts::{Versioned, changes_claim_keys};
 use holdfast_machine::{Expect, Guard, Mutation};
 use holdfast_types::{
     ClaimKey, Deletion, Family, IdentifierKind, Mirror, Realm, RealmConfig, RealmId, RealmNumber, RowKind,
@@ -85,8 +85,8 @@ pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
     if before.value.config.search != after.config.search {
         mutation.writes.push(sweep::restart(after.number));
     }
-    if renames_claims(&before.value.config, &after.config) {
-        mutation.guards.push(inhabited::none_yet(after.number));
+    if changes_claim_keys(&before.value.config, &after.config) {
+        mutation.guards.push(inhabited::no_account_guard(after.number));
     }
     mutation
 }

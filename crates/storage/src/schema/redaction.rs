@@ -10,7 +10,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_accounts::{DueAction, Versioned, find_person};
+use holdfast_accounts::{DueAction, Versioned, find_final_survivor};
 use holdfast_machine::{Guard, Mutation, layout};
 use holdfast_markers::sizes::REDACTION_ROWS_MAX;
 use holdfast_types::{
@@ -106,7 +106,7 @@ pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Re
             .realms
             .get(&row.realm)
             .filter(|_| row.action.value == DueAction::TidyItems)
-            && let Some(person) = find_person(rows, &row.key.subject)?
+            && let Some(person) = find_final_survivor(rows, &row.key.subject)?
             && ledger::purge_of(&**view, row.realm, &person.id)?.is_some_and(|entry| entry.number <= number)
         {
             return Ok(true);
@@ -144,7 +144,7 @@ impl Redactor {
         let (Some(rows), Ok(account)) = (rows, AccountId::new(account)) else {
             return Ok(true);
         };
-        let Some(person) = find_person(rows, &account)? else {
+        let Some(person) = find_final_survivor(rows, &account)? else {
             return Ok(if_absent);
         };
         Ok(match (person.state(), self.through) {
@@ -195,7 +195,9 @@ impl Redactor {
             let mut entries = Vec::new();
             for mut entry in std::mem::take(&mut group.entries) {
                 let has_text = !group.reason.is_empty() || (!is_read && !entry.subject.is_empty());
-                if has_text && self.is_named_account_erased(if is_read { &entry.subject } else { &entry.account })? {
+                if has_text
+                    && self.is_named_account_erased(if is_read { &entry.subject } else { &entry.account })?
+                {
                     entry.subject.retain(|_| is_read);
                     entries.push(entry);
                 } else {

@@ -7,7 +7,7 @@
 //! not limited.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_accounts::{ImportAction, ItemsDone, Outcome, PartDone, RequestKey, RequestRecord};
+use holdfast_accounts::{ImportAction, ItemStepResults, Outcome, PartResult, RequestKey, RequestRecord};
 use holdfast_types::{
     AccountId, AccountState, Caller, Family, ItemObstacle, Millis, Realm, Refusal, RowKind,
 };
@@ -106,7 +106,7 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
             Kind::Transacted(done) => Outcome::Transacted {
                 account: account_id(done.account)?,
                 revision: done.revision,
-                items: ItemsDone {
+                items: ItemStepResults {
                     revision: done.item_revision,
                     expire_time: done.expire_time_ms.map(Millis),
                     number: done.number,
@@ -115,7 +115,7 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
                     parts: done
                         .parts
                         .iter()
-                        .map(|part| PartDone {
+                        .map(|part| PartResult {
                             revision: part.revision,
                             item_revision: part.item_revision,
                         })
@@ -452,13 +452,13 @@ mod tests {
     #[test]
     fn golden_bytes_of_transactions_with_parts() {
         let account = AccountId::new("a").unwrap();
-        let items = ItemsDone {
+        let items = ItemStepResults {
             counters: vec![-1, 2],
-            parts: vec![PartDone {
+            parts: vec![PartResult {
                 revision: 3,
                 item_revision: 4,
             }],
-            ..ItemsDone::default()
+            ..ItemStepResults::default()
         };
         let refused = |obstacle| Outcome::Refused {
             account: account.clone(),

@@ -76,7 +76,7 @@ impl RowView {
     ///
     /// The view caches the storage keys of the rows that are read. A plan guards and writes most of
     /// them, and computing a key needs hashing.
-    pub fn for_a_plan(self, state: &State, unconfirmed_ms: u64) -> Self {
+    pub fn for_write_evaluation(self, state: &State, unconfirmed_ms: u64) -> Self {
         RowView {
             keys: Some(Mutex::new(Vec::with_capacity(ROWS_CAPACITY))),
             creations: Some(CreationRecords::at(state, self.realm(), unconfirmed_ms)),
@@ -88,7 +88,7 @@ impl RowView {
 
     /// Tells a view that evaluates a write that this ID is only a placeholder that locates the
     /// request record, so that the view does not look for such an account.
-    pub fn without_account(self, id: &AccountId) -> Self {
+    pub fn with_placeholder_id(self, id: &AccountId) -> Self {
         self.creations
             .iter()
             .for_each(|creations| creations.cache_account(id, &None));
@@ -287,7 +287,7 @@ impl accounts::View for RowView {
         self.feature_level
     }
 
-    fn has_given_up_secrets(&self) -> Result<bool, EngineError> {
+    fn has_discarded_secrets(&self) -> Result<bool, EngineError> {
         Ok(super::keys::read(&*self.view)?.value.has_given_up)
     }
 }

@@ -20,7 +20,7 @@ use holdfast_machine::{Expect, Mutation, Write};
 use holdfast_types::{AccountId, Family, Realm, RealmNumber, RowKind};
 
 use super::{Damaged, SHARD, account, bytes, indexed, message, realm, row};
-use crate::engine::{NonBlockingRead, EngineError, View};
+use crate::engine::{EngineError, NonBlockingRead, View};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Sweep;
@@ -129,7 +129,7 @@ fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result
 
 /// The keys of these accounts' index lists that are not in memory, for prefetching. The lists are
 /// sorted differently from the accounts, so a step would otherwise wait for the disk once for each.
-pub fn lists_on_disk(
+pub fn uncached_index_list_keys(
     view: &dyn View,
     realm: RealmNumber,
     accounts: &[AccountId],

@@ -271,7 +271,11 @@ impl VisitStep<'_> {
 
     /// Adds the pending deletion and the holds of an account to the erasure ledger, if this scan is
     /// the one that backfills them.
-    fn backfill_deletion_and_holds(&mut self, key: &Bytes, header: Versioned<proto::Account>) -> Result<(), EngineError> {
+    fn backfill_deletion_and_holds(
+        &mut self,
+        key: &Bytes,
+        header: Versioned<proto::Account>,
+    ) -> Result<(), EngineError> {
         let (deletion, holds) = (header.value.deletion, header.value.legal_holds);
         if !self.visit.adds_requests || (deletion.is_none() && holds.is_empty()) {
             return Ok(());

@@ -15,7 +15,7 @@ use std::{fs, io};
 const NOBODY_UID: u32 = 65_534;
 
 /// The `bin` directory of the newest PostgreSQL that Debian has installed. It is not on the `PATH`.
-pub fn newest_of_debian() -> Option<PathBuf> {
+pub fn newest_debian_bin_dir() -> Option<PathBuf> {
     let entries = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
     let versions = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     let programs = |version: u32| PathBuf::from(format!("/usr/lib/postgresql/{version}/bin"));

@@ -34,8 +34,8 @@ pub use self::end_state::{Change, ChangeKind, ClaimView, EndState, Rules};
 pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
-    CREDIT_MIN, Collection, ITEM_ACCOUNT_PREFIX, ItemAnswer, ItemCall, ItemEvent, ItemView, NO_ACCOUNT,
-    ItemAddress, Precondition, AccountIndex, ConditionalWrites,
+    AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
+    ItemCall, ItemEvent, ItemView, NO_ACCOUNT, Precondition,
 };
 pub use self::lifecycle::{LifecycleChange, SUPPORT_CODE};
 pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEnds};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_storage::engine::{Batch, Engine, View};
-use holdfast_storage::reading::{Likely, Reading, complete};
+use holdfast_storage::reading::{Reading, RowExpectation, complete};
 use holdfast_types::Family;
 use tokio::time::Instant;
 
@@ -41,7 +41,7 @@ async fn many_lookups_take_as_long_as_one() {
         (Family::Account, "b", "Bob"),
     ]);
     let claims = ["b@x", "c@x", "a@x"];
-    let mut readings = claims.map(|_| Reading::new(Likely::Present));
+    let mut readings = claims.map(|_| Reading::new(RowExpectation::Present));
     let began = Instant::now();
     let look_up = |at: usize, rows: Arc<dyn View>| owner_of(&*rows, claims[at]);
     complete(&engine.view().into(), &mut readings, look_up)
@@ -59,7 +59,7 @@ async fn other_spellings_of_a_likely_row_are_not_fetched() {
         let get = |key: &[u8]| rows.get(Family::Account, key).unwrap();
         get(b"a").or_else(|| get(b"A"))
     };
-    for (likely, bytes) in [(Likely::Present, 1), (Likely::Absent, 3)] {
+    for (likely, bytes) in [(RowExpectation::Present, 1), (RowExpectation::Absent, 3)] {
         let mut readings = [Reading::new(likely)];
         complete(&engine.view().into(), &mut readings, either)
             .await
@@ -77,7 +77,7 @@ async fn a_result_is_carried_over_only_to_the_same_rows() {
         runs.fetch_add(1, Ordering::Relaxed);
         owner_of(&*rows, "a@x")
     };
-    let mut readings = [Reading::new(Likely::Present)];
+    let mut readings = [Reading::new(RowExpectation::Present)];
     let first = engine.view().into();
     complete(&first, &mut readings, |_, rows| look_up(rows))
         .await

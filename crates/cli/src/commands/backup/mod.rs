@@ -28,7 +28,7 @@ use holdfast_backup::{
 use holdfast_consensus::{NewCluster, ReplayError, RestoreError};
 use holdfast_formats::text;
 use holdfast_node::Config;
-use holdfast_storage::engine::{Engine, EngineError, says_disk_full};
+use holdfast_storage::engine::{Engine, EngineError, is_disk_full_message};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -221,7 +221,7 @@ fn unreadable(error: EngineError) -> Failure {
 
 /// Adds a hint if the failure is a full disk.
 pub(super) fn with_disk_full_hint(failure: Failure) -> Failure {
-    if says_disk_full(&failure.message) {
+    if is_disk_full_message(&failure.message) {
         failure.hint("free some disk space, or choose another disk, and run the command again")
     } else {
         failure

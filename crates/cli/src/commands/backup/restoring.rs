@@ -352,7 +352,7 @@ impl RestoreHost for TerminalHost {
         self.left_out.write_finding(finding)
     }
 
-    fn found_all(&mut self, changes: &Changes) -> Result<(), BackupError> {
+    fn finish_findings(&mut self, changes: &Changes) -> Result<(), BackupError> {
         self.progress = None;
         self.left_out.finish(changes)
     }

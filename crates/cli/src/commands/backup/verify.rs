@@ -146,7 +146,7 @@ async fn check_ledgers(
     view: &Arc<dyn View>,
 ) -> Result<LaterErasures, Failure> {
     let later = Box::pin(kin.later_erasures(&**view)).await.map_err(failed)?;
-    match later.doubt(verify.accept_missing_erasures) {
+    match later.distrust_reason(verify.accept_missing_erasures) {
         // The backup is valid whether or not another cluster's erasures apply to it, but
         // `--list-erased` needs that decision.
         Some(problem @ LedgerProblem::Undecided(_)) if verify.list_erased.is_none() => {

@@ -70,6 +70,7 @@ pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
         "revision": response.revision,
         "consistency_token": token_text(&response.consistency_token),
     });
-    output::result(global.output, &document, || show::credential_text(&credential))
-        .map_err(|failure| failure.after_success(format_args!("credential {} was added", credential.credential_id)))
+    output::result(global.output, &document, || show::credential_text(&credential)).map_err(|failure| {
+        failure.after_success(format_args!("credential {} was added", credential.credential_id))
+    })
 }

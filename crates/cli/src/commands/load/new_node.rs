@@ -7,7 +7,7 @@ use clap::Args;
 use holdfast_consensus::RestoreError;
 use holdfast_import::Summary;
 use holdfast_load::{Error, Limits, LoadParams};
-use holdfast_storage::engine::says_disk_full;
+use holdfast_storage::engine::is_disk_full_message;
 use holdfast_types::Realm;
 use serde_json::json;
 
@@ -112,7 +112,7 @@ fn to_failure(error: Error, directory: &Path) -> Failure {
         format!("empty {} to begin anew", directory.display()),
     );
     with_disk_full_hint(match error {
-        _ if says_disk_full(&why) => Failure::new(Exit::Conflict, why),
+        _ if is_disk_full_message(&why) => Failure::new(Exit::Conflict, why),
         Error::Input(error) => error.into(),
         Error::Source(error) => error.into(),
         Error::Directory(RestoreError::InUse { .. }) => Failure::new(Exit::Conflict, why).hint(

@@ -92,7 +92,7 @@ impl WriteArgs {
                 }
                 changed += u64::from(fields > fields_before);
                 ended += u64::from(edit.ends_sessions);
-                open.extend(edit.keeps_a_way_in().then(|| edit.account.clone()));
+                open.extend(edit.may_leave_attacker_login().then(|| edit.account.clone()));
                 if edit.ends_sessions && !self.quiet {
                     bar.suspend(|| self.print_sessions_end(global, &edit.account))?;
                 }

@@ -62,14 +62,16 @@ impl Generations {
                 .into_iter()
                 .filter_map(|backup| backup.manifest);
             let mut own = backups.filter(|one| one.cluster_id == cluster_id);
-            if own.any(|one| one.is_until(wanted.moment.unwrap_or(PointInTime::Newest))) {
+            if own.any(|one| one.is_at_or_before(wanted.moment.unwrap_or(PointInTime::Newest))) {
                 return self.choose_in_location(place, &wanted).await;
             }
         }
         // No backup seems old enough. Try the cluster's own location anyway, because a backup from
         // before a clock correction shows a wrong time.
         let home = self.fence_location(&cluster_id).await?;
-        let chosen = self.choose_in_location(home.as_ref().unwrap_or(place), &wanted).await;
+        let chosen = self
+            .choose_in_location(home.as_ref().unwrap_or(place), &wanted)
+            .await;
         match (chosen, self.descent(&cluster_id).filter(|one| !one.is_copy)) {
             (Err(BackupError::Invalid(why)), Some(descent)) => {
                 Err(no_usable_backup(descent, gaps.first().unwrap_or(&why)))
@@ -176,7 +178,11 @@ impl Generations {
         Ok(if rest.is_empty() { roots } else { rest })
     }
 
-    async fn choose_in_location(&self, place: &Place, wanted: &BackupQuery) -> Result<ChosenBackup, BackupError> {
+    async fn choose_in_location(
+        &self,
+        place: &Place,
+        wanted: &BackupQuery,
+    ) -> Result<ChosenBackup, BackupError> {
         let pick = async |moment: Option<PointInTime>, cluster_id: Option<&str>| match &wanted.name {
             Some(name) => Ok::<_, BackupError>((place.manifest(name).await?, moment)),
             None => {
@@ -193,13 +199,13 @@ impl Generations {
             };
             moment = Some(
                 LogArchive::new(place, &any.cluster_id)
-                    .moment_at(time, &self.keys)
+                    .resolve_point_in_time(time, &self.keys)
                     .await?,
             );
             cluster_id = Some(any.cluster_id);
         }
         let (manifest, until) = pick(moment, cluster_id.as_deref()).await?;
-        if until.is_some_and(|until| !manifest.is_until(until)) {
+        if until.is_some_and(|until| !manifest.is_at_or_before(until)) {
             return Err(RefusalKind::Input.because(
                 format!(
                     "the backup {} is newer than that point in time, so the restore cannot begin with it",

@@ -10,7 +10,9 @@ use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
 use super::liveness::POLL_PAUSE;
-use super::{DIRECTORY_PREFIX, Generations, Liveness, FenceMarker, Provenance, GenerationFiles, file, revision};
+use super::{
+    DIRECTORY_PREFIX, FenceMarker, GenerationFiles, Generations, Liveness, Provenance, file, revision,
+};
 use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, shell_quote, time_text};
 
 const FENCE_HINT: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
@@ -205,7 +207,8 @@ impl Fence {
             let directory = old.directory();
             let stored =
                 file::write_once(&old.place, (&directory, &old.file("ready")), descent, &self.keys).await?;
-            let lift = file::read::<FenceMarker>(&old.place, &directory, &old.file("lift"), &self.keys).await?;
+            let lift =
+                file::read::<FenceMarker>(&old.place, &directory, &old.file("lift"), &self.keys).await?;
             if lift.exists() || stored.proven().is_none_or(|one| one.cluster_id != self.new_id) {
                 return Err(RefusalKind::State.because(
                     format!(
@@ -239,7 +242,10 @@ impl Fence {
 
     /// Waits until each old cluster has stopped, or has archived all its writes from before it saw
     /// the fence.
-    pub async fn await_last_writes(&self, mut note: impl FnMut(String)) -> Result<FenceConfirmations, BackupError> {
+    pub async fn await_last_writes(
+        &self,
+        mut note: impl FnMut(String),
+    ) -> Result<FenceConfirmations, BackupError> {
         let mut last_writes = FenceConfirmations::default();
         for old in &self.olds {
             let Some(life) = old.liveness().await? else {

@@ -90,7 +90,9 @@ pub(super) async fn record(
     let names = place.files(directory).await?;
     let stored = RevisedRecord::read(place, (directory, name), &names, keys).await?;
     let revision = Revision::extract(descent);
-    if stored.distrust_reason.is_none() && stored.descent.value().map(Revision::extract).as_ref() == Some(&revision) {
+    if stored.distrust_reason.is_none()
+        && stored.descent.value().map(Revision::extract).as_ref() == Some(&revision)
+    {
         return Ok(());
     }
     let name = format!("{name}.{}", stored.number + 1);

@@ -400,7 +400,9 @@ impl CopyRun<'_> {
         };
         match self.verify_file(&second).await? {
             FileIntegrity::Intact | FileIntegrity::Unreadable => Ok(()),
-            FileIntegrity::Unencrypted | FileIntegrity::Damaged => self.write(&second).await.map_err(|_| refusal),
+            FileIntegrity::Unencrypted | FileIntegrity::Damaged => {
+                self.write(&second).await.map_err(|_| refusal)
+            }
         }
     }
 

@@ -65,7 +65,7 @@ impl LedgerHistory {
 
     /// Like [`LedgerHistory::knows`], but an entry that `of` inherited also counts if this cluster
     /// has the original entry.
-    pub fn knows_original(&self, of: &LedgerHistory, number: u64) -> bool {
+    pub fn has_entry_or_its_original(&self, of: &LedgerHistory, number: u64) -> bool {
         let has_source = |(cluster, last): (&String, &u64)| {
             self.seen.get(cluster).max(self.line.get(cluster)) >= Some(last)
         };

@@ -249,7 +249,7 @@ impl LaterErasures {
     }
 
     /// The first problem that stops the restore. `accepts_gaps` is the operator's decision.
-    pub fn doubt(&self, accepts_gaps: bool) -> Option<LedgerProblem> {
+    pub fn distrust_reason(&self, accepts_gaps: bool) -> Option<LedgerProblem> {
         if let Some(cluster) = self.unrelated.first() {
             Some(LedgerProblem::Unrelated(cluster.clone()))
         } else if self.has_unencrypted {

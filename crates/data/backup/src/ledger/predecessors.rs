@@ -10,9 +10,9 @@ use crate::{BackupError, Keys, Place};
 
 /// How far the leader has read the ledgers of the related clusters that its restores re-applied.
 #[derive(Debug, Default)]
-pub struct Predecessors(BTreeMap<String, LedgerCursor>);
+pub struct RelatedLedgerCursors(BTreeMap<String, LedgerCursor>);
 
-impl Predecessors {
+impl RelatedLedgerCursors {
     /// The id of a cluster whose ledger has entries that the restore did not know.
     ///
     /// # Errors

@@ -491,7 +491,8 @@ mod tests {
     fn a_state_that_would_be_lost_is_refused() {
         let state = |line: &str| {
             let json: AccountJson = serde_json::from_str(line).unwrap();
-            json.into_account(ServerFields::State).map(|account| account.state())
+            json.into_account(ServerFields::State)
+                .map(|account| account.state())
         };
         assert_eq!(state(r#"{"state":"DELETED"}"#), Ok(v1::AccountState::Deleted));
         assert_eq!(

@@ -277,7 +277,9 @@ impl MappingStats {
 
     /// The columns that the drafted mapping file marks as undecided.
     pub fn undecided(&self) -> Vec<&str> {
-        let entries = self.visible_entries().filter(|(_, ambiguity)| ambiguity.is_some());
+        let entries = self
+            .visible_entries()
+            .filter(|(_, ambiguity)| ambiguity.is_some());
         entries.map(|(entry, _)| entry.name.as_str()).collect()
     }
 

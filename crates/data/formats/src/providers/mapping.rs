@@ -110,7 +110,7 @@ impl Mapping {
     }
 
     /// Whether an assigned column can hold the end of the restriction with this code.
-    pub fn has_end_of(&self, code: &str) -> bool {
+    pub fn can_store_restriction_end(&self, code: &str) -> bool {
         self.given.iter().any(|(meaning, _)| match meaning {
             Meaning::LoginBlock(LoginBlock::Until(own)) => own == code,
             meaning => matches!(meaning, Meaning::Field(Column::RestrictionEnds)),

@@ -316,7 +316,11 @@ mod tests {
         let mut besides: Vec<String> = left_out.map(|one| one.field.clone()).collect();
         besides.extend(rest.credentials.iter().map(Credential::kind));
         besides.extend(rest.lost.iter().map(|lost| format!("lost {}", lost.field)));
-        besides.extend(rest.ambiguous_fields.iter().map(|ambiguity| format!("doubt {}", ambiguity.field)));
+        besides.extend(
+            rest.ambiguous_fields
+                .iter()
+                .map(|ambiguity| format!("doubt {}", ambiguity.field)),
+        );
         besides.dedup();
         (serde_json::to_value(&account).unwrap(), besides)
     }

@@ -113,7 +113,9 @@ impl View {
         {
             return Err(format!("{}: is not a valid identifier", invalid.kind));
         }
-        let item = rest.item(account, ServerFields::All, true).map_err(redact_value)?;
+        let item = rest
+            .item(account, ServerFields::All, true)
+            .map_err(redact_value)?;
         let (mut remarks, lost_credentials) = (Vec::new(), rest.lost.len());
         for remark in rest.remarks.iter().filter(|remark| remark.why != IGNORED_REASON) {
             let list = if remark.is_loss {

@@ -165,7 +165,10 @@ pub(super) mod tests {
             account_id: "zoe".to_owned(),
             state: v1::AccountState::Suspended.into(),
             revision: 3,
-            ..json::read(&line).unwrap().into_account(ServerFields::All).unwrap()
+            ..json::read(&line)
+                .unwrap()
+                .into_account(ServerFields::All)
+                .unwrap()
         }
     }
 

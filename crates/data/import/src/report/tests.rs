@@ -86,7 +86,10 @@ fn rejections_are_listed_in_the_order_of_the_file() {
     report.add_record(pending(4, None));
     report.add_result(result(2, 6)).unwrap();
     report.add_result(result(4, 0)).unwrap();
-    assert!(report.add_result(result(4, 0)).is_err(), "no line has two results");
+    assert!(
+        report.add_result(result(4, 0)).is_err(),
+        "no line has two results"
+    );
     assert_eq!(finish_report(&mut report, false), 3);
     let text = std::fs::read_to_string(&path).unwrap();
     let entries: Vec<Value> = text

@@ -78,7 +78,10 @@ pub(crate) const TIMELINE_FINGERPRINT: &str = "the timeline (after a failover)";
 
 /// Fingerprints of everything that a verification depends on, by their names in messages. An `xmin`
 /// also reveals a change that was reverted, and a file node reveals a rewritten table.
-pub(crate) async fn fingerprints(db: &Client, settings: &Settings) -> RetryableResult<BTreeMap<String, String>> {
+pub(crate) async fn fingerprints(
+    db: &Client,
+    settings: &Settings,
+) -> RetryableResult<BTreeMap<String, String>> {
     // The names of columns matter only to functions and to a view that takes a whole row.
     let query = format!("{DEPENDENCIES_SQL}, types (id) AS (
             SELECT id FROM reached WHERE class = 'pg_type'::regclass UNION SELECT reltype FROM relations
@@ -111,7 +114,10 @@ pub(crate) async fn fingerprints(db: &Client, settings: &Settings) -> RetryableR
 
 /// A fingerprint of each table without triggers. Statistics lag by seconds, so they are used only
 /// if the table is large or unreadable for this user.
-async fn constant_table_fingerprints(db: &Client, settings: &Settings) -> RetryableResult<Vec<(String, String)>> {
+async fn constant_table_fingerprints(
+    db: &Client,
+    settings: &Settings,
+) -> RetryableResult<Vec<(String, String)>> {
     let query = ", constant (id) AS (
             SELECT oid FROM relations UNION SELECT inhrelid FROM constant JOIN pg_inherits ON inhparent = id
         )

@@ -7,8 +7,8 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
-use super::{Cause, DIFFERS, ProblemColumns, NO_RETRY, Problem, STALE_ROW_WARNING, retry_collisions};
-use crate::{RetryableResult, POLL_INTERVAL, refusal};
+use super::{Cause, DIFFERS, NO_RETRY, Problem, ProblemColumns, STALE_ROW_WARNING, retry_collisions};
+use crate::{POLL_INTERVAL, RetryableResult, refusal};
 
 /// The most problems that a report lists. The table `holdfast_move.problems` has all of them.
 const SHOWN_PROBLEMS_MAX: i64 = 50;
@@ -39,7 +39,10 @@ impl OpenProblems {
 
     /// The open problem of one user.
     pub(crate) async fn of_user(db: &Client, accept: &[String], id: &str) -> RetryableResult<Self> {
-        let condition = format!("NOT {} AND user_id = $2", ProblemColumns::of(db).await?.is_accepted());
+        let condition = format!(
+            "NOT {} AND user_id = $2",
+            ProblemColumns::of(db).await?.is_accepted()
+        );
         OpenProblems::select(db, &condition, &[&accept, &id]).await
     }
 

@@ -11,7 +11,7 @@ use futures::{FutureExt, StreamExt, stream};
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_formats::json::{account_id, time_text};
-use holdfast_sinks::{Acknowledger, Error, ErrorKind, Trouble};
+use holdfast_sinks::{Acknowledger, AttemptError, Error, ErrorKind};
 use holdfast_wire::convert::changes;
 
 use super::PeriodicChecks;
@@ -24,7 +24,7 @@ use crate::released::{InactiveUpdate, Setup};
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::view::User;
-use crate::{RetryableResult, POLL_INTERVAL, message_with_hint, protected, withheld};
+use crate::{POLL_INTERVAL, RetryableResult, message_with_hint, protected, withheld};
 
 /// A batch of the feed is full once it has this many messages, of about 256 KiB at most, and this
 /// many changes. Under steady traffic a message has one change, and a few per commit would lag.
@@ -68,16 +68,18 @@ impl Session<'_> {
             ended = Box::pin(self.follow_feed(state, &acknowledger)) => ended,
         };
         match ended {
-            Err(Trouble::Lasting(Error {
+            Err(AttemptError::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
                 ..
             })) if cause.reason == "CURSOR_EXPIRED" => {
                 let sql =
                     "UPDATE holdfast_move.state SET feed_cursor = NULL, epoch = epoch + 1 WHERE epoch = $1";
                 self.db.execute(sql, &[&state.epoch]).await?;
-                Err(Trouble::Passing(format!("{cause}; see `holdfast move status`")))
+                Err(AttemptError::Passing(format!(
+                    "{cause}; see `holdfast move status`"
+                )))
             }
-            Err(Trouble::Lasting(Error {
+            Err(AttemptError::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
                 ..
             })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => self.report_rewind().await,

@@ -21,7 +21,7 @@ use crate::released::Setup;
 use crate::session::Session;
 use crate::state::{self, Phase, State};
 use crate::view::{Page, User, Users};
-use crate::{RetryableResult, POLL_INTERVAL, catalog, hidden, message_with_hint, protected, realm, refusal};
+use crate::{POLL_INTERVAL, RetryableResult, catalog, hidden, message_with_hint, protected, realm, refusal};
 
 /// The times of the last minute's deletions, for `deletions_per_minute_max`.
 #[derive(Default)]

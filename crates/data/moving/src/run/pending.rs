@@ -92,7 +92,10 @@ impl Session<'_> {
     /// The problems of these users that a partial comparison must not replace, because they are
     /// accepted or their rows were never copied. For each, returns whether the row was never
     /// copied, and the differing paths.
-    async fn problems_to_keep(&self, ids: &[&String]) -> RetryableResult<BTreeMap<String, (bool, Vec<String>)>> {
+    async fn problems_to_keep(
+        &self,
+        ids: &[&String],
+    ) -> RetryableResult<BTreeMap<String, (bool, Vec<String>)>> {
         let facts = ProblemColumns::of(self.db).await?;
         let (is_uncopied, paths) = (facts.is_uncopied(), facts.paths);
         let sql = format!(

@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_formats::json::{self, time_text};
-use holdfast_sinks::{Error, ErrorKind, Trouble};
+use holdfast_sinks::{AttemptError, Error, ErrorKind};
 use prost_types::Timestamp;
 
 use super::has_reached;
@@ -63,7 +63,11 @@ impl LastChange {
 }
 
 impl Session<'_> {
-    pub(super) async fn store_last_change(&self, state: &State, last: Option<LastChange>) -> RetryableResult<()> {
+    pub(super) async fn store_last_change(
+        &self,
+        state: &State,
+        last: Option<LastChange>,
+    ) -> RetryableResult<()> {
         if let Some(LastChange { name, revision, time }) = last.filter(|_| state.witness.is_some()) {
             let sql = "UPDATE holdfast_move.state SET witness = $1 || target";
             self.db
@@ -101,7 +105,7 @@ impl Session<'_> {
         // Warn here, because `run` reports only the first failure of an outage, and that was the
         // cluster's restart.
         (self.migration.notify)(&format!("warning: {why}"));
-        Err(Trouble::Passing(why.to_owned()))
+        Err(AttemptError::Passing(why.to_owned()))
     }
 
     /// Whether the cluster has this change. Also `true` if its history no longer reaches that far.
@@ -156,7 +160,7 @@ impl Session<'_> {
             Ok(None) => Ok(false),
             Ok(first) => Ok(first != first_from(Start::Cursor(cursor.to_vec().into())).await?),
             // A trimmed change log cannot start at a time before its first entry.
-            Err(Trouble::Lasting(Error {
+            Err(AttemptError::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
                 ..
             })) if cause.reason == "CURSOR_EXPIRED" => Ok(false),

@@ -1,7 +1,7 @@
 //! Corrects the log clock of a restored state if the old cluster's clocks were ahead.
 
 use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
-use holdfast_consensus::Amending;
+use holdfast_consensus::AmendableState;
 use holdfast_machine::Body;
 use holdfast_storage::schema::{self, Record, clock::Clock};
 use holdfast_types::{Correction, Feature, Millis, Stamp};
@@ -22,7 +22,7 @@ impl ErasureReplay<'_> {
 
     /// Undoes an unconfirmed clock leap that has moved the state into the future. The new cluster
     /// would only set its time back to the present, which revives sessions that have expired since.
-    pub(super) async fn undo_clock_leap(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
+    pub(super) async fn undo_clock_leap(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         let (own, mut record) = (state.state().stamp, schema::clock::read(&*state.view())?);
         let (by_ms, since) = (record.value.unconfirmed_ms, Stamp(record.value.since_stamp));
         let time = own.millis().minus(by_ms);
@@ -41,7 +41,7 @@ impl ErasureReplay<'_> {
 
     /// Begins a new era if the ledger has stamps ahead of the new cluster's clock. The cluster's
     /// own entries must sort after the re-applied ones.
-    pub(super) async fn advance_past_ledger(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
+    pub(super) async fn advance_past_ledger(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         let own = state.state().stamp;
         let newest = self.later.entries.iter().map(|entry| entry.stamp).max();
         let Some(newest) = newest.filter(|newest| *newest > own.next(self.time_max())) else {
@@ -58,7 +58,7 @@ impl ErasureReplay<'_> {
 }
 
 async fn set_clock(
-    state: &mut Amending,
+    state: &mut AmendableState,
     record: Record<Clock>,
     correction: Correction,
 ) -> Result<(), ReplayFailure> {

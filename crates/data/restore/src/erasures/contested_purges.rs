@@ -65,7 +65,9 @@ impl ContestedPurges {
             return false;
         };
         let is_unknown = |(of, number): &(Arc<LedgerHistory>, u64)| {
-            !purges.iter().any(|one| one.knows_original(of, *number))
+            !purges
+                .iter()
+                .any(|one| one.has_entry_or_its_original(of, *number))
         };
         let mut own = covered
             .iter()

@@ -98,7 +98,7 @@ pub(super) fn entries(exemptions: &[Exemption], rows: &RowView) -> Result<Vec<Er
     for one in exemptions.iter().filter(|one| one.realm == rows.realm().number) {
         let deletion = match &one.subject {
             None => rows.realm().deletion,
-            Some(account) => match holdfast_accounts::find_person(rows, account)? {
+            Some(account) => match holdfast_accounts::find_final_survivor(rows, account)? {
                 // An account that is merged here shares the final state of its survivor.
                 Some(found) if found.id != *account || found.state() == AccountState::Deleted => continue,
                 Some(found) => found.deletion,

@@ -80,7 +80,7 @@ pub(super) fn has_data(
         .iter()
         .flat_map(|account| final_states.merged_accounts(account))
     {
-        if holdfast_accounts::find_person(rows, &account)?
+        if holdfast_accounts::find_final_survivor(rows, &account)?
             .is_some_and(|one| one.state() != AccountState::Deleted)
         {
             return Ok(true);
@@ -143,7 +143,7 @@ fn conflicts(
             .iter()
             .flat_map(|account| final_states.merged_accounts(account))
         {
-            let holder = holdfast_accounts::find_person(rows, &account)?;
+            let holder = holdfast_accounts::find_final_survivor(rows, &account)?;
             covered.extend(holder.map(|one| Some(one.id)));
             covered.push(Some(account));
         }

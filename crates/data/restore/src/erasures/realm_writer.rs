@@ -7,12 +7,12 @@ use holdfast_accounts::{
     self as accounts, Context, Evaluation, Lifecycle, Operation, Outcome, Privacy, Reinstatement, Request,
     Versioned, View as _, kind,
 };
-use holdfast_consensus::Amending;
+use holdfast_consensus::AmendableState;
 use holdfast_machine::Body;
 use holdfast_storage::schema::{self, RowView, ledger, realm_purge, usage};
 use holdfast_types::{
     AccountId, AccountState, Actor, Caller, CaseId, Deletion, Erasure, MergeObstacle, Millis, PurposeKeyId,
-    Realm, Refusal, every_key_of,
+    Realm, Refusal, wildcard_key_id,
 };
 
 use super::final_states::FinalStates;
@@ -31,14 +31,14 @@ pub(super) enum Edit {
 
 pub(super) struct RealmWriter<'r> {
     erasure_replay: &'r ErasureReplay<'r>,
-    state: &'r mut Amending,
+    state: &'r mut AmendableState,
     realm: &'r Arc<Versioned<Realm>>,
 }
 
 impl<'r> RealmWriter<'r> {
     pub(super) fn new(
         erasure_replay: &'r ErasureReplay<'r>,
-        state: &'r mut Amending,
+        state: &'r mut AmendableState,
         realm: &'r Arc<Versioned<Realm>>,
     ) -> Self {
         RealmWriter {
@@ -51,7 +51,7 @@ impl<'r> RealmWriter<'r> {
     fn rows(&self) -> RowView {
         let rows = RowView::new(self.state.view(), self.realm.clone());
         rows.opening(self.erasure_replay.ring)
-            .for_a_plan(self.state.state(), 0)
+            .for_write_evaluation(self.state.state(), 0)
     }
 
     /// Undoes the merges that were undone later or are disputed, and separates the accounts of each
@@ -70,7 +70,7 @@ impl<'r> RealmWriter<'r> {
         // An undone merge must be undone here too, or one person's password would open another's
         // account again.
         for account in &final_states.merges.undone {
-            if let Some(survivor) = accounts::find_person(&self.rows(), account)?
+            if let Some(survivor) = accounts::find_final_survivor(&self.rows(), account)?
                 && (survivor.id != *account
                     || survivor.deletion.is_some()
                     || concerned.contains(&survivor.id))
@@ -125,7 +125,7 @@ impl<'r> RealmWriter<'r> {
         merged: AccountId,
         survivor: AccountId,
     ) -> Result<(), ReplayFailure> {
-        let stored = accounts::find_person(&self.rows(), &merged)?.and_then(|one| one.deletion);
+        let stored = accounts::find_final_survivor(&self.rows(), &merged)?.and_then(|one| one.deletion);
         let is_erased = |account: &AccountId, stored: Option<Deletion>| match final_states
             .all
             .get(&Some(account.clone()))
@@ -184,7 +184,7 @@ impl<'r> RealmWriter<'r> {
                 repeated.accounts += u64::from(existed && changed);
             }
             Edit::Withdraw(account, key) => {
-                if let Some(holder) = accounts::find_person(&self.rows(), &account)?
+                if let Some(holder) = accounts::find_final_survivor(&self.rows(), &account)?
                     && !self.has_later_consent(&holder.id, key, time)?
                 {
                     let operation = Operation::Privacy(Privacy::WithdrawAgain(key));
@@ -192,7 +192,7 @@ impl<'r> RealmWriter<'r> {
                 }
             }
             Edit::Reinstate(account, mut change) => {
-                let holder = accounts::find_person(&self.rows(), &account)?;
+                let holder = accounts::find_final_survivor(&self.rows(), &account)?;
                 let Some(before) = holder.filter(|one| one.state() != AccountState::Deleted) else {
                     return Ok(());
                 };
@@ -249,7 +249,7 @@ impl<'r> RealmWriter<'r> {
     ) -> Result<bool, ReplayFailure> {
         let consents = self.rows().get::<kind::Consents>(holder)?;
         let mut decisions = consents.into_iter().flat_map(|row| row.value.decisions);
-        let latest = decisions.rfind(|one| every_key_of(&self.realm.value, &one.purpose) == key);
+        let latest = decisions.rfind(|one| wildcard_key_id(&self.realm.value, &one.purpose) == key);
         Ok(latest.is_some_and(|one| one.is_granted && one.time > time))
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use holdfast_backup::BackupError;
-use holdfast_consensus::Amending;
+use holdfast_consensus::AmendableState;
 use holdfast_machine::Body;
 use holdfast_storage::schema::ledger::{self, LogMark};
 use holdfast_types::Millis;
@@ -55,7 +55,7 @@ impl LaterChanges<'_> {
     /// Compares the state with each related log, and stores how far all logs were read.
     pub(super) async fn read_related_logs(
         &mut self,
-        state: &mut Amending,
+        state: &mut AmendableState,
         erasure_replay: Option<&ErasureReplay<'_>>,
         changes: &mut Changes,
         host: &mut dyn RestoreHost,

@@ -4,7 +4,7 @@
 use std::error::Error;
 
 use holdfast_backup::{BackupError, LaterErasures};
-use holdfast_consensus::Amending;
+use holdfast_consensus::AmendableState;
 use holdfast_keys::{ReceiptKey, Wrapped};
 use holdfast_machine::{Body, Mutation};
 use holdfast_storage::engine::{EngineError, View};
@@ -28,7 +28,7 @@ pub(super) struct NewKeys {
 /// # Errors
 /// If the disk fails or a row is damaged. The state must then not be used.
 pub(super) async fn give_up_secrets(
-    state: &mut Amending,
+    state: &mut AmendableState,
     new: Option<&NewKeys>,
     actor: &Actor,
     now: Millis,
@@ -75,7 +75,7 @@ pub(super) fn irreversible_merges(
 
 /// The new keys, and the record for the audit log.
 fn replace_keys(
-    state: &Amending,
+    state: &AmendableState,
     new: &NewKeys,
     actor: &Actor,
     now: Millis,

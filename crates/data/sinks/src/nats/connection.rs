@@ -7,7 +7,7 @@ use async_nats::jetstream::{self, Context, stream};
 use async_nats::{ConnectError, ConnectErrorKind, ConnectOptions};
 
 use crate::address::Address;
-use crate::outage::Trouble;
+use crate::outage::AttemptError;
 use crate::sink::Notify;
 use crate::{Error, ErrorKind};
 
@@ -64,7 +64,7 @@ pub(super) async fn connect(
     subject: &str,
     wanted: Option<&str>,
     notify: Notify,
-) -> Result<Context, Trouble> {
+) -> Result<Context, AttemptError> {
     let client = Box::pin(options.connect(servers))
         .await
         .map_err(classify_connect_error)?;
@@ -80,11 +80,11 @@ pub(super) async fn connect(
         }
         Err(error) => {
             let why = format!("cannot ask for the stream of the subject: {error}; is JetStream enabled?");
-            return Err(Trouble::Passing(why));
+            return Err(AttemptError::Passing(why));
         }
     };
     match wanted {
-        Some(wanted) if wanted != found => Err(Trouble::Lasting(Error::invalid(format!(
+        Some(wanted) if wanted != found => Err(AttemptError::Lasting(Error::invalid(format!(
             "the subject belongs to the stream {found}, not {wanted}"
         )))),
         _ => Ok(context),
@@ -92,7 +92,11 @@ pub(super) async fn connect(
 }
 
 /// Creates a stream for the subject, and returns its name.
-async fn create_stream(context: &Context, subject: &str, wanted: Option<&str>) -> Result<String, Trouble> {
+async fn create_stream(
+    context: &Context,
+    subject: &str,
+    wanted: Option<&str>,
+) -> Result<String, AttemptError> {
     let name = wanted.map_or_else(
         || subject.trim_end_matches(".*.*").replace('.', "-"),
         str::to_owned,
@@ -109,25 +113,27 @@ async fn create_stream(context: &Context, subject: &str, wanted: Option<&str>) -
             let why = format!("cannot create the stream {name}: {error}");
             Err(match error.kind() {
                 CreateStreamErrorKind::TimedOut | CreateStreamErrorKind::JetStreamUnavailable => {
-                    Trouble::Passing(why)
+                    AttemptError::Passing(why)
                 }
-                _ => Trouble::Lasting(Error::invalid(why).hint("name another stream with ?stream=NAME")),
+                _ => AttemptError::Lasting(Error::invalid(why).hint("name another stream with ?stream=NAME")),
             })
         }
     }
 }
 
-fn classify_connect_error(error: ConnectError) -> Trouble {
+fn classify_connect_error(error: ConnectError) -> AttemptError {
     let why = error.to_string();
     match error.kind() {
         _ if why.contains("invalid peer certificate") => {
-            Trouble::Lasting(Error::invalid(why).hint("name the server's CA with ?tlsca=FILE"))
+            AttemptError::Lasting(Error::invalid(why).hint("name the server's CA with ?tlsca=FILE"))
         }
-        ConnectErrorKind::Io | ConnectErrorKind::Dns | ConnectErrorKind::TimedOut => Trouble::Passing(why),
+        ConnectErrorKind::Io | ConnectErrorKind::Dns | ConnectErrorKind::TimedOut => {
+            AttemptError::Passing(why)
+        }
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
-            Trouble::Lasting(Error::new(ErrorKind::Denied, why))
+            AttemptError::Lasting(Error::new(ErrorKind::Denied, why))
         }
-        _ => Trouble::Lasting(Error::invalid(why)),
+        _ => AttemptError::Lasting(Error::invalid(why)),
     }
 }
 

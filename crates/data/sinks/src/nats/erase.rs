@@ -20,7 +20,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::Error;
-use crate::outage::Trouble;
+use crate::outage::AttemptError;
 
 /// The characters of an id that are encoded. A dot or a star would mean something in a subject.
 const PERCENT_ENCODED_CHARS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
@@ -60,7 +60,7 @@ struct SubjectHistory {
 }
 
 /// Deletes the person's messages before the purge.
-pub(super) async fn erase_history(stream: &Stream<()>, purge: &Purge) -> Result<(), Trouble> {
+pub(super) async fn erase_history(stream: &Stream<()>, purge: &Purge) -> Result<(), AttemptError> {
     let mut doomed = Vec::new();
     let mut waiting = vec![(purge.subject.clone(), None)];
     while let Some((subject, survivor)) = waiting.pop() {
@@ -86,7 +86,11 @@ pub(super) async fn erase_history(stream: &Stream<()>, purge: &Purge) -> Result<
     Ok(())
 }
 
-async fn read_history(stream: &Stream<()>, subject: &str, before: u64) -> Result<SubjectHistory, Trouble> {
+async fn read_history(
+    stream: &Stream<()>,
+    subject: &str,
+    before: u64,
+) -> Result<SubjectHistory, AttemptError> {
     let mut found = SubjectHistory::default();
     let realm = subject.rsplit_once('.').map_or("", |(realm, _)| realm);
     loop {
@@ -96,14 +100,14 @@ async fn read_history(stream: &Stream<()>, subject: &str, before: u64) -> Result
             // A NATS server before 2.9 ignores the subject filter.
             Ok(message) if message.subject.as_str() != subject => {
                 let why = "erase=true needs release 2.9 of the NATS server or a later one";
-                return Err(Trouble::Lasting(Error::invalid(why)));
+                return Err(AttemptError::Lasting(Error::invalid(why)));
             }
             Ok(message) => message,
             Err(error) => {
                 return match error.kind() {
                     RawMessageErrorKind::NoMessageFound => Ok(found),
                     RawMessageErrorKind::JetStream(refusal) => Err(classify_refusal(&refusal)),
-                    _ => Err(Trouble::Passing(format!(
+                    _ => Err(AttemptError::Passing(format!(
                         "cannot read an earlier message: {error}"
                     ))),
                 };
@@ -126,12 +130,12 @@ async fn read_history(stream: &Stream<()>, subject: &str, before: u64) -> Result
     }
 }
 
-async fn delete_message(stream: &Stream<()>, sequence: u64) -> Result<(), Trouble> {
+async fn delete_message(stream: &Stream<()>, sequence: u64) -> Result<(), AttemptError> {
     let Err(error) = Box::pin(stream.delete_message(sequence)).await else {
         return Ok(());
     };
     let DeleteMessageErrorKind::JetStream(refusal) = error.kind() else {
-        return Err(Trouble::Passing(format!(
+        return Err(AttemptError::Passing(format!(
             "cannot delete an earlier message: {error}"
         )));
     };
@@ -143,14 +147,14 @@ async fn delete_message(stream: &Stream<()>, sequence: u64) -> Result<(), Troubl
     Err(classify_refusal(&refusal))
 }
 
-fn classify_refusal(refusal: &jetstream::Error) -> Trouble {
+fn classify_refusal(refusal: &jetstream::Error) -> AttemptError {
     let why = format!("cannot delete the earlier messages of a purged account: {refusal}");
     if refusal.code() == 400 || refusal.error_code() == ErrorCode::STREAM_MESSAGE_DELETE_FAILED {
-        return Trouble::Lasting(
+        return AttemptError::Lasting(
             Error::invalid(why).hint("the stream must not be sealed or have deny_delete"),
         );
     }
-    Trouble::Passing(why)
+    AttemptError::Passing(why)
 }
 
 #[cfg(test)]

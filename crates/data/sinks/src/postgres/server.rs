@@ -11,7 +11,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::tls;
 use crate::address::Address;
-use crate::outage::Trouble;
+use crate::outage::AttemptError;
 use crate::{Error, ErrorKind};
 
 /// The timeout for connecting and logging in.
@@ -104,11 +104,11 @@ impl Server {
     }
 
     /// Connects and logs in.
-    pub async fn connect(&self) -> Result<Client, Trouble> {
+    pub async fn connect(&self) -> Result<Client, AttemptError> {
         let login = Box::pin(self.config.connect(self.tls.clone()));
         let Ok(connected) = tokio::time::timeout(LOGIN_TIMEOUT, login).await else {
             let why = format!("the server did not answer within {} s", LOGIN_TIMEOUT.as_secs());
-            return Err(Trouble::Passing(why));
+            return Err(AttemptError::Passing(why));
         };
         let (client, connection) = connected?;
         // This task ends with the client, or with an error that the client's calls then report.
@@ -152,7 +152,7 @@ fn apply_pg_environment(config: &mut Config, variable: impl Fn(&str) -> Option<S
     Ok(())
 }
 
-impl From<tokio_postgres::Error> for Trouble {
+impl From<tokio_postgres::Error> for AttemptError {
     fn from(error: tokio_postgres::Error) -> Self {
         let why = describe_error(&error);
         let cause = error
@@ -162,12 +162,12 @@ impl From<tokio_postgres::Error> for Trouble {
             Some(rustls::Error::InvalidCertificate(_)) => {
                 let hint = "sslrootcert=FILE names the server's certificate or its CA, and sslmode=verify-ca \
                             accepts any host name";
-                return Trouble::Lasting(Error::invalid(why).hint(hint));
+                return AttemptError::Lasting(Error::invalid(why).hint(hint));
             }
             Some(rustls::Error::AlertReceived(rustls::AlertDescription::InternalError)) => {}
             // The server refuses this client's certificate or its versions of TLS.
             Some(rustls::Error::AlertReceived(_) | rustls::Error::PeerIncompatible(_)) => {
-                return Trouble::Lasting(Error::invalid(why));
+                return AttemptError::Lasting(Error::invalid(why));
             }
             _ => {}
         }
@@ -175,20 +175,20 @@ impl From<tokio_postgres::Error> for Trouble {
             let is_connection =
                 error.is_closed() || error.source().is_none_or(|cause| cause.is::<std::io::Error>());
             return if is_connection {
-                Trouble::Passing(why)
+                AttemptError::Passing(why)
             } else {
-                Trouble::Lasting(Error::invalid(why))
+                AttemptError::Lasting(Error::invalid(why))
             };
         };
         match state.get(..2) {
             // Classes of errors, in this order: connection, read-only standby, conflict of
             // transactions, lack of resources, lock, shutdown or cancellation, disk.
-            Some("08" | "25" | "40" | "53" | "55" | "57" | "58") => Trouble::Passing(why),
-            Some("28") => Trouble::Lasting(Error::new(ErrorKind::Denied, why)),
+            Some("08" | "25" | "40" | "53" | "55" | "57" | "58") => AttemptError::Passing(why),
+            Some("28") => AttemptError::Lasting(Error::new(ErrorKind::Denied, why)),
             _ if state == SqlState::INSUFFICIENT_PRIVILEGE.code() => {
-                Trouble::Lasting(Error::new(ErrorKind::Denied, why))
+                AttemptError::Lasting(Error::new(ErrorKind::Denied, why))
             }
-            _ => Trouble::Lasting(Error::invalid(why)),
+            _ => AttemptError::Lasting(Error::invalid(why)),
         }
     }
 }

@@ -5,7 +5,7 @@ use tokio_postgres::{Client, Transaction};
 
 use super::rows::RowChanges;
 use crate::Error;
-use crate::outage::Trouble;
+use crate::outage::AttemptError;
 
 /// The table with the cursors of all copies in the same schema.
 const CURSOR_TABLE: &str = "holdfast_cursors";
@@ -74,7 +74,7 @@ impl Table {
     ///
     /// # Errors
     /// If the table exists and is not a copy of accounts.
-    pub(super) async fn prepare(&self, client: &mut Client) -> Result<Vec<u8>, Trouble> {
+    pub(super) async fn prepare(&self, client: &mut Client) -> Result<Vec<u8>, AttemptError> {
         let transaction = client.transaction().await?;
         let Table { name, cursors, .. } = self;
         if read_columns(&transaction, cursors).await?.is_empty() {
@@ -106,7 +106,7 @@ impl Table {
     }
 
     /// Stores an empty cursor for an empty table.
-    async fn reset_cursor(&self, transaction: &Transaction<'_>) -> Result<(), Trouble> {
+    async fn reset_cursor(&self, transaction: &Transaction<'_>) -> Result<(), AttemptError> {
         if self.has_rows(transaction).await? {
             return Err(self.not_a_copy_error("has rows that `holdfast watch` did not write"));
         }
@@ -123,7 +123,7 @@ impl Table {
     }
 
     /// Whether the table has any row.
-    pub(super) async fn has_rows(&self, transaction: &Transaction<'_>) -> Result<bool, Trouble> {
+    pub(super) async fn has_rows(&self, transaction: &Transaction<'_>) -> Result<bool, AttemptError> {
         let exists = format!("SELECT EXISTS (SELECT 1 FROM {})", self.name);
         Ok(transaction.query_typed_one(&exists, &[]).await?.get(0))
     }
@@ -134,7 +134,7 @@ impl Table {
         transaction: &Transaction<'_>,
         from: &[u8],
         to: &[u8],
-    ) -> Result<CursorUpdate, Trouble> {
+    ) -> Result<CursorUpdate, AttemptError> {
         let update = format!(
             "UPDATE {} SET cursor = $3 WHERE table_name = $1 AND cursor = $2",
             self.cursors
@@ -161,7 +161,7 @@ impl Table {
         &self,
         transaction: &Transaction<'_>,
         rows: &RowChanges,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), AttemptError> {
         if let Some(kept) = &rows.kept {
             transaction
                 .execute_typed(&self.upsert_sql(), &[(kept, Type::TEXT)])
@@ -178,7 +178,7 @@ impl Table {
 
     /// The stored cursor. `None`: there is none for this table. If a process was killed while it
     /// committed, this waits for the result.
-    async fn read_cursor(&self, transaction: &Transaction<'_>) -> Result<Option<Vec<u8>>, Trouble> {
+    async fn read_cursor(&self, transaction: &Transaction<'_>) -> Result<Option<Vec<u8>>, AttemptError> {
         let select = format!(
             "SELECT cursor FROM {} WHERE table_name = $1 FOR UPDATE",
             self.cursors
@@ -191,7 +191,7 @@ impl Table {
 
     /// Fails if the table lacks a column. A table that is used for the first time must not have
     /// others either. Later, its owner may add some.
-    fn check_columns(&self, found: &[(String, String)], is_first_use: bool) -> Result<(), Trouble> {
+    fn check_columns(&self, found: &[(String, String)], is_first_use: bool) -> Result<(), AttemptError> {
         for (name, kind, _) in COLUMNS {
             if !found
                 .iter()
@@ -211,10 +211,10 @@ impl Table {
         }
     }
 
-    fn not_a_copy_error(&self, why: &str) -> Trouble {
+    fn not_a_copy_error(&self, why: &str) -> AttemptError {
         let why = format!("the table {} is not a copy of accounts: it {why}", self.name);
         let hint = "name another table in the URL with ?table=NAME; it is created if it does not exist";
-        Trouble::Lasting(Error::invalid(why).hint(hint))
+        AttemptError::Lasting(Error::invalid(why).hint(hint))
     }
 
     fn create_table_sql(&self) -> String {
@@ -240,7 +240,10 @@ impl Table {
 }
 
 /// Name and type of each column of a table. Empty if it does not exist.
-async fn read_columns(transaction: &Transaction<'_>, table: &str) -> Result<Vec<(String, String)>, Trouble> {
+async fn read_columns(
+    transaction: &Transaction<'_>,
+    table: &str,
+) -> Result<Vec<(String, String)>, AttemptError> {
     let select = "SELECT attname::text, format_type(atttypid, NULL) FROM pg_attribute \
                   WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
     let rows = transaction.query_typed(select, &[(&table, Type::TEXT)]).await?;

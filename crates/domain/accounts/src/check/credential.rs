@@ -31,7 +31,7 @@ impl Check<'_> {
     pub(super) fn check_credentials(&mut self, credentials: &[ImportedCredential]) {
         for (at, credential) in credentials.iter().enumerate() {
             let earlier = credentials[..at].iter().map(|earlier| &earlier.new);
-            let faults = credential_faults(&format!("credentials[{at}]"), &credential.new, earlier);
+            let faults = credential_violations(&format!("credentials[{at}]"), &credential.new, earlier);
             self.violations.extend(faults);
         }
     }
@@ -55,7 +55,7 @@ impl Check<'_> {
 
 /// Why an account cannot be imported with this credential after the `earlier` ones. Empty if it
 /// can. `path` is that of the credential in the request. The texts never repeat a secret.
-pub fn credential_faults<'c>(
+pub fn credential_violations<'c>(
     path: &str,
     new: &NewCredential,
     earlier: impl IntoIterator<Item = &'c NewCredential>,

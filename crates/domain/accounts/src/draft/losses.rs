@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier};
 
-use super::{PlanDraft, OpResult, OperationError};
+use super::{OpResult, OperationError, PlanDraft};
 use crate::check::IdentifierArg;
 use crate::identifiers::IdentifierList;
 use crate::lookup::stored_id;

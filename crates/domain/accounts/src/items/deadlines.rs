@@ -39,7 +39,7 @@ impl<V: View> PlanDraft<'_, V> {
         // If the expiry was computed while the log clock was unconfirmed, it may be years too late.
         // So check such a session after one idle timeout at the latest.
         let doubted = item.counted_from.and(session.idle_ms(rules));
-        earliest(Some(end), doubted.map(|ms| self.ctx.sure_time().plus(ms)))
+        earliest(Some(end), doubted.map(|ms| self.ctx.safe_time().plus(ms)))
     }
 
     /// Moves a session's deadline from `before` to `after`.

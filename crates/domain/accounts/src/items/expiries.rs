@@ -45,7 +45,7 @@ impl<V: View> PlanDraft<'_, V> {
     /// Records that `first` was the earliest entry of the expiry index at this revision of the
     /// inventory, and schedules the next scan accordingly.
     pub(crate) fn set_first_expiry(&mut self, revision: u64, first: Option<Stamp>) {
-        let (era, now) = (self.ctx.doubt.era, self.ctx.sure_time());
+        let (era, now) = (self.ctx.doubt.era, self.ctx.safe_time());
         let due = |end: Stamp| -> Millis { if end.era() < era { now } else { end.millis() } };
         let inventory = self.inventory_mut(&AccountId::realm());
         let index = &mut inventory.expiries;

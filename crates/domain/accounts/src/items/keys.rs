@@ -12,7 +12,7 @@ use holdfast_types::{
     AccountId, AccountState, CanonicalIdentifier, IdentifierKind, Item, ItemPlace, Millis, Realm,
 };
 
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::normalize::NORMALIZER_VERSION;
 use crate::{Claim, ClaimState, ItemKey, Row, RowKey, View, kind};
 
@@ -30,7 +30,7 @@ pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
 /// The placeholder account id of a request by key. It determines where the request record is
 /// stored, so a retry finds the record even if the key has a new owner. It is stored, so the
 /// derivation must not change.
-pub fn key_home(realm: &Realm, place: &ItemPlace) -> AccountId {
+pub fn placeholder_account_for_key(realm: &Realm, place: &ItemPlace) -> AccountId {
     let hash = blake3::keyed_hash(&realm.slot_key, &key_claim(place).claim_bytes());
     AccountId::new(&hash.to_hex()[..16]).expect("hexadecimal digits are a valid id")
 }

@@ -4,7 +4,7 @@ use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, Moving, OnMerge};
 
 use super::on_merge;
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::{Right, View, kind};
 
 /// Applies the effects of an account change to the account's items.

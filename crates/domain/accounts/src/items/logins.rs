@@ -6,7 +6,7 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Collection, Item, ItemPlace, SessionRules, Tally};
 
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::{ItemKey, View};
 
 /// Maximum number of session keys in the inventory's list of eviction candidates
@@ -15,7 +15,12 @@ use crate::{ItemKey, View};
 const LISTED_MAX: usize = 2 * SessionRules::LISTED_MAX as usize;
 
 /// Whether this login session is missing from [`Tally::logins`], and that list has room for it.
-pub(super) fn is_untracked_login_session(tally: &Tally, rules: &Collection, key: &String, item: &Item) -> bool {
+pub(super) fn is_untracked_login_session(
+    tally: &Tally,
+    rules: &Collection,
+    key: &String,
+    item: &Item,
+) -> bool {
     is_login_session(rules, item) && tally.logins.len() < LISTED_MAX && !tally.logins.contains(key)
 }
 
@@ -24,9 +29,16 @@ fn is_login_session(rules: &Collection, item: &Item) -> bool {
 }
 
 /// Updates the list of login sessions for an item that is written or removed.
-pub(super) fn update_login_session_list(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
+pub(super) fn update_login_session_list(
+    tally: &mut Tally,
+    rules: Option<&Collection>,
+    key: &String,
+    new: Option<&Item>,
+) {
     match rules.zip(new).filter(|(rules, new)| is_login_session(rules, new)) {
-        Some((rules, new)) if is_untracked_login_session(tally, rules, key, new) => tally.logins.push(key.clone()),
+        Some((rules, new)) if is_untracked_login_session(tally, rules, key, new) => {
+            tally.logins.push(key.clone())
+        }
         Some(_) => {}
         None => tally.logins.retain(|listed| listed != key),
     }

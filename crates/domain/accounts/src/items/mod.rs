@@ -31,11 +31,13 @@ use holdfast_types::{
     RealmConfig, Refusal,
 };
 
-pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
-pub(crate) use self::lifecycle::{end_merge, merge_items, delete_tokens_of_merged_accounts, unmerge_items, update_items};
+pub use self::keys::{Keyed, key_claim, look_up_item, placeholder_account_for_key};
+pub(crate) use self::lifecycle::{
+    delete_tokens_of_merged_accounts, end_merge, merge_items, unmerge_items, update_items,
+};
 pub use self::sessions::end_stale_sessions;
 pub(crate) use self::sessions::{keep_session, require_session};
-pub use self::taken::taken_by;
+pub use self::taken::read_taken_items;
 pub(crate) use self::working_set::{WorkingSet, earliest};
 use crate::lookup::stored_id;
 use crate::size::OVERHEAD_BYTES;
@@ -133,7 +135,7 @@ pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_cloc
 }
 
 /// The copy that a legal hold keeps of an item.
-pub fn held_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
+pub fn legal_hold_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
     let key = format!("{}/{}/{}", place.collection, place.key, item.revision);
     // The caller has removed the item, so the copy does not count against the writer's quota.
     let copy = Item {

@@ -9,7 +9,7 @@ use holdfast_types::{
     Account, AccountId, Inventory, ItemObstacle, KeptSession, Realm, Refusal, SessionStamp,
 };
 
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::{ItemKey, View};
 
 /// Returns the inventory with ended sessions marked as deleted. Reads the account only if there are

@@ -3,7 +3,7 @@
 use holdfast_types::{AccountId, Item, ItemPlace};
 
 use crate::lookup::stored_id;
-use crate::{ItemAction, ItemKey, ItemsDone, StepPath, Transaction, View, kind};
+use crate::{ItemAction, ItemKey, ItemStepResults, StepPath, Transaction, View, kind};
 
 /// The items that a transaction has taken. `None`: one of the copies is gone.
 type TakenItems = Option<Vec<(ItemKey, Item)>>;
@@ -13,11 +13,11 @@ type TakenItems = Option<Vec<(ItemKey, Item)>>;
 ///
 /// # Errors
 /// If a row cannot be read.
-pub fn taken_by<V: View>(
+pub fn read_taken_items<V: View>(
     view: &V,
     transaction: &Transaction,
     account: &AccountId,
-    done: &ItemsDone,
+    done: &ItemStepResults,
 ) -> Result<TakenItems, V::Error> {
     let parts = transaction.parts.iter().zip(&done.parts);
     let parts = parts.map(|(part, done)| {

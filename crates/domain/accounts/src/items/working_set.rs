@@ -9,8 +9,8 @@ use holdfast_types::{
     Rejection, SessionStamp, Tally, Usage,
 };
 
-use super::{held_copy, item_bytes, logins};
-use crate::draft::{PlanDraft, OpResult};
+use super::{item_bytes, legal_hold_copy, logins};
+use crate::draft::{OpResult, PlanDraft};
 use crate::{
     ChangeEvent, ChangeKind, DueAction, DueKey, ExpiryKey, ItemChange, ItemKey, Row, RowKey, SessionDueKey,
     View, kind,
@@ -162,7 +162,7 @@ impl<V: View> PlanDraft<'_, V> {
             && self.is_under_legal_hold(key, &old)?
         {
             self.working_set.held_bytes += item_bytes(&key.place, &old);
-            let (place, copy) = held_copy(&key.place, old);
+            let (place, copy) = legal_hold_copy(&key.place, old);
             self.add_internal_item(&key.account, &place, copy);
         }
         Ok(())
@@ -184,7 +184,7 @@ impl<V: View> PlanDraft<'_, V> {
             rules.may_have_tokens() && rules.on_merge == holdfast_types::OnMerge::SetAside
         });
         let is_deleted = inventory.has_deleted(&key.place.collection, item);
-        let now = self.ctx.sure_time();
+        let now = self.ctx.safe_time();
         match merge.filter(|merge| !is_deleted || (is_token && merge.undo_time > Some(now))) {
             Some(merge) => {
                 let survivor = merge.survivor.clone();
@@ -292,7 +292,9 @@ impl<V: View> PlanDraft<'_, V> {
         let is_unused = last_use.plus(ACCOUNT_USE_RESOLUTION_MS) <= new.update_time
             && !planted!("slide-hides-from-retention");
         let tally = inventory.collections.get(&place.collection);
-        if is_unused || tally.is_some_and(|tally| logins::is_untracked_login_session(tally, rules, &place.key, &new)) {
+        if is_unused
+            || tally.is_some_and(|tally| logins::is_untracked_login_session(tally, rules, &place.key, &new))
+        {
             let tallies = &mut self.inventory_mut(account).collections;
             let tally = tallies.entry(place.collection.clone()).or_default();
             logins::update_login_session_list(tally, Some(rules), &place.key, Some(&new));

@@ -34,7 +34,9 @@ pub(crate) fn words(searchable: &str) -> String {
     let mut joined = String::with_capacity(searchable.len());
     for word in searchable.split(is_separator).filter(|word| !word.is_empty()) {
         let last = joined.chars().rfind(|c| !is_combining_mark(*c));
-        if last.is_some_and(|last| !is_in_script_without_spaces(last) || !word.starts_with(is_in_script_without_spaces)) {
+        if last.is_some_and(|last| {
+            !is_in_script_without_spaces(last) || !word.starts_with(is_in_script_without_spaces)
+        }) {
             joined.push(' ');
         }
         joined.push_str(word);

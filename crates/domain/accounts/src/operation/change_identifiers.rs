@@ -8,7 +8,7 @@
 use holdfast_types::{Account, AccountId, FieldViolation, Identifier, IdentifierKind, Refusal, Rejection};
 
 use crate::check::{CheckedChange, IdentifierArg};
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeIdentifiers, ChangeKind, Operation, View};
 
@@ -21,7 +21,11 @@ pub(crate) fn change_identifiers<'a, V: View>(
     let before = super::read_changeable(draft, change.etag.as_deref())?;
     let mut after = before.clone();
     after.identifiers = apply_changes(draft, changes, &before)?;
-    Ok(AccountEffect::new(ChangeKind::IdentifiersChanged, Some(before), after))
+    Ok(AccountEffect::new(
+        ChangeKind::IdentifiersChanged,
+        Some(before),
+        after,
+    ))
 }
 
 /// Applies validated changes, and returns the account's new identifiers.

@@ -7,7 +7,7 @@
 use holdfast_markers::reached;
 use holdfast_types::{AccountId, Item, Moving, Refusal};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::items::{earliest, needs_cleanup};
 use crate::{ItemKey, Tidy, View};
 
@@ -15,7 +15,10 @@ use crate::{ItemKey, Tidy, View};
 /// clock is confirmed.
 const CLEANUP_RETRY_MS: u64 = 10_000;
 
-pub(crate) fn clean_up_items<V: View>(draft: &mut PlanDraft<'_, V>, step: &Tidy) -> OpResult<AccountEffect, V> {
+pub(crate) fn clean_up_items<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    step: &Tidy,
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let id = &draft.request.account;
     let keys: Vec<ItemKey> = step.places.iter().map(|place| ItemKey::new(id, place)).collect();
@@ -40,12 +43,12 @@ pub(crate) fn clean_up_items<V: View>(draft: &mut PlanDraft<'_, V>, step: &Tidy)
     if let Some(destination) = destination {
         draft.open_items(destination)?;
     }
-    let (config, sure_time) = (&draft.ctx.realm.config, draft.ctx.sure_time());
+    let (config, safe_time) = (&draft.ctx.realm.config, draft.ctx.safe_time());
     let mut next = step.next_expiry;
     for (key, item) in keys.iter().zip(rows) {
         let Some(item) = item else { continue };
         let expire_time = item.cleanup_time();
-        let is_gone = if !inventory.has(&key.place.collection, &item, sure_time) {
+        let is_gone = if !inventory.has(&key.place.collection, &item, safe_time) {
             reached!("items.row-removed");
             if !inventory.has_deleted(&key.place.collection, &item) && !inventory.is_set_aside {
                 draft.add_item_event(key, true);
@@ -53,7 +56,7 @@ pub(crate) fn clean_up_items<V: View>(draft: &mut PlanDraft<'_, V>, step: &Tidy)
             draft.set_item(key, None)?;
             true
         } else if let Some(to) =
-            destination.filter(|_| needs_cleanup(&inventory, config, &key.place, &item, sure_time))
+            destination.filter(|_| needs_cleanup(&inventory, config, &key.place, &item, safe_time))
         {
             let is_merge = matches!(inventory.moving, Some(Moving::ToSurvivor(_)));
             let origin = is_merge.then(|| id.clone());

@@ -9,7 +9,7 @@ use holdfast_types::{
 
 use super::credentials::set_password;
 use super::undelete::require_undeletable;
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::VERIFICATION_CODES_MAX;
 use crate::side_effects::{invalidate_codes, store_codes};
@@ -51,7 +51,7 @@ pub(super) fn create_code<'a, V: View>(
         None => return Err(OperationError::Refused(IDENTIFIER_NOT_FOUND)),
     };
     let mut codes = draft.read_planned::<kind::VerificationCodes>(&account.id)?;
-    evict_if_full(&mut codes, realm, new.purpose, draft.ctx.sure_time());
+    evict_if_full(&mut codes, realm, new.purpose, draft.ctx.safe_time());
     let code = verification_code(realm, &draft.request.caller, &account.id, &new.seed);
     codes.push(VerificationCode {
         hash: hash_of_code(&code),
@@ -78,7 +78,7 @@ pub(super) fn create_code<'a, V: View>(
 fn account_for_code<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
     let account = super::read_existing(draft)?;
     match account.deletion {
-        Some(_) if purpose == CodePurpose::Return => require_undeletable(&account, draft.ctx.sure_time())?,
+        Some(_) if purpose == CodePurpose::Return => require_undeletable(&account, draft.ctx.safe_time())?,
         _ => super::require_changeable(&account)?,
     }
     Ok(account)
@@ -116,7 +116,10 @@ fn evict_if_full(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: Code
     }
 }
 
-pub(super) fn redeem<V: View>(draft: &mut PlanDraft<'_, V>, redemption: &Redemption) -> OpResult<AccountEffect, V> {
+pub(super) fn redeem<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    redemption: &Redemption,
+) -> OpResult<AccountEffect, V> {
     draft.check.validate_redemption(redemption);
     draft.check.finish()?;
     let before = account_for_code(draft, redemption.purpose)?;

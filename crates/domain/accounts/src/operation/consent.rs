@@ -9,14 +9,17 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{
     AccountId, AccountState, Consents, Decision, Erasure, Feature, Origin, PurposeKey, PurposeKeyId, Refusal,
-    Secret, every_key_of,
+    Secret, wildcard_key_id,
 };
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::limits::{CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT, DECISIONS_MAX};
 use crate::{ChangeKind, NewConsent, NewSecrets, Row, RowKey, View, kind};
 
-pub(super) fn record_decision<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewConsent) -> OpResult<AccountEffect, V> {
+pub(super) fn record_decision<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    new: &NewConsent,
+) -> OpResult<AccountEffect, V> {
     let id = &draft.request.account;
     let mut consents = draft.read_or_default::<kind::Consents>(id)?;
     let is_known = consents.decisions.iter().any(|one| one.purpose == new.purpose);
@@ -54,10 +57,10 @@ pub(super) fn record_decision<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewCo
             destroy_keys(draft, id, &mut consents, |key| key.purpose == new.purpose);
             // A backup may contain a key that the current state has lost through a restore, or by
             // discarding its secrets.
-            if draft.has(Feature::RequestsInLedger) || draft.has_given_up_secrets()? {
+            if draft.has(Feature::RequestsInLedger) || draft.has_discarded_secrets()? {
                 draft.log_erasure(Erasure::Withdrawn {
                     accounts: vec![id.clone()],
-                    key: every_key_of(draft.ctx.realm, &new.purpose),
+                    key: wildcard_key_id(draft.ctx.realm, &new.purpose),
                 });
             }
         }
@@ -76,7 +79,11 @@ pub(super) fn record_decision<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewCo
         super::check_count_limit(DECISIONS_MAX, "consents", consents.decisions.len())?;
     }
     store_consents(draft, id, consents);
-    Ok(AccountEffect::new(ChangeKind::Updated, Some(before.clone()), before))
+    Ok(AccountEffect::new(
+        ChangeKind::Updated,
+        Some(before.clone()),
+        before,
+    ))
 }
 
 pub(super) fn reapply_withdrawal<V: View>(
@@ -86,7 +93,7 @@ pub(super) fn reapply_withdrawal<V: View>(
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let mut consents = draft.read_or_default::<kind::Consents>(&before.id)?;
     let realm = draft.ctx.realm;
-    let is_named = |one: &PurposeKey| one.id == key || every_key_of(realm, &one.purpose) == key;
+    let is_named = |one: &PurposeKey| one.id == key || wildcard_key_id(realm, &one.purpose) == key;
     let gone = destroy_keys(draft, &before.id, &mut consents, is_named).pop();
     let Some(gone) = gone.filter(|_| before.state() != AccountState::Deleted) else {
         return Ok(AccountEffect::none(before));
@@ -101,7 +108,11 @@ pub(super) fn reapply_withdrawal<V: View>(
     };
     add_decision(&mut consents, decision);
     store_consents(draft, &before.id, consents);
-    Ok(AccountEffect::new(ChangeKind::Updated, Some(before.clone()), before))
+    Ok(AccountEffect::new(
+        ChangeKind::Updated,
+        Some(before.clone()),
+        before,
+    ))
 }
 
 /// Replaces the decisions of the request's account by imported ones. A key is kept as long as its
@@ -133,7 +144,7 @@ pub(super) fn replace_consents<V: View>(
         destroy_keys(draft, id, &mut after, |key| key.purpose == *purpose);
         draft.log_erasure(Erasure::Withdrawn {
             accounts: vec![id.clone()],
-            key: every_key_of(draft.ctx.realm, purpose),
+            key: wildcard_key_id(draft.ctx.realm, purpose),
         });
     }
     destroy_withdrawn_keys(draft, id, &mut after);
@@ -183,7 +194,11 @@ fn granted_purposes(consents: &Consents) -> BTreeSet<String> {
 }
 
 /// Destroys the keys of all purposes without consent.
-fn destroy_withdrawn_keys<V: View>(draft: &mut PlanDraft<'_, V>, holder: &AccountId, consents: &mut Consents) {
+fn destroy_withdrawn_keys<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    holder: &AccountId,
+    consents: &mut Consents,
+) {
     let granted = granted_purposes(consents);
     destroy_keys(draft, holder, consents, |key| !granted.contains(&key.purpose));
 }

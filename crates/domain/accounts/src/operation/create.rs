@@ -4,11 +4,14 @@ use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Identifier, Refusal};
 
 use crate::check::IdentifierToAdd;
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeKind, NewAccount, View};
 
-pub(crate) fn create<'a, V: View>(draft: &mut PlanDraft<'a, V>, new: &'a NewAccount) -> OpResult<AccountEffect, V> {
+pub(crate) fn create<'a, V: View>(
+    draft: &mut PlanDraft<'a, V>,
+    new: &'a NewAccount,
+) -> OpResult<AccountEffect, V> {
     let identifiers = draft.check.validate_account(new);
     draft.check.finish()?;
     if let Some(found) = draft.account()? {

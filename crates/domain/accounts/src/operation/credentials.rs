@@ -6,7 +6,7 @@ use holdfast_types::{
     Rejection, Secret,
 };
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::has_same_secrets;
 use crate::{ChangeKind, NewCredential, ReplaceCredential, Row, RowKey, View};
@@ -189,7 +189,11 @@ fn write_changes<V: View>(
 }
 
 /// Replaces the stored credentials of an account.
-pub(crate) fn store<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId, credentials: Vec<Credential>) {
+pub(crate) fn store<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    account: &AccountId,
+    credentials: Vec<Credential>,
+) {
     let key = RowKey::Credentials(account.clone());
     if credentials.is_empty() {
         draft.delete(key);

@@ -3,10 +3,13 @@
 
 use holdfast_types::Deletion;
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, View};
 
-pub(crate) fn delete<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<AccountEffect, V> {
+pub(crate) fn delete<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    etag: Option<&str>,
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let before = super::read_changeable(draft, etag)?;
     let now = draft.ctx.now;
@@ -17,5 +20,9 @@ pub(crate) fn delete<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) 
         purge_time,
         purged: false,
     });
-    Ok(AccountEffect::new(ChangeKind::DeletionRequested, Some(before), after))
+    Ok(AccountEffect::new(
+        ChangeKind::DeletionRequested,
+        Some(before),
+        after,
+    ))
 }

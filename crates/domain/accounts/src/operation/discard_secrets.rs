@@ -6,7 +6,7 @@
 
 use holdfast_types::{Account, AccountState, ExpiryIndex, ItemPlace, Refusal, Restriction};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, ItemKey, Lost, RowKey, View};
 
 /// The code of the restriction.

@@ -4,12 +4,12 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{Expire, ItemKey, View};
 
 pub(crate) fn expire<V: View>(draft: &mut PlanDraft<'_, V>, step: &Expire) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let (realm, sure_time) = (AccountId::realm(), draft.ctx.sure_time());
+    let (realm, safe_time) = (AccountId::realm(), draft.ctx.safe_time());
     draft.open_items(&realm)?;
     draft.set_first_expiry(step.revision, step.first);
     for entry in &step.entries {
@@ -17,7 +17,7 @@ pub(crate) fn expire<V: View>(draft: &mut PlanDraft<'_, V>, step: &Expire) -> Op
         draft.remove_expiry(entry.clone());
         match draft.item_row(&key)? {
             Some(_) if planted!("expiry-forgets-its-item") => {}
-            Some(item) if item.has_expired(sure_time) => {
+            Some(item) if item.has_expired(safe_time) => {
                 reached!("items.expired-by-index");
                 if !draft.inventory(&realm).has_deleted(&key.place.collection, &item) {
                     draft.add_item_event(&key, true);

@@ -6,7 +6,7 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, ItemPlace, Millis};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ItemKey, View};
 
 pub(crate) fn expire_session<V: View>(
@@ -24,7 +24,7 @@ pub(crate) fn expire_session<V: View>(
         None => draft.move_session_deadline(&key, [Some(deadline), None]),
         Some(item) => {
             let inventory = draft.inventory(&key.account);
-            if inventory.has(&place.collection, &item, draft.ctx.sure_time())
+            if inventory.has(&place.collection, &item, draft.ctx.safe_time())
                 && !planted!("deadline-ends-a-session-that-slid")
             {
                 reached!("sessions.deadline-moved");

@@ -4,7 +4,7 @@ use holdfast_types::Refusal;
 
 use super::codes;
 use crate::availability::quarantine_forms;
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::{ChangeKind, Claim, ClaimState, IdentifierOperation, IdentifierRef, RowKey, View};
 
 pub(crate) fn run_identifier_operation<'a, V: View>(
@@ -20,14 +20,17 @@ pub(crate) fn run_identifier_operation<'a, V: View>(
 
 /// Deletes the quarantined claim. The account to which the identifier belonged gets an entry in the
 /// change log, even if only its tombstone is left.
-fn release<'a, V: View>(draft: &mut PlanDraft<'a, V>, identifier: &'a IdentifierRef) -> OpResult<AccountEffect, V> {
+fn release<'a, V: View>(
+    draft: &mut PlanDraft<'a, V>,
+    identifier: &'a IdentifierRef,
+) -> OpResult<AccountEffect, V> {
     let request = draft.request;
     let named = draft.check.validate_release(identifier, &request.actor.reason)?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
-    let sure_time = draft.ctx.sure_time();
+    let safe_time = draft.ctx.safe_time();
     let rests = |claim: &Claim| {
         claim.owner == account.id
-            && matches!(claim.state, ClaimState::Quarantined { until } if sure_time < until)
+            && matches!(claim.state, ClaimState::Quarantined { until } if safe_time < until)
     };
     let mut is_released = false;
     for form in quarantine_forms(identifier, &named.canonical, draft.ctx.realm) {

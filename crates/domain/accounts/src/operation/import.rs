@@ -3,7 +3,7 @@
 
 use holdfast_types::{Account, AccountState, Refusal};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::operation::create::{create_account, refuse_other_spellings};
 use crate::operation::patch::patch;
@@ -26,7 +26,9 @@ pub(crate) fn import<'a, V: View>(
     };
     match mode {
         ImportMode::Create => return Err(OperationError::Refused(Refusal::AccountExists)),
-        _ if found.state() == AccountState::Deleted => return Err(OperationError::Refused(Refusal::AccountPurged)),
+        _ if found.state() == AccountState::Deleted => {
+            return Err(OperationError::Refused(Refusal::AccountPurged));
+        }
         ImportMode::Skip => return Ok(AccountEffect::none(found)),
         ImportMode::Mirror | ImportMode::Compare => {
             unreachable!("these modes have an operation of their own")

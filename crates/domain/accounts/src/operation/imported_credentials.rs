@@ -8,7 +8,7 @@ use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
 use super::check_count_limit;
 use super::credentials::{replace_value, store, to_credential};
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::{has_same_secrets, is_retired};
 use crate::{ImportedCredential, View, kind};

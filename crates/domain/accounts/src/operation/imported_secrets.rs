@@ -5,12 +5,16 @@
 use holdfast_types::{Credential, CredentialValue, LoginActivity};
 
 use super::credentials::{replace_value, to_credential};
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::secrets::{has_same_secrets, max_counters, raise_replay_counters, secret_replay_counters};
 use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
 
 /// Writes the rows that differ. If the account `is_new`, no stored rows are read.
-pub(super) fn store<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewAccount, is_new: bool) -> OpResult<(), V> {
+pub(super) fn store<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    new: &NewAccount,
+    is_new: bool,
+) -> OpResult<(), V> {
     let (id, none) = (&draft.request.account, NewSecrets::default());
     let secrets = new.secrets.as_deref().unwrap_or(&none);
     let (had, activity, consents) = match is_new {
@@ -46,7 +50,9 @@ fn merge_credentials(
         .map(|one| to_credential(one.id, &one.new, ctx.now, false))
         .collect();
     if !had.is_empty() {
-        let highest = max_counters(secret_replay_counters(ctx.realm, had).chain(secret_replay_counters(ctx.realm, &has)));
+        let highest = max_counters(
+            secret_replay_counters(ctx.realm, had).chain(secret_replay_counters(ctx.realm, &has)),
+        );
         raise_replay_counters(ctx.realm, &mut has, &highest);
     }
     // Reserve the credentials that the item names by id, so that no other one is matched to them.

@@ -4,11 +4,14 @@
 
 use holdfast_types::{LegalHold, Refusal};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::LEGAL_HOLDS_MAX;
 use crate::{ChangeKind, View};
 
-pub(super) fn place_hold<V: View>(draft: &mut PlanDraft<'_, V>, case_reference: &str) -> OpResult<AccountEffect, V> {
+pub(super) fn place_hold<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    case_reference: &str,
+) -> OpResult<AccountEffect, V> {
     draft.check.validate_new_case("case_reference", case_reference);
     draft.check.finish()?;
     // A legal hold can also be placed on an account that is pending deletion.
@@ -27,7 +30,10 @@ pub(super) fn place_hold<V: View>(draft: &mut PlanDraft<'_, V>, case_reference: 
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
-pub(super) fn lift_hold<V: View>(draft: &mut PlanDraft<'_, V>, case_reference: &str) -> OpResult<AccountEffect, V> {
+pub(super) fn lift_hold<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    case_reference: &str,
+) -> OpResult<AccountEffect, V> {
     draft.check.validate_case("case_reference", case_reference);
     draft.check.finish()?;
     let before = super::read_existing(draft)?;

@@ -1,10 +1,13 @@
 //! Dispatches the operations of [`Lifecycle`] to their modules.
 
 use super::{legal_hold, merge, purge, restriction};
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, Lifecycle, View};
 
-pub(crate) fn run_lifecycle<V: View>(draft: &mut PlanDraft<'_, V>, change: &Lifecycle) -> OpResult<AccountEffect, V> {
+pub(crate) fn run_lifecycle<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    change: &Lifecycle,
+) -> OpResult<AccountEffect, V> {
     match change {
         Lifecycle::AddRestriction(new) => restriction::add(draft, new),
         Lifecycle::RemoveRestriction { code, etag } => restriction::remove(draft, code, etag.as_deref()),
@@ -23,5 +26,9 @@ fn end_sessions<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffect
     draft.check.finish()?;
     let account = super::read_existing(draft)?;
     draft.end_sessions(&account.id);
-    Ok(AccountEffect::new(ChangeKind::Updated, Some(account.clone()), account))
+    Ok(AccountEffect::new(
+        ChangeKind::Updated,
+        Some(account.clone()),
+        account,
+    ))
 }

@@ -17,7 +17,7 @@ use holdfast_types::{
 };
 
 use super::{check_count_limit, consent, credentials, restriction};
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
 use crate::secrets::is_retired;
@@ -190,7 +190,7 @@ pub(super) fn undo_merge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Acco
     let Some(merge) = &before.merge else {
         return forbidden(MergeObstacle::NotMerged);
     };
-    if merge.undo_time.is_none_or(|time| draft.ctx.sure_time() >= time) {
+    if merge.undo_time.is_none_or(|time| draft.ctx.safe_time() >= time) {
         return forbidden(MergeObstacle::Final);
     }
     let mut all_remains = draft.read_or_default::<kind::Remains>(&merge.survivor)?;
@@ -302,7 +302,10 @@ fn split_merged_account(
 
 /// Deletes the undo data of a merge once its deadline has passed. The account itself does not
 /// change.
-pub(super) fn finalize_merge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> OpResult<AccountEffect, V> {
+pub(super) fn finalize_merge<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    deadline: Millis,
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let due = |deadline| DueKey {
@@ -310,7 +313,7 @@ pub(super) fn finalize_merge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Mi
         subject: account.id.clone(),
         action: DueAction::EndMerge,
     };
-    let is_due = draft.find::<kind::Due>(&due(deadline))?.is_some() && draft.ctx.sure_time() >= deadline;
+    let is_due = draft.find::<kind::Due>(&due(deadline))?.is_some() && draft.ctx.safe_time() >= deadline;
     let (true, Some(merge)) = (is_due, &account.merge) else {
         return Err(OperationError::Refused(Refusal::StateForbids {
             state: account.state(),
@@ -334,7 +337,11 @@ fn restriction_codes(restrictions: &[Restriction]) -> BTreeSet<String> {
     restrictions.iter().map(|one| one.code.clone()).collect()
 }
 
-fn store_sorted_credentials<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId, mut credentials: Vec<Credential>) {
+fn store_sorted_credentials<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    account: &AccountId,
+    mut credentials: Vec<Credential>,
+) {
     credentials.sort_by_key(|credential| credential.create_time);
     credentials::store(draft, account, credentials);
 }

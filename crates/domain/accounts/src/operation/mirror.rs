@@ -14,7 +14,7 @@ use holdfast_types::{
 use super::create::{build_account, refuse_other_spellings};
 use super::restore::{check_times, restore_times};
 use crate::check::IdentifierToAdd;
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{
     ChangeKind, Mirroring, NewAccount, NewVerification, Past, Row, RowKey, SourceRow, View, event, kind,
@@ -25,7 +25,10 @@ const SOURCE_UNREADABLE: &str = "source_unreadable";
 /// The restriction code for an account that was deleted in the source.
 const SOURCE_DELETED: &str = "source_deleted";
 
-pub(crate) fn mirror<'a, V: View>(draft: &mut PlanDraft<'a, V>, mirroring: &'a Mirroring) -> OpResult<AccountEffect, V> {
+pub(crate) fn mirror<'a, V: View>(
+    draft: &mut PlanDraft<'a, V>,
+    mirroring: &'a Mirroring,
+) -> OpResult<AccountEffect, V> {
     let found = draft.account()?;
     let compares = mirroring.generation.is_none();
     let (after, refusal) = match (&mirroring.row, &found) {

@@ -35,7 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Attribute, Feature, Millis, Refusal, Rejection, Restriction};
 
-use crate::draft::{PlanDraft, OpResult, OperationError};
+use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::{NewAttribute, RestrictionTerms, View};
 
 pub(crate) use change_identifiers::change_identifiers;

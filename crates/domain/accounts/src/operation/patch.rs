@@ -14,7 +14,7 @@ use holdfast_types::{Account, AttributeValue, Identifier, Millis, Refusal};
 
 use super::check_count_limit;
 use crate::check::IdentifierToAdd;
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::{LABELS_MAX, RESTRICTIONS_MAX};
 use crate::{ChangeKind, NewAccount, View};

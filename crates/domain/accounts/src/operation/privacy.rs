@@ -1,10 +1,13 @@
 //! The operations of [`Privacy`].
 
 use super::{consent, delete, purge, reinstate};
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, Privacy, View, retention};
 
-pub(crate) fn run_privacy_change<V: View>(draft: &mut PlanDraft<'_, V>, change: &Privacy) -> OpResult<AccountEffect, V> {
+pub(crate) fn run_privacy_change<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    change: &Privacy,
+) -> OpResult<AccountEffect, V> {
     match change {
         Privacy::Consent(new) => consent::record_decision(draft, new),
         Privacy::GiveUp(lost) => super::discard_secrets::discard(draft, *lost),
@@ -24,11 +27,12 @@ fn apply_retention<V: View>(draft: &mut PlanDraft<'_, V>, may_delete: bool) -> O
     if may_delete && retention::is_inactive(draft, &before)? {
         return Ok(delete(draft, None)?.with_reason("the account was inactive for too long"));
     }
-    let names = retention::expired_attributes(rules, &before, ctx.sure_time());
+    let names = retention::expired_attributes(rules, &before, ctx.safe_time());
     if names.is_empty() {
         return Ok(AccountEffect::none(before));
     }
     let mut after = before.clone();
     after.attributes.retain(|name, _| !names.contains(name));
-    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after).with_reason("the attributes have expired"))
+    Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after)
+        .with_reason("the attributes have expired"))
 }

@@ -8,7 +8,7 @@
 use holdfast_markers::reached;
 use holdfast_types::{Account, AccountState, Deletion, Millis, Refusal};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::operation::create::create_account;
 use crate::{ChangeKind, DueAction, DueKey, NewAccount, RowKey, View, kind};
@@ -23,7 +23,7 @@ pub(crate) fn purge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> 
         action: DueAction::PurgeAccount,
     };
     let planned = draft.find::<kind::Due>(&due)?.is_some();
-    if !planned || draft.ctx.sure_time() < deadline {
+    if !planned || draft.ctx.safe_time() < deadline {
         reached!("account.purge-not-due-any-more");
         return Err(OperationError::Refused(Refusal::StateForbids {
             state: before.state(),
@@ -43,7 +43,10 @@ pub(crate) fn purge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> 
 }
 
 /// Purges an account without a grace period.
-pub(super) fn purge_now<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<AccountEffect, V> {
+pub(super) fn purge_now<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    etag: Option<&str>,
+) -> OpResult<AccountEffect, V> {
     draft.check.require_reason(&draft.request.actor.reason);
     draft.check.finish()?;
     let before = super::read_existing(draft)?;

@@ -11,7 +11,7 @@ use holdfast_types::{
     Millis, Passkey, PasswordUse, Refusal, Rejection, Restriction, Totp,
 };
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
 use crate::{ChangeKind, Context, Login, Row, RowKey, Use, View, kind};
 
@@ -22,7 +22,10 @@ pub const LOCKOUT_REASON: &str = "too many failed logins";
 /// The actor that is recorded with a lockout.
 const LOCKOUT_ACTOR: &str = "holdfast";
 
-pub(crate) fn record_login<'a, V: View>(draft: &mut PlanDraft<'a, V>, login: &'a Login) -> OpResult<AccountEffect, V> {
+pub(crate) fn record_login<'a, V: View>(
+    draft: &mut PlanDraft<'a, V>,
+    login: &'a Login,
+) -> OpResult<AccountEffect, V> {
     // A failed login stores no session, so a session error cannot keep it from being counted.
     let stores = login.succeeded || planted!("failed-login-stores-its-session");
     let session = login.session.as_deref().filter(|_| stores);
@@ -97,7 +100,7 @@ fn with_lockout(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     let restriction = Restriction {
         code: LOCKED_OUT.into(),
         create_time: ctx.now,
-        // Restrictions expire by `Context::sure_time`, which lags while the log clock is
+        // Restrictions expire by `Context::safe_time`, which lags while the log clock is
         // unconfirmed. That lag must not extend a lockout.
         expire_time: Some(
             ctx.now

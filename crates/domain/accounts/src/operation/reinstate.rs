@@ -5,11 +5,14 @@
 use holdfast_types::{CaseId, LegalHold};
 
 use super::{credentials, restriction};
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeKind, Reinstatement, View};
 
-pub(super) fn reinstate<V: View>(draft: &mut PlanDraft<'_, V>, later: &Reinstatement) -> OpResult<AccountEffect, V> {
+pub(super) fn reinstate<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    later: &Reinstatement,
+) -> OpResult<AccountEffect, V> {
     let before = super::read_existing(draft)?;
     let mut after = before.clone();
     after.deletion = later.deletion.unwrap_or(before.deletion);

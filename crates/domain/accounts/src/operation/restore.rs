@@ -12,7 +12,7 @@ use holdfast_markers::reached;
 use holdfast_types::{Account, AccountId, AccountState, Deletion, Merge, Millis, Refusal};
 
 use crate::check::{Check, IdentifierToAdd};
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::{CLOCK_SKEW_MS_MAX, DELETION_GRACE_MS_MAX};
 use crate::operation::create::create_account;
 use crate::{ChangeKind, NewAccount, NewSecrets, Past, View};

@@ -6,7 +6,7 @@
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Millis, Refusal, Restriction};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::RESTRICTIONS_MAX;
 use crate::{ChangeKind, DueAction, DueKey, NewRestriction, RestrictionEnd, View, kind};
 
@@ -65,7 +65,10 @@ fn read_restrictable<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) 
     Ok(account)
 }
 
-pub(super) fn remove_expired<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> OpResult<AccountEffect, V> {
+pub(super) fn remove_expired<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    deadline: Millis,
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let before = super::read_existing(draft)?;
     let due = DueKey {
@@ -73,14 +76,14 @@ pub(super) fn remove_expired<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Mi
         subject: before.id.clone(),
         action: DueAction::EndRestrictions,
     };
-    let sure_time = draft.ctx.sure_time();
-    if draft.find::<kind::Due>(&due)?.is_none() || sure_time < deadline {
+    let safe_time = draft.ctx.safe_time();
+    if draft.find::<kind::Due>(&due)?.is_none() || safe_time < deadline {
         return Err(OperationError::Refused(Refusal::StateForbids {
             state: before.state(),
         }));
     }
     let mut after = before.clone();
-    let stands = |restriction: &Restriction| restriction.is_in_force(sure_time);
+    let stands = |restriction: &Restriction| restriction.is_in_force(safe_time);
     after.restrictions.retain(stands);
     reached!("account.restriction-ended");
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))

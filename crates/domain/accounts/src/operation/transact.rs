@@ -13,11 +13,11 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId, AccountState, FieldViolation, ItemObstacle, Refusal, Rejection};
 
 use self::steps::StepResults;
-use crate::draft::{PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::evaluate::check_limits;
 use crate::items::require_usable;
 use crate::{
-    ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, PartDone, Transaction, View, record_bytes,
+    ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, PartResult, Transaction, View, record_bytes,
 };
 
 /// The maximum bytes that one transaction may replace or delete under a legal hold. The copies are
@@ -304,7 +304,7 @@ impl<'t> AccountPart<'t> {
             revision += 1;
         }
         let item_revision = draft.inventory(&self.id).revision;
-        progress.done.parts.push(PartDone {
+        progress.done.parts.push(PartResult {
             revision,
             item_revision,
         });

@@ -3,13 +3,16 @@
 use holdfast_markers::reached;
 use holdfast_types::{Account, Millis, Refusal};
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, View};
 
-pub(crate) fn undelete<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<AccountEffect, V> {
+pub(crate) fn undelete<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    etag: Option<&str>,
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let before = super::read_existing(draft)?;
-    require_undeletable(&before, draft.ctx.sure_time())?;
+    require_undeletable(&before, draft.ctx.safe_time())?;
     super::check_etag(draft, before.revision, etag)?;
     let mut after = before.clone();
     after.deletion = None;
@@ -17,9 +20,9 @@ pub(crate) fn undelete<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>
 }
 
 /// Once the purge is due, it may happen at any time. So a deletion can be undone only before then.
-pub(super) fn require_undeletable(account: &Account, sure_time: Millis) -> Result<(), Refusal> {
+pub(super) fn require_undeletable(account: &Account, safe_time: Millis) -> Result<(), Refusal> {
     match account.deletion {
-        Some(deletion) if sure_time < deletion.purge_time => return Ok(()),
+        Some(deletion) if safe_time < deletion.purge_time => return Ok(()),
         Some(_) => reached!("account.undelete-too-late"),
         None => {}
     }

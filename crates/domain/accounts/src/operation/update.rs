@@ -2,7 +2,7 @@
 
 use holdfast_types::Account;
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, Update, View};
 
 pub(crate) fn update<V: View>(draft: &mut PlanDraft<'_, V>, update: &Update) -> OpResult<AccountEffect, V> {

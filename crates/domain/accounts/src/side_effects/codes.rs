@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, CodePurpose, Identifier, VerificationCode};
 
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::normalize::is_same_mailbox;
 use crate::verification::hash_of_identifier;
 use crate::{Row, RowKey, View, kind};
@@ -80,14 +80,14 @@ pub(crate) fn invalidate_codes<V: View>(
 ) -> OpResult<(), V> {
     // A code that has expired only by the unconfirmed log clock would be valid again if the clock
     // were set back.
-    let sure_time = draft.ctx.sure_time();
+    let safe_time = draft.ctx.safe_time();
     let mut codes = draft.read_planned::<kind::VerificationCodes>(account)?;
     let mut has_ended = false;
     for code in codes
         .iter_mut()
-        .filter(|code| code.is_valid(draft.ctx.realm, sure_time) && is_obsolete(code))
+        .filter(|code| code.is_valid(draft.ctx.realm, safe_time) && is_obsolete(code))
     {
-        code.expire_time = sure_time;
+        code.expire_time = safe_time;
         has_ended = true;
     }
     if has_ended {
@@ -104,7 +104,7 @@ pub(crate) fn store_codes<V: View>(
 ) {
     for code in codes
         .iter_mut()
-        .filter(|code| !code.is_valid(draft.ctx.realm, draft.ctx.sure_time()))
+        .filter(|code| !code.is_valid(draft.ctx.realm, draft.ctx.safe_time()))
     {
         code.pending = None;
     }

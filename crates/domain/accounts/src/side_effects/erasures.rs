@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{Account, AccountState, CaseId, Erasure, Feature, Millis};
 
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::{Operation, Privacy, View, kind};
 
 pub(super) fn add_entries<V: View>(

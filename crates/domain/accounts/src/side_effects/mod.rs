@@ -18,7 +18,7 @@ use holdfast_types::{
     Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Payer, Secret,
 };
 
-use crate::draft::{PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
 use crate::size::protective_bytes;
@@ -27,7 +27,10 @@ use crate::{ChangeKind, Right, Row, RowKey, View, items, kind, usage_of};
 pub(crate) use codes::{invalidate_codes, store_codes};
 
 /// Adds the side effects of the credentials that an operation has written.
-pub(crate) fn add_credential_effects<V: View>(draft: &mut PlanDraft<'_, V>, effect: &AccountEffect) -> OpResult<(), V> {
+pub(crate) fn add_credential_effects<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    effect: &AccountEffect,
+) -> OpResult<(), V> {
     let changes = draft.credential_changes();
     if changes.iter().all(|change| change.before == change.after)
         && !effect.kind.is_some_and(ChangeKind::has_two_accounts)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use holdfast_types::{AccountId, CanonicalIdentifier, Feature, Refusal};
 
-use crate::draft::{CredentialChange, PlanDraft, AccountEffect, OpResult, OperationError};
+use crate::draft::{AccountEffect, CredentialChange, OpResult, OperationError, PlanDraft};
 use crate::secrets::passkey_claims;
 use crate::{ChangeKind, Claim, ClaimState, Row, RowKey, View};
 

@@ -59,12 +59,17 @@ pub(super) fn update_end_time<V: View>(
     };
 }
 
-fn ends_sessions<V: View>(draft: &PlanDraft<'_, V>, kind: ChangeKind, before: &Account, after: &Account) -> bool {
+fn ends_sessions<V: View>(
+    draft: &PlanDraft<'_, V>,
+    kind: ChangeKind,
+    before: &Account,
+    after: &Account,
+) -> bool {
     if kind == ChangeKind::MergeUndone {
         return !planted!("undone-merge-keeps-sessions");
     }
     // Anyone can trigger a lockout with failed logins, so it must not log the owner out.
-    let bans = |one: &&Restriction| one.code != LOCKED_OUT && one.is_in_force(draft.ctx.sure_time());
+    let bans = |one: &&Restriction| one.code != LOCKED_OUT && one.is_in_force(draft.ctx.safe_time());
     let is_new = |new: &Restriction| {
         let mut old = before.restrictions.iter().filter(bans);
         old.all(|old| old.code != new.code)

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::planted;
 use holdfast_types::{Credential, Feature, RetiredSecret};
 
-use crate::draft::{CredentialChange, PlanDraft, AccountEffect, OpResult};
+use crate::draft::{AccountEffect, CredentialChange, OpResult, PlanDraft};
 use crate::limits::RETIRED_SECRETS_MAX;
 use crate::operation::store_credentials;
 use crate::secrets::{max_counters, raise_replay_counters, secret_replay_counters};
@@ -55,7 +55,9 @@ pub(super) fn carry_replay_counters<V: View>(
         // Remember the old secrets as retired. In a merge, remember only those that were used, for
         // replay protection: credentials that do not move to the survivor come back if the merge is
         // undone.
-        retired.extend(secret_replay_counters(realm, &change.before).filter(|secret| !is_merge || secret.used > 0));
+        retired.extend(
+            secret_replay_counters(realm, &change.before).filter(|secret| !is_merge || secret.used > 0),
+        );
     }
     let mut seen = live;
     retired.retain(|secret| seen.insert(secret.fingerprint));

@@ -173,10 +173,10 @@ impl ScriptRunner {
             value: value.into(),
         };
         match look_up_login(&self.view, &name, &self.realm).unwrap() {
-            LookedUp::Found(account, matched) => {
+            LookupResult::Found(account, matched) => {
                 vec![format!("found {} by {}", account.id, matched.canonical.text)]
             }
-            LookedUp::Nothing => vec!["not found".into()],
+            LookupResult::Nothing => vec!["not found".into()],
             other => panic!("claims and accounts agree: {other:?}"),
         }
     }

@@ -349,11 +349,11 @@ impl ScriptRunner {
         let typed = parse_reference(word);
         let named = normalize::recognize(&typed, &self.realm.config).unwrap();
         match look_up(&self.view, &self.view, &typed, &named, login_only, &self.realm).unwrap() {
-            LookedUp::Found(account, matched) => {
+            LookupResult::Found(account, matched) => {
                 assert_eq!(matched.canonical.text, named.text);
                 vec![format!("found {}", account.id)]
             }
-            LookedUp::Nothing => vec!["not found".into()],
+            LookupResult::Nothing => vec!["not found".into()],
             other => panic!("claims and accounts agree: {other:?}"),
         }
     }

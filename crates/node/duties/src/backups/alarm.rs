@@ -21,7 +21,9 @@ const ALARM_DELAY: Duration = Duration::from_secs(30);
 
 /// Records whether the archive is late. Called every second.
 pub(super) fn track_lateness(backups: &Backups, interval: Duration) {
-    let is_late = backups.backlog_age().is_some_and(|age| age > interval + LATENESS_MARGIN);
+    let is_late = backups
+        .backlog_age()
+        .is_some_and(|age| age > interval + LATENESS_MARGIN);
     let mut state = backups.archive.lock();
     state.late_since = is_late.then(|| state.late_since.unwrap_or_else(Instant::now));
 }
@@ -36,7 +38,10 @@ pub(super) fn track_restorability(backups: &Backups, needs_backup: bool) {
 pub fn condition(backups: &Backups) -> Option<Condition> {
     let state = backups.archive.lock();
     let mut found = Vec::new();
-    if state.late_since.is_some_and(|since| since.elapsed() >= ALARM_DELAY) {
+    if state
+        .late_since
+        .is_some_and(|since| since.elapsed() >= ALARM_DELAY)
+    {
         let until = state.newest.as_ref().map(|file| time_text(file.time));
         let until = until.map_or("nothing of the log is archived".into(), |until| {
             format!("the log is archived only until {until}")

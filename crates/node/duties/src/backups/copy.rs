@@ -99,7 +99,9 @@ impl<'c> BackupCopier<'c> {
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
             let (newest, unfinished) = schedule.newest(self.backup_time()).await?;
-            let next = schedule.next_backup_after(newest, key, [self.backup_time(); 2]).await?;
+            let next = schedule
+                .next_backup_after(newest, key, [self.backup_time(); 2])
+                .await?;
             track_restorability(self.backups, next.is_needed_by_archive());
             for name in unfinished {
                 let progress = self.place.fail_fast().progress(&name, key).await?;

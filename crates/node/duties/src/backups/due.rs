@@ -194,13 +194,14 @@ impl<'p> Schedule<'p> {
         // Ignore unconfirmed clock jumps here. A backup that only such a jump made due would get a
         // name with the date from before the jump.
         let is_recent = |time: Millis| {
-            let is_at = |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_BACKUP_MS_MAX);
+            let is_at =
+                |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_BACKUP_MS_MAX);
             times.iter().any(is_at)
         };
         if !shard.time().is_some_and(is_recent) {
             return Ok(NextBackup::Due(DueReason::Time));
         }
-        if !Encryption::is_with(newest.encryption.as_ref(), key) {
+        if !Encryption::uses_key(newest.encryption.as_ref(), key) {
             return Ok(NextBackup::Due(DueReason::Key));
         }
         let why = self.examine_log(&newest.name, shard.log_index, key).await?;
@@ -258,9 +259,16 @@ impl<'p> Schedule<'p> {
         for files in files.chunks(EXAMINED_FILES) {
             let reads = files.iter().cloned();
             let reads = reads.map(|file| async move { archive.encryption(&file).await });
-            let found: Result<Vec<_>, _> = stream::iter(reads).buffered(CONCURRENT_HEADER_READS).boxed().try_collect().await;
+            let found: Result<Vec<_>, _> = stream::iter(reads)
+                .buffered(CONCURRENT_HEADER_READS)
+                .boxed()
+                .try_collect()
+                .await;
             match found {
-                Ok(found) if found.iter().all(|found| Encryption::is_with(found.as_ref(), key)) => {}
+                Ok(found)
+                    if found
+                        .iter()
+                        .all(|found| Encryption::uses_key(found.as_ref(), key)) => {}
                 Ok(_) => return Ok(Some(DueReason::Key)),
                 // A restore cannot replay the log beyond this damaged file.
                 Err(BackupError::DamagedLog { .. }) => return Ok(Some(DueReason::Gap)),

@@ -91,7 +91,10 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
         if matches!(checked, Err(Problem::Interrupted)) {
             continue;
         }
-        planned = Some((Instant::now() + *checked.as_ref().unwrap_or(&RETRY_PAUSE), fingerprint));
+        planned = Some((
+            Instant::now() + *checked.as_ref().unwrap_or(&RETRY_PAUSE),
+            fingerprint,
+        ));
         backups.archive.lock().full_problem = checked.err().map(|problem| problem.to_string());
     }
 }
@@ -146,7 +149,11 @@ impl BackupMaker<'_> {
             }
         };
         record_backup(&self.backups.calls, &newest).await;
-        if self.section.keep_days > 0 && self.deleted.is_none_or(|deleted| deleted.elapsed() >= DELETION_INTERVAL) {
+        if self.section.keep_days > 0
+            && self
+                .deleted
+                .is_none_or(|deleted| deleted.elapsed() >= DELETION_INTERVAL)
+        {
             let problem = self.delete_expired().await;
             self.deleted = problem.is_none().then(Instant::now);
             self.backups.archive.lock().deletion_problem = problem;
@@ -171,7 +178,7 @@ impl BackupMaker<'_> {
     async fn delete_expired(&self) -> Option<String> {
         let (shard, cluster) = (&self.backups.shard, self.backups.node.cluster_id().to_string());
         let (Ok(now), Ok(stages)) = (
-            shard.sure_time(&*shard.group.view()),
+            shard.safe_time(&*shard.group.view()),
             shard.read_applied(ledger::stages),
         ) else {
             return Some("this node cannot read its state".to_owned());

@@ -9,7 +9,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_storage::schema::backup::{self as row, Backup};
 use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::convert::{members, time};
@@ -31,9 +31,10 @@ impl OnLeader<Backups> for v1::RecordBackupRequest {
             state_time: complete.state_time,
             size_bytes: complete.size_bytes,
         };
-        let change = calls
-            .writer
-            .change("the record of the newest backup", ReadFreshness::Applied, |view| {
+        let change = calls.writer.change(
+            "the record of the newest backup",
+            ReadFreshness::Applied,
+            |view| {
                 // A backup time in the future would hide all later backups.
                 let log_clock = calls.shard.group.state().stamp.millis();
                 if backup.state_time > log_clock {
@@ -50,7 +51,8 @@ impl OnLeader<Backups> for v1::RecordBackupRequest {
                     None => Expect::Absent,
                 };
                 Ok(Decision::write(row::mutation(&backup, expect), backup.clone()))
-            });
+            },
+        );
         let newest = change.await?;
         if newest.is_written {
             tracing::info!(

@@ -28,7 +28,7 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
         let urgent = pace.begin_step(calls.writer.items_written());
         let count = urgent.unwrap_or(CHANGES_PER_ENTRY).min(DUE_MAX);
         let read = task.read(move |input| {
-            let until = until.unwrap_or(input.sure_time);
+            let until = until.unwrap_or(input.safe_time);
             Ok((Some(until), due_until(&*input.view, until, after, count)?))
         });
         let due;

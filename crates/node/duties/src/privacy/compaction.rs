@@ -81,7 +81,11 @@ async fn compact(privacy: &Privacy, task: &Task, order: Order) -> Result<(), Fai
         }
         crash_point!("pass.step-taken").await;
     }
-    shard.group.set_cleaned(order.number).await.map_err(failed)?;
+    shard
+        .group
+        .set_last_compacted_erasure(order.number)
+        .await
+        .map_err(failed)?;
     let seconds = began.elapsed().as_secs();
     tracing::info!(
         number = order.number,

@@ -39,7 +39,11 @@ pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure>
 }
 
 /// Fails with an explanation if this node may still be able to decrypt the secrets.
-async fn require_key_lost_on_this_node(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<(), String> {
+async fn require_key_lost_on_this_node(
+    shard: &Shard,
+    stored: &Keys,
+    lost_root_key: &str,
+) -> Result<(), String> {
     if stored.keys.is_empty() {
         return Err("the secrets are not sealed".into());
     }

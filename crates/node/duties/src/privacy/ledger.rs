@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Keys, Ledger, LedgerCopier, OldestData, Place, Predecessors};
+use holdfast_backup::{BackupError, Keys, Ledger, LedgerCopier, OldestData, Place, RelatedLedgerCursors};
 use holdfast_markers::{crash_point, reached};
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::proposal;
@@ -31,7 +31,7 @@ pub async fn run(privacy: Arc<Privacy>) {
     let Some(name) = config.ledger_place() else { return };
     let interval = config.ledger_interval();
     let (mut place, mut copier, mut pause) = (None, LedgerCopier::new(interval), interval);
-    let (mut predecessors, mut replaced_by) = (Predecessors::default(), String::new());
+    let (mut predecessors, mut replaced_by) = (RelatedLedgerCursors::default(), String::new());
     // When the ledger was last copied, and the erasure number that was requested then.
     let mut copied: Option<(Instant, u64)> = None;
     // When the backups were last checked, and the last erasure that all members had compacted by
@@ -86,7 +86,11 @@ pub async fn run(privacy: Arc<Privacy>) {
         }
         if config.backup.is_some()
             && stages.clean > 0
-            && is_due(examined, stages.clean, interval * LEDGER_INTERVALS_PER_BACKUP_CHECK)
+            && is_due(
+                examined,
+                stages.clean,
+                interval * LEDGER_INTERVALS_PER_BACKUP_CHECK,
+            )
         {
             examined = Some((Instant::now(), stages.clean));
             let why = mark_erasures_final(&privacy, place, &stages).await.err();
@@ -185,7 +189,7 @@ async fn check_related_clusters(
     privacy: &Privacy,
     place: &Place,
     stages: &Stages,
-    predecessors: &mut Predecessors,
+    predecessors: &mut RelatedLedgerCursors,
 ) -> Result<(), BackupError> {
     let config = &privacy.shard.node.config;
     let key = config.ledger_key_file().map(read_key).transpose()?;

@@ -27,7 +27,7 @@ use holdfast_node_base::metric_definitions::{ERASURE_UNCLEAN_SECONDS, SECRETS_SE
 use holdfast_node_members::overviews;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::Writer;
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{self, ledger::Stages};
 use holdfast_types::{Feature, Millis};

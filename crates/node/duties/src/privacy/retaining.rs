@@ -19,7 +19,7 @@ use holdfast_storage::schema::{self, Record, RowView};
 use holdfast_types::{AccountId, Feature, Millis, Realm, RealmNumber, Retention};
 
 use crate::runner::{ScanStep, StepInput, Task};
-use crate::{all_realms, item_cleanup, fraction_of_accounts_before};
+use crate::{all_realms, fraction_of_accounts_before, item_cleanup};
 
 const DAY_MS: u64 = 86_400_000;
 /// The most accounts that a step examines, and the most that it changes.
@@ -43,14 +43,14 @@ pub struct RetentionEffects {
 pub fn find(
     rows: &RowView,
     rules: &Retention,
-    sure_time: Millis,
+    safe_time: Millis,
     after: Option<&AccountId>,
     found_max: usize,
 ) -> Result<RetentionEffects, EngineError> {
     let mut found = RetentionEffects::default();
     for account in schema::account::accounts_after(rows.stored(), rows.realm(), after) {
         let account = account?;
-        let expired = accounts::expired(rows, rules, &account, sure_time)?;
+        let expired = accounts::expired(rows, rules, &account, safe_time)?;
         found
             .expired
             .extend(expired.map(|expired| (account.value.id.clone(), expired)));
@@ -96,8 +96,8 @@ fn next_step(
     number: RealmNumber,
     unstored: &mut Option<UnstoredProgress>,
 ) -> Result<Option<ScanStep>, EngineError> {
-    let (view, sure_time) = (&*input.view, input.sure_time);
-    let is_paused = sure_time.0 < schema::ledger::stages(view)?.value.paused_until_ms;
+    let (view, safe_time) = (&*input.view, input.safe_time);
+    let is_paused = safe_time.0 < schema::ledger::stages(view)?.value.paused_until_ms;
     let realm = schema::realm::read(view, number)?;
     let Some(realm) = realm
         .filter(|realm| has_retention_rules(&realm.value) && !is_paused)
@@ -114,7 +114,7 @@ fn next_step(
             return Ok(Some(ScanStep::write(guarded_mutation(&row, &realm))));
         }
     };
-    let (rules, day) = (&realm.value.config.retention, sure_time.0 / DAY_MS);
+    let (rules, day) = (&realm.value.config.retention, safe_time.0 / DAY_MS);
     // Release 0.3.0 does not know the `is_behind` flag.
     let has_backlog = input.state.has(Feature::IdleTime);
     if (progress.day, progress.revision) == (day, realm.value.revision) {
@@ -128,12 +128,14 @@ fn next_step(
     let before = progress.last_account.clone();
     let chosen = choose_changes(
         &RowView::new(input.view.clone(), realm.clone()),
-        sure_time,
+        safe_time,
         &mut progress,
     )?;
     progress.is_behind &= has_backlog;
     let last = AccountId::new(&progress.last_account).ok();
-    let ratio = last.as_ref().map_or(1.0, |last| fraction_of_accounts_before(&realm.value, last));
+    let ratio = last
+        .as_ref()
+        .map_or(1.0, |last| fraction_of_accounts_before(&realm.value, last));
     // The write is skipped only if nothing but the position differs from the stored row.
     row.value.last_account.clone_from(&progress.last_account);
     if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
@@ -210,7 +212,7 @@ fn count_change(rules: &Retention, progress: &mut Retaining, change: &accounts::
 /// Chooses and counts the changes of the next step.
 fn choose_changes(
     rows: &RowView,
-    sure_time: Millis,
+    safe_time: Millis,
     progress: &mut Retaining,
 ) -> Result<Vec<(AccountId, accounts::Privacy)>, EngineError> {
     let (rules, mut chosen) = (&rows.realm().config.retention, Vec::new());
@@ -218,14 +220,14 @@ fn choose_changes(
     let all = schema::account::accounts_after(rows.stored(), rows.realm(), after.as_ref());
     for (examined, account) in (1..).zip(all) {
         let account = account?;
-        if let Some(expired) = accounts::expired(rows, rules, &account, sure_time)? {
+        if let Some(expired) = accounts::expired(rows, rules, &account, safe_time)? {
             if is_at_limit(rules, progress) {
                 progress.is_behind = true;
                 return Ok(chosen);
             }
             // If the daily limit delays an account's deletion, its expired attributes are still
             // removed.
-            let has_attributes = !accounts::expired_attributes(rules, &account.value, sure_time).is_empty();
+            let has_attributes = !accounts::expired_attributes(rules, &account.value, safe_time).is_empty();
             let due = [
                 matches!(expired, Expired::Account(_)).then_some(accounts::Privacy::Retain),
                 has_attributes.then_some(accounts::Privacy::ExpireAttributes),

@@ -25,7 +25,7 @@ pub async fn scan_rows(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
         let step = schema::visit::step(
             view,
             &input.shard.keys.ring,
-            input.sure_time,
+            input.safe_time,
             state.feature_level,
             after.take(),
         )?;

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use holdfast_accounts::{Context, Evaluation, Lifecycle, Operation, Outcome, Request, evaluate, find_person};
+use holdfast_accounts::{
+    Context, Evaluation, Lifecycle, Operation, Outcome, Request, evaluate, find_final_survivor,
+};
 use holdfast_backup::{BackupError, Generations, Keys, Ledger, LedgerCopier, Place};
-use holdfast_consensus::{Amending, NewCluster, PeerAddresses, Survivor};
+use holdfast_consensus::{AmendableState, NewCluster, PeerAddresses, Survivor};
 use holdfast_machine::Body;
 use holdfast_restore::{Origin, Preflight, Purpose, RestoreOptions};
 use holdfast_storage::engine::Engine;
@@ -45,8 +47,10 @@ impl ClusterState {
         Arc::new(self.disk.open().unwrap())
     }
 
-    async fn open(&self) -> Amending {
-        Amending::of_survivor(self.engine(), ShardId(0)).await.unwrap()
+    async fn open(&self) -> AmendableState {
+        AmendableState::of_survivor(self.engine(), ShardId(0))
+            .await
+            .unwrap()
     }
 
     async fn checkpoint_copy(&self) -> ClusterState {
@@ -60,7 +64,9 @@ impl ClusterState {
     async fn erasure_stages(&self) -> Vec<(ErasureStage, bool)> {
         let rows = realm_rows(&self.open().await);
         let fate = |id: &str| {
-            let holder = find_person(&rows, &AccountId::new(id).unwrap()).unwrap().unwrap();
+            let holder = find_final_survivor(&rows, &AccountId::new(id).unwrap())
+                .unwrap()
+                .unwrap();
             let stage = match holder.state() {
                 AccountState::Deleted => ErasureStage::Gone,
                 AccountState::PendingDeletion => ErasureStage::Pending,
@@ -72,9 +78,9 @@ impl ClusterState {
     }
 }
 
-fn realm_rows(state: &Amending) -> RowView {
+fn realm_rows(state: &AmendableState) -> RowView {
     let realm = schema::realm::all(&*state.view()).next().unwrap().unwrap();
-    RowView::new(state.view(), Arc::new(realm)).for_a_plan(state.state(), 0)
+    RowView::new(state.view(), Arc::new(realm)).for_write_evaluation(state.state(), 0)
 }
 
 fn open_location(place: &Path) -> Place {
@@ -83,7 +89,12 @@ fn open_location(place: &Path) -> Place {
 
 /// Evaluates and applies an operation as the sequencer does. Returns whether the account rules
 /// allowed it.
-async fn apply_operation(state: &mut Amending, account: &str, operation: Operation, now: Millis) -> bool {
+async fn apply_operation(
+    state: &mut AmendableState,
+    account: &str,
+    operation: Operation,
+    now: Millis,
+) -> bool {
     let rows = realm_rows(state);
     let request = Request {
         realm: rows.realm().number,
@@ -217,7 +228,7 @@ impl History {
         }
     }
 
-    async fn record_ledger(&self, cluster: &ClusterState, state: &mut Amending) {
+    async fn record_ledger(&self, cluster: &ClusterState, state: &mut AmendableState) {
         let ledger = Ledger::new(&open_location(&cluster.place), &cluster.id.to_string());
         let last = LedgerCopier::default()
             .copy(&ledger, &*state.view(), self.now, None)

@@ -46,7 +46,7 @@ async fn lost_and_damaged_files_are_written_again() {
     for (round, harm) in harms.iter().enumerate() {
         harm(read_files(&site.ledger()).keys().next().unwrap());
         assert!(
-            matches!(before.doubt(&[]).await, Some(LedgerProblem::Gaps(_))),
+            matches!(before.distrust_reason(&[]).await, Some(LedgerProblem::Gaps(_))),
             "{round}"
         );
         // A new ledger entry triggers a copy at once, so the test need not wait for the next
@@ -55,7 +55,7 @@ async fn lost_and_damaged_files_are_written_again() {
         api.erase(&api.account(REALM, &format!("other-{round}")).await)
             .await;
         site.wait_for_ledger().await;
-        assert_eq!(before.doubt(&[]).await, None, "{round}");
+        assert_eq!(before.distrust_reason(&[]).await, None, "{round}");
     }
     let (_, repeated) = before.restore(RestoreChoices::default()).await;
     assert_eq!(repeated.accounts, 2);
@@ -87,9 +87,12 @@ async fn a_cluster_that_was_put_back_warns_and_can_be_recovered() {
 
     // No ledger has the second purge, so an older backup would bring Bob back.
     recovered.wait_for_ledger().await;
-    assert!(matches!(before.doubt(&[]).await, Some(LedgerProblem::Gaps(_))));
-    assert_eq!(before.doubt(&[(recovered.id, false)]).await, None);
-    assert_eq!(forked.doubt(&[]).await, None);
+    assert!(matches!(
+        before.distrust_reason(&[]).await,
+        Some(LedgerProblem::Gaps(_))
+    ));
+    assert_eq!(before.distrust_reason(&[(recovered.id, false)]).await, None);
+    assert_eq!(forked.distrust_reason(&[]).await, None);
 }
 
 #[tokio::test]
@@ -137,7 +140,7 @@ async fn a_key_also_encrypts_the_files_from_before() {
     let (file, text) = (site.place.path().join("ledger.key"), "ab".repeat(32));
     let keys = Keys::from(Key::parse(&text).unwrap());
     assert_eq!(
-        before.later_erasures(&[], &keys).await.doubt(true),
+        before.later_erasures(&[], &keys).await.distrust_reason(true),
         Some(LedgerProblem::Unencrypted)
     );
 
@@ -149,7 +152,7 @@ async fn a_key_also_encrypts_the_files_from_before() {
     })
     .await;
     assert!(
-        matches!(before.doubt(&[]).await, Some(LedgerProblem::Gaps(why)) if why.contains("name its key file"))
+        matches!(before.distrust_reason(&[]).await, Some(LedgerProblem::Gaps(why)) if why.contains("name its key file"))
     );
 
     fs::remove_file(file).unwrap();
@@ -224,11 +227,11 @@ async fn the_lost_ledger_of_a_successor_is_a_gap() {
         harm(&new.ledger());
         for relatives in [&[][..], &[(new.id, true)]] {
             assert!(matches!(
-                before.doubt(relatives).await,
+                before.distrust_reason(relatives).await,
                 Some(LedgerProblem::Gaps(_))
             ));
         }
-        assert_eq!(before.doubt(&[(new.id, false)]).await, None);
+        assert_eq!(before.distrust_reason(&[(new.id, false)]).await, None);
     }
 }
 
@@ -252,12 +255,15 @@ async fn backups_of_each_generation_miss_the_erasures_of_a_cluster_that_was_put_
         let forked = site.save_state().await;
         let (mut recovered, _) = forked.restore(RestoreChoices::default()).await;
         recovered.wait_for_ledger().await;
-        for doubt in [before.doubt(&[]).await, oldest.doubt(&[(site.id, true)]).await] {
+        for doubt in [
+            before.distrust_reason(&[]).await,
+            oldest.doubt(&[(site.id, true)]).await,
+        ] {
             assert!(
                 matches!(doubt, Some(LedgerProblem::Gaps(_))),
                 "{purged:?}: {doubt:?}"
             );
         }
-        assert_eq!(recovered.save_state().await.doubt(&[]).await, None);
+        assert_eq!(recovered.save_state().await.distrust_reason(&[]).await, None);
     }
 }

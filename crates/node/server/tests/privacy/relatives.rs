@@ -1,7 +1,7 @@
 //! Restores among clusters that descend from one another, have run at the same time, and disagree
 //! about erasures.
 
-use holdfast_backup::{Keys, LedgerProblem, Place, Predecessors};
+use holdfast_backup::{Keys, LedgerProblem, Place, RelatedLedgerCursors};
 use holdfast_storage::schema::ledger;
 use serde_json::json;
 use uuid::Uuid;
@@ -226,15 +226,15 @@ async fn the_ledgers_that_a_relative_has_repeated_are_needed_too() {
         }
     }
     assert_eq!(
-        before.doubt(&[]).await,
+        before.distrust_reason(&[]).await,
         Some(LedgerProblem::Undecided(e.id.to_string()))
     );
-    let doubt = before.doubt(&[(e.id, true)]).await;
+    let doubt = before.distrust_reason(&[(e.id, true)]).await;
     assert!(
         matches!(&doubt, Some(LedgerProblem::Gaps(why)) if why.contains(&d.id.to_string())),
         "{doubt:?}"
     );
-    assert_eq!(before.doubt(&[(e.id, true), (d.id, false)]).await, None);
+    assert_eq!(before.distrust_reason(&[(e.id, true), (d.id, false)]).await, None);
 }
 
 #[tokio::test]
@@ -252,7 +252,7 @@ async fn the_first_erasure_of_a_sibling_raises_an_alarm_until_it_is_left_out() {
     let of_d = d.save_state().await;
     let stages = ledger::stages(&*of_d.state().await.view()).unwrap().value;
     let place = Place::open(d.place.path().to_str().unwrap()).unwrap();
-    let news = Predecessors::default()
+    let news = RelatedLedgerCursors::default()
         .find_missed(&place, &stages, &Keys::default())
         .await;
     assert_eq!(news.unwrap(), None);

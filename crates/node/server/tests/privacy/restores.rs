@@ -238,22 +238,22 @@ async fn the_ledgers_of_siblings_and_ancestors_need_a_decision() {
     let (mut b, _) = of_a.restore(RestoreChoices::default()).await;
     let (c, _) = of_a.restore(RestoreChoices::default()).await;
     c.wait_for_ledger().await;
-    assert_eq!(b.save_state().await.doubt(&[]).await, None);
+    assert_eq!(b.save_state().await.distrust_reason(&[]).await, None);
     c.run_script("purge ann, delete cem, undelete cem").await;
     c.wait_for_ledger().await;
     b.run_script("delete cem").await;
     let of_b = b.save_state().await;
     let undecided = |site: &LedgerCluster| Some(LedgerProblem::Undecided(site.id.to_string()));
-    assert_eq!(of_b.doubt(&[]).await, undecided(&c));
-    assert_eq!(of_b.doubt(&[(c.id, false)]).await, None);
+    assert_eq!(of_b.distrust_reason(&[]).await, undecided(&c));
+    assert_eq!(of_b.distrust_reason(&[(c.id, false)]).await, None);
     let stranger = new_uuid();
     assert_eq!(
-        of_b.doubt(&[(stranger, true)]).await,
+        of_b.distrust_reason(&[(stranger, true)]).await,
         Some(LedgerProblem::Unrelated(stranger.to_string()))
     );
     a.run_script("purge bob").await;
     a.wait_for_ledger().await;
-    assert_eq!(of_b.doubt(&[(c.id, true)]).await, undecided(&a));
+    assert_eq!(of_b.distrust_reason(&[(c.id, true)]).await, undecided(&a));
 
     let relatives = &[(a.id, true), (c.id, true)];
     let (mut d, _) = of_b
@@ -263,9 +263,9 @@ async fn the_ledgers_of_siblings_and_ancestors_need_a_decision() {
         })
         .await;
     assert_eq!(d.states(&all).await, ["gone", "gone", "pending", "gone"]);
-    assert_eq!(d.save_state().await.doubt(&[]).await, None);
+    assert_eq!(d.save_state().await.distrust_reason(&[]).await, None);
     std::fs::remove_file(c.ledger().join("end.json")).unwrap();
-    assert_eq!(of_b.doubt(&[(a.id, true)]).await, undecided(&c));
+    assert_eq!(of_b.distrust_reason(&[(a.id, true)]).await, undecided(&c));
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_backup::{BackupError, Generations, Keys, LaterErasures, LedgerProblem, Lineage, Place};
-use holdfast_consensus::{Amending, NewCluster, PeerAddresses, Survivor};
+use holdfast_consensus::{AmendableState, NewCluster, PeerAddresses, Survivor};
 use holdfast_restore::{Origin, Preflight, Reapplied, RestoreHost, RestoreOptions, Scratch};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::schema::ledger;
@@ -214,8 +214,8 @@ impl SavedState {
         self.disk.restore_checkpoint(Path::new(&self.path), 1).unwrap()
     }
 
-    pub(super) async fn state(&self) -> Amending {
-        Amending::of_survivor(Arc::new(self.disk().open().unwrap()), ShardId(0))
+    pub(super) async fn state(&self) -> AmendableState {
+        AmendableState::of_survivor(Arc::new(self.disk().open().unwrap()), ShardId(0))
             .await
             .unwrap()
     }
@@ -238,10 +238,10 @@ impl SavedState {
             .unwrap()
     }
 
-    pub(super) async fn doubt(&self, relatives: &[(Uuid, bool)]) -> Option<LedgerProblem> {
+    pub(super) async fn distrust_reason(&self, relatives: &[(Uuid, bool)]) -> Option<LedgerProblem> {
         self.later_erasures(relatives, &Keys::default())
             .await
-            .doubt(false)
+            .distrust_reason(false)
     }
 
     /// Restores this state as a new cluster, and starts it.

@@ -43,7 +43,7 @@ pub(super) fn proven_progress(
     let through = match realm {
         KnownRealm::Present(_) => stamp_reached(view, &cursor.position)?,
         KnownRealm::Purged(purged)
-            if cursor.position.is_ending() && cursor.position.accounts.is_complete() =>
+            if cursor.position.is_of_purged_realm() && cursor.position.accounts.is_complete() =>
         {
             let is_inherited = purged.entry <= ledger::stages(view)?.value.inherited;
             if is_inherited && consumer.acknowledged_stamp < purged.stamp.0 {

@@ -13,7 +13,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_node_write::feature_level::require_available;
 use holdfast_storage::engine::{EngineError, Footprint, View};
-use holdfast_storage::reading::{Likely, Reading};
+use holdfast_storage::reading::{Reading, RowExpectation};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{Feature, Millis, RealmId, Rejection};
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -43,7 +43,7 @@ pub(crate) trait Query: Send + Sync {
     /// The data that the query reads from the rows.
     type Rows: Send;
     /// Whether an uncached row probably exists.
-    const UNCACHED_ROW_HINT: Likely;
+    const UNCACHED_ROW_HINT: RowExpectation;
 
     /// The query's realm, and how fresh the rows must be.
     fn scope(&self) -> (RealmId, Freshness);
@@ -160,7 +160,7 @@ impl<'a> ReadContext<'a> {
         if let Some(found) = catch_panic(|| query.begin(self))?? {
             return Ok(FirstAttempt::Found(found));
         }
-        let mut reading = Reading::for_a_read(Q::UNCACHED_ROW_HINT);
+        let mut reading = Reading::for_read_request(Q::UNCACHED_ROW_HINT);
         reading.compute(&self.fresh.view, |view| self.read(query, view));
         if reading.has_guesses() {
             return Ok(FirstAttempt::Missing(reading));

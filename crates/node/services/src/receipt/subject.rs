@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_accounts::{Versioned, View as _, find_person};
+use holdfast_accounts::{Versioned, View as _, find_final_survivor};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::reading::{self, Likely, Reading};
+use holdfast_storage::reading::{self, Reading, RowExpectation};
 use holdfast_storage::schema::ledger;
 use holdfast_storage::schema::purged_realm::{self, PurgedRealm};
 use holdfast_types::{
@@ -19,7 +19,8 @@ use holdfast_wire::convert::accounts::{account_name, realm_name};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
 const KEPT_AFTER_ACCOUNT_PURGE_TEXT: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
-const KEPT_AFTER_REALM_PURGE_TEXT: &str = "the realm's name, the ids of its accounts, and who changed which fields when";
+const KEPT_AFTER_REALM_PURGE_TEXT: &str =
+    "the realm's name, the ids of its accounts, and who changed which fields when";
 const ROLES: &[Role] = &[Role::Support];
 
 /// The purged account or realm that a receipt is about.
@@ -51,7 +52,7 @@ impl SubjectLookup<'_> {
         &self,
         read: impl Fn(Arc<dyn View>) -> Result<T, EngineError>,
     ) -> Result<T, Failure> {
-        let mut readings = [Reading::new(Likely::Present)];
+        let mut readings = [Reading::new(RowExpectation::Present)];
         let completed = reading::complete(self.view, &mut readings, |_, view| read(view));
         let completed = tokio::time::timeout(self.deadline.left(), completed).await;
         let completed = completed.map_err(|_| Problem::deadline(OutcomeView::NotApplied))?;
@@ -102,7 +103,8 @@ impl SubjectLookup<'_> {
     /// The account with this ID in the newest realm that has had one.
     pub(super) async fn account_subject(&self, id: &AccountId) -> Result<ReceiptSubject, Failure> {
         if let KnownRealm::Present(realm) = self.newest_realm()? {
-            let person = self.read_rows(|view| find_person(&self.shard.rows(view, realm.clone()), id));
+            let person =
+                self.read_rows(|view| find_final_survivor(&self.shard.rows(view, realm.clone()), id));
             if let Some(person) = person.await? {
                 return self.purged_account(&realm, id, &person).await;
             }

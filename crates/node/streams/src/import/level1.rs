@@ -30,7 +30,12 @@ pub(super) const WINDOW_MAX: usize = 256;
 
 impl Import<'_> {
     /// Starts items that are sent separately.
-    pub(super) fn start_items_separately(&mut self, attempts: ItemSender, birth_ms: u64, items: Vec<v1::ImportItem>) {
+    pub(super) fn start_items_separately(
+        &mut self,
+        attempts: ItemSender,
+        birth_ms: u64,
+        items: Vec<v1::ImportItem>,
+    ) {
         for item in items {
             let (index, turn) = (item.index, self.order.add(&item));
             let restore = self.options.restore;

@@ -23,7 +23,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::realms;
-use holdfast_node_write::change::{ReadFreshness, Decision};
+use holdfast_node_write::change::{Decision, ReadFreshness};
 use holdfast_node_write::{feature_level, proposal};
 use holdfast_storage::schema::import::{self as row, ImportProgress, ImportSegment};
 use holdfast_types::{Feature, Millis, RequestId};

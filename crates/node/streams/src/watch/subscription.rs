@@ -73,7 +73,7 @@ impl Subscription {
         let KnownRealm::Present(realm) = known else {
             let begun = cursor
                 .map(|cursor| cursor.position)
-                .filter(StreamPosition::is_ending);
+                .filter(StreamPosition::is_of_purged_realm);
             let position = begun.unwrap_or(StreamPosition::ending(fresh.index + 1, Delivered::Through(None)));
             return Ok((StreamStart::Ending(position), subscription));
         };

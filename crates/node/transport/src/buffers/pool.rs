@@ -119,7 +119,8 @@ impl Pool {
             open.push((connection, holders));
         }
 
-        let cost = |holder: &MemoryHolder| Some(holder.stalled_for(now)?.as_millis() * holder.bytes() as u128);
+        let cost =
+            |holder: &MemoryHolder| Some(holder.stalled_for(now)?.as_millis() * holder.bytes() as u128);
         large.sort_by_cached_key(|holder| Reverse(cost(holder)));
         let stalled = large.iter().filter(|holder| holder.stalled_for(now).is_some());
         if self.evict(stalled, limit) {
@@ -150,7 +151,11 @@ impl Pool {
 
     /// Closes connections until stalled requests and responses have at most a quarter of the pool.
     /// Returns the bytes that this will free.
-    fn close_stalled(&self, open: &[(Arc<ConnectionBuffers>, Vec<Arc<MemoryHolder>>)], now: Instant) -> usize {
+    fn close_stalled(
+        &self,
+        open: &[(Arc<ConnectionBuffers>, Vec<Arc<MemoryHolder>>)],
+        now: Instant,
+    ) -> usize {
         let stalled_bytes = |holders: &[Arc<MemoryHolder>]| -> usize {
             let stalled = holders.iter().filter(|holder| holder.stalled_for(now).is_some());
             stalled.map(|holder| holder.bytes()).sum()

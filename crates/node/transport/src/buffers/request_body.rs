@@ -63,7 +63,9 @@ impl RequestBody {
 
     /// Charges `bytes` for this request. Returns whether it may continue.
     fn try_charge(&mut self, bytes: usize, context: &Context<'_>) -> bool {
-        let holder = self.holder.get_or_insert_with(|| MemoryHolder::new(&self.buffers));
+        let holder = self
+            .holder
+            .get_or_insert_with(|| MemoryHolder::new(&self.buffers));
         let mut content = holder.content.lock();
         let Some(content) = content.as_mut() else {
             return false;

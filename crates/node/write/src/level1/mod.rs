@@ -196,7 +196,7 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<EvaluatedRequest, Failur
     let realm = realms::by_number(shard, &view, request.realm)?;
     let (wall, doubt) = shard.time_estimate(state.stamp, shard.unconfirmed_ms(&*view)?);
     let rows = RowView::new(view, realm)
-        .for_a_plan(&state, doubt.unconfirmed_ms)
+        .for_write_evaluation(&state, doubt.unconfirmed_ms)
         .sharing(shard.realms.inhabited(request.realm));
     let log_clock = current_stamp(state.stamp, wall).millis();
     let evaluation = evaluate_on(&rows, wall, log_clock, doubt, request).map_err(unreadable)?;

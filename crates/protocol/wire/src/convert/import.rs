@@ -7,7 +7,7 @@
 
 use holdfast_accounts::{
     ImportEdit, ImportMode, ImportedCredential, Mirroring, NewAccount, NewSecrets, Operation, SourceRow,
-    credential_faults,
+    credential_violations,
 };
 use holdfast_types::{Actor, CredentialId, FieldViolation, Millis, RealmId, Rejection, RequestId};
 
@@ -324,7 +324,7 @@ pub fn valid_credentials(messages: Vec<v1::Credential>) -> (Vec<v1::Credential>,
                 continue;
             }
         };
-        let faults = credential_faults(&path, &new, &read);
+        let faults = credential_violations(&path, &new, &read);
         if faults.is_empty() {
             read.push(new);
             valid.push(message);

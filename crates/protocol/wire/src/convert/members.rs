@@ -169,7 +169,7 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
 
 /// Which of the checks before a cluster bootstrap may be skipped if their target is unreachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Excused {
+pub struct BootstrapSkips {
     /// The backup location may be unreachable.
     pub place: bool,
     /// The nodes in `cluster.join` may be unreachable.
@@ -177,10 +177,10 @@ pub struct Excused {
 }
 
 /// Parses and validates an InitCluster request.
-pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(Excused, Actor), Rejection> {
+pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(BootstrapSkips, Actor), Rejection> {
     let mut check = Check::new();
     let actor = check.actor(message.context);
-    let excused = Excused {
+    let excused = BootstrapSkips {
         place: message.without_asking_backups,
         nodes: message.without_silent_nodes,
     };

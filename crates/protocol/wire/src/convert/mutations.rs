@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_accounts::{ChangeIdentifiers, IdentifierChange, Operation, Request, Update, key_home};
+use holdfast_accounts::{
+    ChangeIdentifiers, IdentifierChange, Operation, Request, Update, placeholder_account_for_key,
+};
 use holdfast_types::{AccountId, Actor, Caller, ItemPlace, Realm, RealmId, Rejection, RequestId};
 use prost_types::FieldMask;
 
@@ -62,7 +64,7 @@ impl WriteRequest {
     pub fn account_in(&self, realm: &Realm, caller: &Caller) -> AccountId {
         match &self.account {
             AccountChoice::Named(account) => account.clone(),
-            AccountChoice::OfKey(place) => key_home(realm, place),
+            AccountChoice::OfKey(place) => placeholder_account_for_key(realm, place),
             AccountChoice::Derived(request_id) => {
                 AccountId::derive(&realm.slot_key, realm.number, caller, *request_id)
             }

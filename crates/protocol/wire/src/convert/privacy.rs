@@ -57,7 +57,7 @@ pub fn record_consent(
 
 /// A read about one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AboutAccount {
+pub struct AccountReadRequest {
     /// The realm that the request addresses.
     pub realm: RealmId,
     /// The account that the request addresses.
@@ -71,12 +71,12 @@ pub fn about_account(
     name: &str,
     consistency: Option<v1::Consistency>,
     context: Option<v1::RequestContext>,
-) -> Result<AboutAccount, Rejection> {
+) -> Result<AccountReadRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", name);
     let freshness = read_freshness(&mut check, consistency);
     check.actor(context);
-    check.finish(name.map(|(realm, account)| AboutAccount {
+    check.finish(name.map(|(realm, account)| AccountReadRequest {
         realm,
         account,
         freshness,

@@ -52,11 +52,9 @@ pub(super) fn read_freshness(check: &mut Check, message: Option<v1::Consistency>
     };
     let mode = match message.mode {
         None | Some(Mode::Linearizable(_)) => ReadMode::Linearizable,
-        Some(Mode::Stale(stale)) => ReadMode::Stale(
-            stale
-                .max_staleness
-                .and_then(|bound| time::read_non_negative_duration(check, "consistency.stale.max_staleness", bound)),
-        ),
+        Some(Mode::Stale(stale)) => ReadMode::Stale(stale.max_staleness.and_then(|bound| {
+            time::read_non_negative_duration(check, "consistency.stale.max_staleness", bound)
+        })),
     };
     let mut at_least = None;
     if !message.at_least_token.is_empty() {

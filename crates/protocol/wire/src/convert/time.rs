@@ -53,7 +53,11 @@ pub fn millis(check: &mut Check, field: &str, timestamp: prost_types::Timestamp)
 }
 
 /// Reads a duration, which must not be negative.
-pub fn read_non_negative_duration(check: &mut Check, field: &str, duration: prost_types::Duration) -> Option<Duration> {
+pub fn read_non_negative_duration(
+    check: &mut Check,
+    field: &str,
+    duration: prost_types::Duration,
+) -> Option<Duration> {
     let seconds = u64::try_from(duration.seconds).ok();
     let nanos = u32::try_from(duration.nanos)
         .ok()

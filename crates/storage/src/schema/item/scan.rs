@@ -55,22 +55,22 @@ impl KeyRange<'_> {
 }
 
 /// A row that a scan has read.
-pub struct Scanned {
+pub struct ScannedItem {
     /// A later scan can continue after this key.
     pub position: Bytes,
     /// The item. `None`: the row is not an item in this realm.
     pub item: Option<(ItemKey, Item)>,
 }
 
-/// The rows of a scope after the [position](Scanned::position) `after`. The position may come from
-/// a caller, but cannot lead outside the scope. The items may be expired or deleted.
+/// The rows of a scope after the [position](ScannedItem::position) `after`. The position may come
+/// from a caller, but cannot lead outside the scope. The items may be expired or deleted.
 pub fn scan<'v>(
     view: &'v dyn View,
     keys: &'v Keyring,
     realm: &'v Realm,
     scope: Scope<'_>,
     after: Option<Bytes>,
-) -> Box<dyn Iterator<Item = Result<Scanned, EngineError>> + Send + 'v> {
+) -> Box<dyn Iterator<Item = Result<ScannedItem, EngineError>> + Send + 'v> {
     let read = move |met| read(view, keys, realm, met);
     let (mut from, mut end, descending) = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
@@ -141,16 +141,18 @@ fn read(
     keys: &Keyring,
     realm: &Realm,
     met: Result<ScannedRow, EngineError>,
-) -> Result<Scanned, EngineError> {
+) -> Result<ScannedItem, EngineError> {
     Ok(match met? {
         ScannedRow::Own((position, value)) if KIND.has_key(&position) => {
             let mut row = row::unseal(Some(keys), KIND, (&position, &value), decode)?;
             let key = decode_key(&position)?;
             clock::correct_item(view, realm, &key, row.stamp, &mut row.value)?;
             let item = Some((key, row.value));
-            Scanned { position, item }
+            ScannedItem { position, item }
         }
-        ScannedRow::Own((position, _)) | ScannedRow::Foreign(position) => Scanned { position, item: None },
+        ScannedRow::Own((position, _)) | ScannedRow::Foreign(position) => {
+            ScannedItem { position, item: None }
+        }
     })
 }
 
@@ -170,7 +172,7 @@ pub fn find_session(
     );
     let mut read_bytes = 0;
     for (count, row) in (1..).zip(scan(view, keys, realm, scope, after)) {
-        let Scanned { position, item } = row?;
+        let ScannedItem { position, item } = row?;
         let Some((key, item)) = item else { continue };
         if item.session.is_some_and(|session| session.id == id) {
             return Ok(ControlFlow::Break(Some(key.place.key)));

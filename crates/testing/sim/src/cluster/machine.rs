@@ -93,7 +93,7 @@ impl ProcessContext {
             }
         });
         let write_blocked = Arc::clone(&self.write_blocked);
-        self.disk().hold_writers_with(move || write_blocked.notify_one());
+        self.disk().set_stall_callback(move || write_blocked.notify_one());
     }
 
     pub(super) fn disk(&self) -> FaultyDisk {

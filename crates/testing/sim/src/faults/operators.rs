@@ -420,7 +420,9 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
         // longer needed. It will never become a member. Only a read replica still joins by itself.
         if let Some(members) = fetch_members(&cluster, until).await {
             for id in cluster.ids() {
-                let is_member = members.iter().any(|member| machine_id_of_member(member.node_id) == id);
+                let is_member = members
+                    .iter()
+                    .any(|member| machine_id_of_member(member.node_id) == id);
                 if !is_member && !cluster.is_retired(id) && !cluster.is_replica(id) {
                     cluster.retire_machine(id);
                 }

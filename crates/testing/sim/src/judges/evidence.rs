@@ -241,7 +241,9 @@ fn observations_in<'h>(
             },
             _,
         ) => {
-            let gone = not_found.iter().map(|account| observed(account, ObservedState::Gone));
+            let gone = not_found
+                .iter()
+                .map(|account| observed(account, ObservedState::Gone));
             accounts.iter().map(view).chain(gone).collect()
         }
         (Output::Page { accounts, .. }, _) => accounts.iter().map(view).collect(),
@@ -371,7 +373,9 @@ fn derive_time_bounds(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) 
     for observed in &track.observations {
         since(observed.seen.min_revision(), observed.returned(), observed.by.id);
         match observed.seen {
-            ObservedState::View(view) if observed.is_linearizable() => until(view.revision, observed.by.invoked),
+            ObservedState::View(view) if observed.is_linearizable() => {
+                until(view.revision, observed.by.invoked)
+            }
             ObservedState::NotFound if observed.is_linearizable() => until(0, observed.by.invoked),
             _ => {}
         }

@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Verdict;
 use super::search::{Model, SearchResult, TimedCall, search};
 use crate::history::{
-    CREDIT_MIN, Collection, ItemAnswer, ItemCall, ItemEvent, ItemView, ItemAddress, Precondition, AccountIndex, ConditionalWrites,
+    AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent,
+    ItemView, Precondition,
 };
 
 const JUDGE: &str = "items";
@@ -236,7 +237,8 @@ impl AccountPairState {
     /// The reason for which a call must be refused, if any. `guess` answers what the model cannot
     /// know: whether a moved item has the expected etag, and whether a merge is final.
     fn expected_refusal(&self, call: &ItemCall, guess: bool) -> Option<&'static str> {
-        let unmet = |(place, expected): &(ItemAddress, Precondition)| match (*expected, self.items.get(place)) {
+        let unmet = |(place, expected): &(ItemAddress, Precondition)| match (*expected, self.items.get(place))
+        {
             (Precondition::Exists(false), Some(_)) => Some("ITEM_EXISTS"),
             (Precondition::Exists(true) | Precondition::Etag(_), None) => Some("ITEM_NOT_FOUND"),
             (Precondition::Etag(etag), Some(item)) if !item.etag.map_or(guess, |own| own == etag) => {
@@ -269,7 +271,8 @@ impl AccountPairState {
                     .map(|_| "ITEM_VALUE_MISMATCH"),
             }),
             ItemCall::Transfer(from, amount, _) => {
-                let lacks = self.counter(ItemAddress(*from, Collection::Credit, 0)) < Some(CREDIT_MIN + amount);
+                let lacks =
+                    self.counter(ItemAddress(*from, Collection::Credit, 0)) < Some(CREDIT_MIN + amount);
                 self.closed[*from]
                     .or(self.closed[1 - from])
                     .or(lacks.then_some("COUNTER_OUT_OF_BOUNDS"))
@@ -300,7 +303,13 @@ impl AccountPairState {
         Some(call)
     }
 
-    fn increment(&mut self, place: ItemAddress, delta: i64, ttl_ms: Option<u64>, new: &ItemView) -> Option<()> {
+    fn increment(
+        &mut self,
+        place: ItemAddress,
+        delta: i64,
+        ttl_ms: Option<u64>,
+        new: &ItemView,
+    ) -> Option<()> {
         require(new.value.parse() == Ok(self.counter(place)? + delta))?;
         self.advance_etag(place.0, new.etag?)?;
         require(match self.insert(place, new.clone()) {
@@ -385,10 +394,11 @@ impl AccountPairState {
     fn check_read(&self, places: &[ItemAddress], found: &[(ItemAddress, ItemView)]) -> Option<()> {
         let open = places.iter().filter(|place| self.closed[place.0].is_none());
         let own: Vec<_> = open.filter_map(|place| self.items.get_key_value(place)).collect();
-        let is_same = |((place, item), (at, seen)): (&(&ItemAddress, &ItemView), &(ItemAddress, ItemView))| {
-            (*place, &item.value, item.expire_ms) == (at, &seen.value, seen.expire_ms)
-                && item.etag.zip(seen.etag).is_none_or(|(own, seen)| own == seen)
-        };
+        let is_same =
+            |((place, item), (at, seen)): (&(&ItemAddress, &ItemView), &(ItemAddress, ItemView))| {
+                (*place, &item.value, item.expire_ms) == (at, &seen.value, seen.expire_ms)
+                    && item.etag.zip(seen.etag).is_none_or(|(own, seen)| own == seen)
+            };
         require(own.len() == found.len() && own.iter().zip(found).all(is_same))
     }
 
@@ -396,7 +406,12 @@ impl AccountPairState {
         require(std::mem::replace(&mut self.etags[side], etag) < etag)
     }
 
-    fn write_items(&mut self, values: &[(ItemAddress, Option<String>)], etag: Option<u64>, expire_ms: Option<u64>) {
+    fn write_items(
+        &mut self,
+        values: &[(ItemAddress, Option<String>)],
+        etag: Option<u64>,
+        expire_ms: Option<u64>,
+    ) {
         for (place, value) in values {
             match value.clone() {
                 Some(value) => self.insert(
@@ -416,7 +431,8 @@ impl AccountPairState {
         self.closed[1] = Some(MERGED_REASON);
         self.items
             .retain(|place, _| (place.0, place.1) != (1, Collection::Brief));
-        let moves = |place: &ItemAddress| matches!(place, ItemAddress(1, Collection::Moved | Collection::Unique, _));
+        let moves =
+            |place: &ItemAddress| matches!(place, ItemAddress(1, Collection::Moved | Collection::Unique, _));
         for place in self.items.keys().copied().filter(moves).collect::<Vec<_>>() {
             let arrived = self.move_item(place);
             self.moved.extend(arrived);

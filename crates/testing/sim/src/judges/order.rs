@@ -288,7 +288,9 @@ impl<'h> ReplayState<'_, 'h> {
         }
         let now = self.account(account);
         let pending = matches!(&now, Account::Present(present) if present.pending);
-        if matches!(observed.seen, ObservedState::Gone | ObservedState::Purged) && !now.allows_read_result(&observed.seen) {
+        if matches!(observed.seen, ObservedState::Gone | ObservedState::Purged)
+            && !now.allows_read_result(&observed.seen)
+        {
             let deletes = |at: &usize| {
                 let request = &self.evidence.requests[*at];
                 request.input.deletes() && request.may_have_effect() && request.invoked < observed.returned()

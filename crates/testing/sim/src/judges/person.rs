@@ -253,7 +253,13 @@ impl Person {
         }
         // After a restore, each account must be at its own expected stage, whether it is merged or
         // not.
-        let expected = [FIRST, SECOND].map(|side| if is_open { side } else { self.side_after_merge(side) });
+        let expected = [FIRST, SECOND].map(|side| {
+            if is_open {
+                side
+            } else {
+                self.side_after_merge(side)
+            }
+        });
         self.is_merged = is_merged;
         if std::mem::take(&mut self.is_second_open) && self.accounts[SECOND].stage != ErasureStage::Gone {
             self.accounts[SECOND].stage = read[self.side_after_merge(SECOND)].stage;

@@ -215,8 +215,12 @@ mod tests {
     #[test]
     fn a_ticket_ends_with_its_account_or_realm_and_with_nothing_else() {
         for ticket in [stamp(), session("k")] {
-            let after =
-                |account, time| may_find_and_may_miss(&events_after_login(&[ended(account, time, EndScope::All)]), &ticket);
+            let after = |account, time| {
+                may_find_and_may_miss(
+                    &events_after_login(&[ended(account, time, EndScope::All)]),
+                    &ticket,
+                )
+            };
             assert_eq!(after("a", (6, 7)), MUST_BE_ENDED);
             assert_eq!(after("", (6, 7)), MUST_BE_ENDED);
             assert_eq!(after("b", (6, 7)), MUST_BE_VALID);

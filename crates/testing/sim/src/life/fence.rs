@@ -70,7 +70,9 @@ impl LifeContext<'_> {
             self.cluster.restart(*id);
         }
         self.await_convergence().await?;
-        let done = self.purge_ban_or_revoke_each(&targets[..6], &Cell::new(false)).await?;
+        let done = self
+            .purge_ban_or_revoke_each(&targets[..6], &Cell::new(false))
+            .await?;
         self.dice.borrow_mut().shuffle(&mut nodes);
         for id in &nodes {
             self.cluster.hold_down(*id);
@@ -100,7 +102,9 @@ impl LifeContext<'_> {
 
     /// Returns the accounts to change, an archived checkpoint that has them, and the options for
     /// its restore.
-    async fn prepare_restore(&self) -> JudgeResult<(Vec<AccountAndCredentialId>, Checkpoint, RestoreOptions)> {
+    async fn prepare_restore(
+        &self,
+    ) -> JudgeResult<(Vec<AccountAndCredentialId>, Checkpoint, RestoreOptions)> {
         let targets = self.create_target_accounts().await?;
         let id = rehashed_account_id(&targets);
         let password = self.create_with_password(&id).await?;
@@ -157,7 +161,11 @@ impl LifeContext<'_> {
     }
 
     /// Purges, bans and revokes in turn. Returns how many of these were acknowledged.
-    async fn purge_ban_or_revoke_each(&self, targets: &[AccountAndCredentialId], is_over: &Cell<bool>) -> JudgeResult<usize> {
+    async fn purge_ban_or_revoke_each(
+        &self,
+        targets: &[AccountAndCredentialId],
+        is_over: &Cell<bool>,
+    ) -> JudgeResult<usize> {
         for (number, (id, credential)) in targets.iter().enumerate() {
             let is_done = match number % 3 {
                 _ if is_over.get() => false,
@@ -218,7 +226,11 @@ async fn restore_to_engine(options: &RestoreOptions, then: &Checkpoint) -> Judge
     }
 }
 
-fn require_restored_changes(engine: &dyn Engine, targets: &[AccountAndCredentialId], done: usize) -> JudgeResult {
+fn require_restored_changes(
+    engine: &dyn Engine,
+    targets: &[AccountAndCredentialId],
+    done: usize,
+) -> JudgeResult {
     match find_missing_change(engine, targets, done).map_err(restore_violation)? {
         Some(wrong) => Err(Violation::new(
             JUDGE,

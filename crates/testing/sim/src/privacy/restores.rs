@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use holdfast_accounts::{View as _, find_person, kind};
+use holdfast_accounts::{View as _, find_final_survivor, kind};
 use holdfast_backup::{
     BackupError, ChosenBackup, Generations, Keys, LaterErasures, Ledger, Lineage, Manifest, Place,
 };
@@ -159,7 +159,7 @@ impl PrivacyWorkload {
                 continue;
             }
             let id = &subject.person.ids[side];
-            let found = find_person(rows, &AccountId::new(id)?)?.ok_or("an account is missing")?;
+            let found = find_final_survivor(rows, &AccountId::new(id)?)?.ok_or("an account is missing")?;
             let consents = rows
                 .get::<kind::Consents>(&found.id)?
                 .map(|row| row.value)

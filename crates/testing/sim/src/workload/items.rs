@@ -26,7 +26,8 @@ use super::retries::DeferredRetry;
 use crate::cluster::Cluster;
 use crate::config::Configuration;
 use crate::history::{
-    Collection, ItemAnswer, ItemCall, ItemEvent, NO_ACCOUNT, ItemAddress, Precondition, AccountIndex, ConditionalWrites,
+    AccountIndex, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent, NO_ACCOUNT,
+    Precondition,
 };
 
 /// The number of this module's random stream, which separates its choices from those of other
@@ -315,7 +316,10 @@ impl ItemClient {
             values.push((other, self.dice.percent(50).then(|| self.unique_value())));
         }
         if self.dice.percent(40) {
-            values.push((ItemAddress(side, Collection::DisplayName, 0), Some(self.unique_value())));
+            values.push((
+                ItemAddress(side, Collection::DisplayName, 0),
+                Some(self.unique_value()),
+            ));
         }
         ItemCall::Transact(ConditionalWrites {
             conditions,

@@ -6,7 +6,7 @@ use holdfast_client::v1::add_restriction_request::End;
 use holdfast_types::RequestId;
 
 use super::convert::duration;
-use super::request::{Message, Mutation, account_name, etag, context_with_reason, request_id};
+use super::request::{Message, Mutation, account_name, context_with_reason, etag, request_id};
 use super::worker::Worker;
 use crate::history::{Input, LifecycleChange, SUPPORT_CODE};
 

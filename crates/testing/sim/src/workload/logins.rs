@@ -107,11 +107,16 @@ pub(super) fn run(
 }
 
 /// Declares the collection of sessions that expire. That fails until the upgrade is final.
-async fn declare_device_collection(cluster: &Cluster, configuration: &Configuration, recorder: &Recorder) -> bool {
+async fn declare_device_collection(
+    cluster: &Cluster,
+    configuration: &Configuration,
+    recorder: &Recorder,
+) -> bool {
     let client = cluster.operators_client();
-    let is_declared = sessions::add_collection(&client, devices::DEVICE_COLLECTION, devices::collection_rules())
-        .await
-        .is_ok();
+    let is_declared =
+        sessions::add_collection(&client, devices::DEVICE_COLLECTION, devices::collection_rules())
+            .await
+            .is_ok();
     if is_declared && !configuration.gets_all_features() {
         recorder.violation("eviction was declared before the upgrade was final".into());
     }

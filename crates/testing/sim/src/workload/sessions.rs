@@ -54,7 +54,10 @@ pub async fn read_sessions(cluster: &Cluster, recorder: &Recorder) {
         known: KnownSessions::default(),
     };
     let machine = cluster.operators_machine();
-    if let Err(error) = machine.spawn(async move { service.reread_newest_sessions().await }).await {
+    if let Err(error) = machine
+        .spawn(async move { service.reread_newest_sessions().await })
+        .await
+    {
         recorder.violation(format!("the last reads of sessions ended unexpectedly: {error}"));
     }
 }
@@ -168,7 +171,11 @@ impl SessionClient {
         let (invoked, before) = (trace::now(), newest(&self.known.lock()));
         let record = self.client.get_login_record(request, &self.options).await.ok()?;
         let stamp = Some(record.session_stamp).filter(|stamp| !stamp.is_empty())?;
-        self.record_fact(id, invoked, SessionFact::Valid(SessionOrStamp::Stamp(stamp.clone())));
+        self.record_fact(
+            id,
+            invoked,
+            SessionFact::Valid(SessionOrStamp::Stamp(stamp.clone())),
+        );
         if let Some(before) = before.filter(|before| *before != stamp) {
             self.record_fact(id, invoked, SessionFact::Invalid(SessionOrStamp::Stamp(before)));
         }
@@ -189,7 +196,13 @@ impl SessionClient {
         };
         let invoked = trace::now();
         let answer = self.client.lookup_item(request, &self.options).await;
-        self.record_session_or_stamp_use(id, invoked, &SessionOrStamp::Session(key.into()), &answer, &ENDED_REASONS);
+        self.record_session_or_stamp_use(
+            id,
+            invoked,
+            &SessionOrStamp::Session(key.into()),
+            &answer,
+            &ENDED_REASONS,
+        );
         answer.ok().map(drop)
     }
 
@@ -204,14 +217,26 @@ impl SessionClient {
         };
         let invoked = trace::now();
         let answer = self.client.update_item(request, &self.options).await;
-        self.record_session_or_stamp_use(id, invoked, &SessionOrStamp::Session(key), &answer, &ENDED_REASONS);
+        self.record_session_or_stamp_use(
+            id,
+            invoked,
+            &SessionOrStamp::Session(key),
+            &answer,
+            &ENDED_REASONS,
+        );
         answer.ok().map(drop)
     }
 
     async fn put_without_stamp(&mut self, id: &str, key: String) -> Option<()> {
         let invoked = trace::now();
         let answer = self.put(id, &key, "").await;
-        self.record_session_or_stamp_use(id, invoked, &SessionOrStamp::Session(key), &answer, &ENDED_REASONS);
+        self.record_session_or_stamp_use(
+            id,
+            invoked,
+            &SessionOrStamp::Session(key),
+            &answer,
+            &ENDED_REASONS,
+        );
         answer.ok()
     }
 
@@ -318,7 +343,13 @@ impl SessionClient {
         answer: &Result<T, ClientError>,
     ) {
         if let Some(kept) = kept.filter(|kept| kept.required) {
-            self.record_session_or_stamp_use(id, invoked, &SessionOrStamp::Session(kept.key), answer, &ENDED_REASONS);
+            self.record_session_or_stamp_use(
+                id,
+                invoked,
+                &SessionOrStamp::Session(kept.key),
+                answer,
+                &ENDED_REASONS,
+            );
         }
     }
 

@@ -292,7 +292,7 @@ impl FaultyDisk {
     /// blocks its thread, but a simulation has only one. The write itself takes effect at once,
     /// which nothing can observe before its caller continues. Only the first call of this method
     /// has an effect.
-    pub fn hold_writers_with(&self, holder: impl Fn() + Send + Sync + 'static) {
+    pub fn set_stall_callback(&self, holder: impl Fn() + Send + Sync + 'static) {
         let _ = self.shared.holder.set(Box::new(holder));
     }
 

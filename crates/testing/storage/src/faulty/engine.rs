@@ -14,7 +14,9 @@ use parking_lot::{Mutex, MutexGuard};
 use super::disk::{Disk, FlippedRows, Shared};
 use super::image::Image;
 use super::slow_reads;
-use holdfast_storage::engine::{NonBlockingRead, Batch, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{
+    Batch, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, Stall, Usage, View,
+};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::Rewriting;
 use holdfast_storage::staging::Staging;

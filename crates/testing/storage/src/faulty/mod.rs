@@ -18,7 +18,7 @@
 //! - [`FaultyDisk::flip_bit_in`] damages one row. A read of that row fails with the same error.
 //!   After such a read, every open fails until [`FaultyDisk::forget_damage`] is called;
 //! - while writes are stopped, a write blocks its caller's thread, as in RocksDB. A simulation has
-//!   only one thread, so it calls [`FaultyDisk::hold_writers_with`] to pause the caller instead;
+//!   only one thread, so it calls [`FaultyDisk::set_stall_callback`] to pause the caller instead;
 //! - after [`FaultyDisk::keep_remnants_with`], deleted rows stay on the disk until an [erasure
 //!   compaction](holdfast_storage::rewriting) removes them, and [`FaultyDisk::find`] finds them;
 //! - dropping an engine writes and syncs nothing.

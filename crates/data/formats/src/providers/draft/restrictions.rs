@@ -99,7 +99,11 @@ impl AccountDraft {
 
     /// The end time that `banned_until` gives a flag such as `banned`. Locks are excluded: many
     /// programs have a flag that an operator sets, and an unrelated lockout after failed logins.
-    fn flag_end_time(&mut self, flag: &RestrictionField, restriction_fields: &[RestrictionField]) -> Option<String> {
+    fn flag_end_time(
+        &mut self,
+        flag: &RestrictionField,
+        restriction_fields: &[RestrictionField],
+    ) -> Option<String> {
         let ends = restriction_fields
             .iter()
             .filter(|one| one.is_end && one.code == flag.code && one.code != "locked");

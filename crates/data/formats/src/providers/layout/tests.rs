@@ -274,7 +274,10 @@ fn a_joined_table_of_factors_loses_none() {
 fn first_credential(row: &str, maps: &[&str]) -> v1::credential::Value {
     let (names, cells): (Vec<_>, Vec<_>) = row.split('&').map(split_pair).unzip();
     let (_, mut rest) = Layout::new(&mapping(maps), &names).convert_cells(cells).unwrap();
-    assert!(rest.ambiguous_fields.is_empty() && rest.lost.is_empty(), "{row}: {rest:?}");
+    assert!(
+        rest.ambiguous_fields.is_empty() && rest.lost.is_empty(),
+        "{row}: {rest:?}"
+    );
     rest.credentials.remove(0).value
 }
 

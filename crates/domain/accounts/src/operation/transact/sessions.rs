@@ -7,7 +7,7 @@ use holdfast_types::{
 };
 
 use super::steps::{self, StepResults};
-use crate::draft::{PlanDraft, OpResult};
+use crate::draft::{OpResult, PlanDraft};
 use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, SessionAction, StepPath, View};
 
 /// The live sessions that a transaction has deleted so far, by account and collection. For each of
@@ -180,7 +180,12 @@ pub(super) fn run_action<V: View>(
 
 /// Extends a session that was used at this time. Times never move backwards, so slides are
 /// idempotent and may be reordered.
-fn extend_session<V: View>(draft: &PlanDraft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
+fn extend_session<V: View>(
+    draft: &PlanDraft<'_, V>,
+    place: &ItemPlace,
+    mut item: Item,
+    time: Millis,
+) -> Item {
     item.update_time = item.update_time.max(time);
     let idle_ms = item
         .session

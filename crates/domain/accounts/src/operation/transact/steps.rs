@@ -7,13 +7,13 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Session, Stamp};
 
 use super::sessions;
-use crate::draft::{PlanDraft, OpResult};
-use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, StepPath, View};
+use crate::draft::{OpResult, PlanDraft};
+use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemStepResults, Right, StepPath, View};
 
 /// What a transaction's steps have done so far.
 #[derive(Default)]
 pub(super) struct StepResults {
-    pub(super) done: ItemsDone,
+    pub(super) done: ItemStepResults,
     /// The bytes that are rewritten although the request does not contain them.
     pub(super) rewritten_bytes: u64,
     pub(super) removed_sessions: sessions::RemovedSessions,

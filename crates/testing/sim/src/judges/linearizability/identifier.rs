@@ -100,9 +100,10 @@ pub(super) fn identifier_calls(
         {
             let call = match observed.seen {
                 ObservedState::View(view) if has_identifier(view, identifier) => IdentifierCall::Held(number),
-                ObservedState::View(_) | ObservedState::NotFound | ObservedState::Purged | ObservedState::Gone => {
-                    IdentifierCall::NotHeld(number)
-                }
+                ObservedState::View(_)
+                | ObservedState::NotFound
+                | ObservedState::Purged
+                | ObservedState::Gone => IdentifierCall::NotHeld(number),
             };
             calls.push(timed_read(observed, call));
         }

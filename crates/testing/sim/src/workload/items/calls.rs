@@ -3,8 +3,8 @@
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
-    CREDIT_MIN, Collection, ITEM_ACCOUNT_PREFIX, ItemAnswer, ItemCall, ItemView, NO_ACCOUNT, ItemAddress,
-    Precondition, AccountIndex, ConditionalWrites,
+    AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
+    ItemCall, ItemView, NO_ACCOUNT, Precondition,
 };
 use crate::workload::convert::{duration, millis};
 
@@ -53,8 +53,9 @@ pub(super) fn items_of_side(side: AccountIndex) -> impl DoubleEndedIterator<Item
         _ => [&COLLECTIONS[..], &[Collection::Credit]].concat(),
     };
     all.sort();
-    all.into_iter()
-        .flat_map(move |collection| (0..key_count(collection)).map(move |key| ItemAddress(side, collection, key)))
+    all.into_iter().flat_map(move |collection| {
+        (0..key_count(collection)).map(move |key| ItemAddress(side, collection, key))
+    })
 }
 
 /// All items that a pair of accounts can have.
@@ -125,7 +126,10 @@ impl PairClient {
         format!("{}:{text}", self.number)
     }
 
-    pub(super) async fn lookup(&self, ItemAddress(_, collection, key): ItemAddress) -> Result<ItemAnswer, ClientError> {
+    pub(super) async fn lookup(
+        &self,
+        ItemAddress(_, collection, key): ItemAddress,
+    ) -> Result<ItemAnswer, ClientError> {
         let request = v1::LookupItemRequest {
             parent: self.realm.clone(),
             collection: collection_id(collection),
@@ -162,7 +166,10 @@ impl PairClient {
                 new_account,
                 ..Default::default()
             }];
-            return self.send_multi_part_transaction(parts, String::new()).await.map(drop);
+            return self
+                .send_multi_part_transaction(parts, String::new())
+                .await
+                .map(drop);
         }
         Box::pin(self.client.create_account(request, &self.options))
             .await
@@ -431,7 +438,10 @@ impl PairClient {
             expected: Some(AccountActive(true)),
             ..Default::default()
         });
-        let taken = self.send_multi_part_transaction(vec![taker, giver], request_id).await?.taken;
+        let taken = self
+            .send_multi_part_transaction(vec![taker, giver], request_id)
+            .await?
+            .taken;
         Ok(self.items_answer(taken.into_iter().map(|item| v1::Item {
             etag: "0".into(),
             ..item

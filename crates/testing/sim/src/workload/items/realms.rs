@@ -12,7 +12,7 @@ use super::calls::{BRIEF_TTL_MS, collection_id, items_of_side};
 use super::{ItemClient, RETRY_DELAY};
 use crate::cluster::{Cluster, OPERATOR_CALLER};
 use crate::config::Configuration;
-use crate::history::{Collection, NO_ACCOUNT, ItemAddress};
+use crate::history::{Collection, ItemAddress, NO_ACCOUNT};
 use crate::workload::convert::duration;
 use crate::workload::request::REALM;
 

@@ -4,7 +4,7 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 
 use super::credentials::credential;
-use super::{LoginClient, AccountIndex};
+use super::{AccountIndex, LoginClient};
 use crate::history::LoginFact;
 use crate::trace;
 

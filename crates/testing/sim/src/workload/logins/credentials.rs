@@ -7,7 +7,7 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use holdfast_client::v1::record_login_request::Used;
 
-use super::{AccountPair, LoginClient, AccountIndex};
+use super::{AccountIndex, AccountPair, LoginClient};
 use crate::history::LoginFact;
 use crate::trace;
 
@@ -169,7 +169,11 @@ impl LoginClient {
 
     /// Revokes a credential. The account that it came from then gets one from its pool, after the
     /// merge is undone if there is one. `kept`: the key of a session that must not end.
-    pub(super) async fn revoke_and_add_credential(&mut self, side: AccountIndex, kept: Option<String>) -> Option<()> {
+    pub(super) async fn revoke_and_add_credential(
+        &mut self,
+        side: AccountIndex,
+        kept: Option<String>,
+    ) -> Option<()> {
         let credential = self.pick_credential(side).await?;
         let (kind, owner) = self.pair.credential_kind_and_owner(&credential.value?)?;
         let (kept_session, ends) = self.kept_session(kept);
@@ -224,7 +228,12 @@ impl LoginClient {
             .map(drop)
     }
 
-    async fn replace_secret(&mut self, side: AccountIndex, credential_id: String, value: Value) -> Option<()> {
+    async fn replace_secret(
+        &mut self,
+        side: AccountIndex,
+        credential_id: String,
+        value: Value,
+    ) -> Option<()> {
         let request = v1::ReplaceCredentialRequest {
             name: self.name(side),
             credential_id,

@@ -8,7 +8,7 @@ use holdfast_client::v1::identifier_change::Change;
 use holdfast_client::{ClientError, v1};
 use tokio::time::{Instant, sleep};
 
-use super::{LOCKOUT_CODE, LoginClient, AccountIndex};
+use super::{AccountIndex, LOCKOUT_CODE, LoginClient};
 use crate::history::{EndScope, LoginFact, SessionFact, SessionOrStamp};
 use crate::trace;
 use crate::workload::request::REALM;
@@ -276,7 +276,13 @@ impl LoginClient {
     }
 
     /// Records a call that has succeeded, and has certainly or perhaps ended the sessions.
-    pub(super) fn record_successful_ending(&self, side: AccountIndex, invoked: u64, cause: &str, is_certain: bool) {
+    pub(super) fn record_successful_ending(
+        &self,
+        side: AccountIndex,
+        invoked: u64,
+        cause: &str,
+        is_certain: bool,
+    ) {
         let ended = SessionFact::Ended {
             cause: cause.into(),
             ends: EndScope::All,

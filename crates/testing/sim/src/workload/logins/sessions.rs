@@ -8,7 +8,7 @@ use holdfast_client::v1::complete_login_request::Used as Factor;
 use holdfast_client::v1::record_login_request::Used;
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
-use super::{LoginClient, AccountIndex};
+use super::{AccountIndex, LoginClient};
 use crate::history::LoginFact;
 use crate::trace;
 use crate::workload::request::REALM;
@@ -58,7 +58,11 @@ pub(super) async fn add_collection(
 
 impl LoginClient {
     /// Records a login, in half of the cases with a session. `None`: the call has failed.
-    pub(super) async fn send_login(&mut self, side: AccountIndex, login: v1::RecordLoginRequest) -> Option<()> {
+    pub(super) async fn send_login(
+        &mut self,
+        side: AccountIndex,
+        login: v1::RecordLoginRequest,
+    ) -> Option<()> {
         if self.dice.percent(50) {
             return self
                 .client

@@ -73,7 +73,9 @@ impl SessionClient {
             return Box::pin(self.log_in_on_new_device(id)).await.map(drop);
         };
         match choice {
-            ..=11 => Box::pin(self.check_and_slide(id, DEVICE_COLLECTION, &key)).await.map(drop),
+            ..=11 => Box::pin(self.check_and_slide(id, DEVICE_COLLECTION, &key))
+                .await
+                .map(drop),
             12 | 13 => Box::pin(self.send_delayed_slide(id)).await,
             14..=16 => Box::pin(self.rotate_device_session(id, &key)).await.map(drop),
             17 | 18 => Box::pin(self.end_device_session(id, &key)).await,
@@ -259,7 +261,9 @@ impl SessionClient {
         let end = async { return_time(&client.end_session(request, &options).await) };
         let (ended, rotated) = futures::join!(Box::pin(end), Box::pin(self.rotate_device_session(id, key)));
         self.record_device_fact(id, key, (invoked, ended?), DeviceFact::Ended);
-        self.read_session(id, DEVICE_COLLECTION, &rotated?).await.map(drop)
+        self.read_session(id, DEVICE_COLLECTION, &rotated?)
+            .await
+            .map(drop)
     }
 
     async fn list_device_sessions(&self, id: &str) -> Option<()> {
