@@ -234,7 +234,7 @@ impl PeerService {
         }
     }
 
-    fn refuse_if_suspect(&self) -> Result<(), Status> {
+    fn refuse_if_own_state_disputed(&self) -> Result<(), Status> {
         if self.inner.peers.applied.suspicion.is_raised() {
             return Err(Status::unavailable(suspicion::SUSPECT_MESSAGE));
         }
@@ -304,7 +304,7 @@ impl PeerService {
             .as_ref()
             .map_or((0, 0), |header| (header.from_node, header.deadline_ms));
         self.check_header(header, "read_index")?;
-        self.refuse_if_suspect()?;
+        self.refuse_if_own_state_disputed()?;
         let vouched = FollowerVote {
             node,
             term: voted_term,
@@ -590,7 +590,7 @@ impl peer_service_server::PeerService for PeerService {
         let mut request = request.into_inner();
         self.check_header(request.header.take(), "transfer_leader")?;
         if request.to_node == self.inner.peers.config.node_id {
-            self.refuse_if_suspect()?;
+            self.refuse_if_own_state_disputed()?;
         }
         let request = TransferLeaderRequest::new(
             convert::vote_from_wire(request.from_leader)?,

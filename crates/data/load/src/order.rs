@@ -29,7 +29,8 @@ pub struct LoadParams {
     pub limits: Limits,
     /// Receives progress reports.
     pub observer: Arc<dyn Observer>,
-    /// Runs the async calls to the engine, the root key and the source database of a move.
+    /// Runs the async calls to the engine, to the key service, and to a migration's source
+    /// database.
     pub runtime: Handle,
 }
 

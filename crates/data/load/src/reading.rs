@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::initial_state::InitialState;
 use crate::journal::{self, Entry};
 use crate::load::{Load, Position};
-use crate::spill::JOURNAL_FILE;
+use crate::spill::JOURNAL_FILE_NUMBER;
 use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};
 
@@ -154,7 +154,7 @@ impl Load<'_> {
                             index: next.index.max(read.index),
                             ..next
                         };
-                        self.spill.add(JOURNAL_FILE, b"", &packed)
+                        self.spill.add(JOURNAL_FILE_NUMBER, b"", &packed)
                     },
                 );
                 syncing.join().expect("syncing does not panic").and(done)

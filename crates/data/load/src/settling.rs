@@ -12,7 +12,7 @@ use crate::comparing::Collisions;
 use crate::journal::{self, Entry};
 use crate::load::Load;
 use crate::reading::read_realm;
-use crate::spill::JOURNAL_FILE;
+use crate::spill::JOURNAL_FILE_NUMBER;
 use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};
 
@@ -37,7 +37,7 @@ impl Load<'_> {
         let (order, staging) = (self.order, self.order.engine.staging());
         order
             .observer
-            .begin(Stage::Settling, 0, Some(self.spill.bytes(JOURNAL_FILE)));
+            .begin(Stage::Settling, 0, Some(self.spill.bytes(JOURNAL_FILE_NUMBER)));
         // Discard whatever an interrupted run wrote in this stage.
         for family in Family::STATE {
             order.runtime.block_on(staging.clear(family))?;
@@ -56,7 +56,7 @@ impl Load<'_> {
         map_in_order(
             threads,
             4 * threads,
-            self.spill.pairs(JOURNAL_FILE)?,
+            self.spill.pairs(JOURNAL_FILE_NUMBER)?,
             |(_, packed)| Ok((packed.len(), journal::decompress_entries(&packed)?)),
             |(bytes, entries)| {
                 order.observer.advance(bytes as u64);

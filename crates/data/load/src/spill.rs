@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use crate::blocks::{self, BLOCK_BYTES, BlockFile};
 use crate::{Error, Result};
 
-pub(crate) const JOURNAL_FILE: usize = 0;
+pub(crate) const JOURNAL_FILE_NUMBER: usize = 0;
 
 /// How the temporary files are numbered. The field is the number of slot ranges.
 #[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use futures::future::try_join_all;
 use holdfast_accounts::is_attribute_name;
 use holdfast_client::v1::{self, AccountState};
-use holdfast_formats::json::{AttributeForm, AttributeJson, Take};
+use holdfast_formats::json::{AttributeForm, AttributeJson, ServerFields};
 
 use crate::field::{self, TEXT_FIELDS, is_same_value};
 use crate::write::WRITE_ATTEMPTS_MAX;
@@ -139,8 +139,8 @@ impl Matching {
                 (Field::Restriction(_), _) => return Err(invalid("this command changes no restriction")),
                 (_, Some("")) => return Err(invalid("the value is empty; --unset removes a field")),
                 (Field::Attribute(_), Some(text)) => {
-                    let read =
-                        AttributeForm::from_argument(text).and_then(|form| form.into_proto(Take::State));
+                    let read = AttributeForm::from_argument(text)
+                        .and_then(|form| form.into_proto(ServerFields::State));
                     Some(Value::Attribute(read.map_err(|why| invalid(&why))?))
                 }
                 (_, text) => text.map(|text| Value::Text(text.into())),

@@ -106,7 +106,8 @@ pub fn apply<T: Tables>(
                 state.request_floor = state.request_floor.min(*request_floor);
                 apply_mutation(state, tables, index, stamp, record)?
             }
-            // A sequenced command computes its own stamps and digest.
+            // The leader has already evaluated this batch of requests. Applying it also updates the
+            // log clock and the state digest, so the code below must not.
             Body::Sequenced(sequenced) => return apply_sequenced(state, tables, index, sequenced),
         }
     } else {
@@ -133,7 +134,7 @@ fn apply_sequenced<T: Tables>(
     if is_expected && !sequenced.evaluated.is_empty() {
         evaluated::verify_rows(sequenced, state, tables)?;
     }
-    let changes = sequenced.write(state.shard, tables, index)?;
+    let changes = sequenced.write_rows(state.shard, tables, index)?;
     state.extra_changes += u64::from(changes.saturating_sub(1));
     state.stamp = sequenced.stamp;
     state.digest = sequenced.digest();

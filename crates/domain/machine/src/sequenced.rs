@@ -120,7 +120,7 @@ impl Sequenced {
     }
 
     /// Writes the rows, as those of the log entry at `index`. Returns the number of change events.
-    pub(crate) fn write<T: Tables>(
+    pub(crate) fn write_rows<T: Tables>(
         &self,
         shard: ShardId,
         tables: &mut T,

@@ -69,7 +69,7 @@ features! {
         /// Recording the refusal of an etag that is ahead of the current one, and so may match
         /// later.
         EtagsAhead,
-        /// Items in collections.
+        /// Items: key-value records that applications store with an account.
         Items,
         /// Several realms, and roles for one of them.
         Realms,

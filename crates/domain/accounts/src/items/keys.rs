@@ -88,7 +88,7 @@ impl<V: View> PlanDraft<'_, V> {
         let Some(owner) = self.claim_owner(place)? else {
             return Ok(None);
         };
-        self.open_items(&owner)?;
+        self.load_account_inventory(&owner)?;
         let has_item = self.item_or_hidden(&ItemKey::new(&owner, place))?.is_some();
         if !has_item {
             reached!("items.claim-of-a-dead-item");
@@ -123,7 +123,7 @@ impl<V: View> PlanDraft<'_, V> {
         } else if had && !has && self.claim_owner(&key.place)?.as_ref() == Some(&key.account) {
             let is_forgotten = planted!("key-outlives-its-purge")
                 && self
-                    .open_items(&key.account)?
+                    .load_account_inventory(&key.account)?
                     .is_some_and(|one| one.state() == AccountState::Deleted);
             if !is_forgotten {
                 self.delete(name());

@@ -36,7 +36,7 @@ pub(crate) fn update_items<V: View>(
             draft.inventory_mut(&after.id);
         }
     } else if after.legal_holds.is_empty() && !before.legal_holds.is_empty() {
-        draft.open_items(&after.id)?;
+        draft.load_account_inventory(&after.id)?;
         draft.clear_items(&after.id, |collection| collection == HELD_ITEMS);
     }
     Ok(())
@@ -121,7 +121,7 @@ fn has_ever_had_items<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> 
 }
 
 fn open_items_unless_moving<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
-    draft.open_items(id)?;
+    draft.load_account_inventory(id)?;
     Ok(draft.require_not_moving(id)?)
 }
 

@@ -87,7 +87,8 @@ pub fn find_item<V: View>(
     })
 }
 
-/// The inventory of an account whose items can be read now. A UUID matches in either case.
+/// Reads an account's item counts and session state (its inventory), if the account's state allows
+/// reading its items. An ID that is a UUID is matched case-insensitively.
 ///
 /// # Errors
 /// If a row cannot be read.

@@ -35,7 +35,7 @@ pub(crate) fn require_session<V: View>(draft: &mut PlanDraft<'_, V>, id: &Accoun
     let Some(place) = draft.request.operation.required_session() else {
         return Ok(());
     };
-    draft.open_items(id)?;
+    draft.load_account_inventory(id)?;
     if draft.item(&ItemKey::new(id, place))?.is_none() && !planted!("ended-session-changes-credentials") {
         reached!("sessions.required-has-ended");
         let (index, obstacle) = (0, ItemObstacle::Absent);
@@ -51,7 +51,7 @@ pub(crate) fn keep_session<V: View>(draft: &mut PlanDraft<'_, V>, after: &Accoun
     };
     let (realm, key) = (draft.ctx.realm, ItemKey::new(&after.id, place));
     let before = draft
-        .open_items(&after.id)?
+        .load_account_inventory(&after.id)?
         .map(|one| SessionStamp::of(realm, one));
     if before == Some(SessionStamp::of(realm, after)) {
         return Ok(());

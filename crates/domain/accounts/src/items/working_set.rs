@@ -50,7 +50,7 @@ struct OpenInventory {
 impl<V: View> PlanDraft<'_, V> {
     /// Reads an account's inventory, and returns the stored account. Must be called before the
     /// other methods.
-    pub(crate) fn open_items(&mut self, id: &AccountId) -> OpResult<Option<&Account>, V> {
+    pub(crate) fn load_account_inventory(&mut self, id: &AccountId) -> OpResult<Option<&Account>, V> {
         if !self.working_set.accounts.contains_key(id) {
             let mut stored = self.find::<kind::Inventory>(id)?;
             let account = match id.is_realm() {
@@ -188,7 +188,7 @@ impl<V: View> PlanDraft<'_, V> {
         match merge.filter(|merge| !is_deleted || (is_token && merge.undo_time > Some(now))) {
             Some(merge) => {
                 let survivor = merge.survivor.clone();
-                Ok(has_holds(self.open_items(&survivor)?))
+                Ok(has_holds(self.load_account_inventory(&survivor)?))
             }
             None => Ok(has_holds(account.as_ref())),
         }

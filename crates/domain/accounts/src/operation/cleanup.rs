@@ -26,7 +26,10 @@ pub(crate) fn clean_up_items<V: View>(
         .iter()
         .map(|key| draft.item_row(key))
         .collect::<Result<_, _>>()?;
-    let account = draft.open_items(id)?.cloned().ok_or(Refusal::AccountNotFound)?;
+    let account = draft
+        .load_account_inventory(id)?
+        .cloned()
+        .ok_or(Refusal::AccountNotFound)?;
     let inventory = draft.inventory(id).clone();
     let is_unchanged = inventory.revision == step.revision + 1;
     let destination = inventory.moving.as_ref().and_then(Moving::destination);
@@ -41,7 +44,7 @@ pub(crate) fn clean_up_items<V: View>(
         draft.inventory_mut(id).soonest = None;
     }
     if let Some(destination) = destination {
-        draft.open_items(destination)?;
+        draft.load_account_inventory(destination)?;
     }
     let (config, safe_time) = (&draft.ctx.realm.config, draft.ctx.safe_time());
     let mut next = step.next_expiry;

@@ -48,7 +48,7 @@ pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: Lost) -> OpRe
 /// Returns whether the account had items, or was about to get some from a merge.
 fn empty_inventory<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<bool, V> {
     let id = &draft.request.account;
-    draft.open_items(id)?;
+    draft.load_account_inventory(id)?;
     let inventory = draft.inventory_mut(id);
     (inventory.due, inventory.soonest, inventory.visited) = (None, None, None);
     inventory.expiries = ExpiryIndex::default();

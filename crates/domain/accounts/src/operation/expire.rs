@@ -10,7 +10,7 @@ use crate::{Expire, ItemKey, View};
 pub(crate) fn expire<V: View>(draft: &mut PlanDraft<'_, V>, step: &Expire) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let (realm, safe_time) = (AccountId::realm(), draft.ctx.safe_time());
-    draft.open_items(&realm)?;
+    draft.load_account_inventory(&realm)?;
     draft.set_first_expiry(step.revision, step.first);
     for entry in &step.entries {
         let key = ItemKey::new(&realm, &entry.place);

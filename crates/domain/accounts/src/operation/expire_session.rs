@@ -17,7 +17,7 @@ pub(crate) fn expire_session<V: View>(
     draft.check.finish()?;
     let key = ItemKey::new(&draft.request.account, place);
     let row = draft.item_row(&key)?;
-    let account = draft.open_items(&key.account)?.cloned();
+    let account = draft.load_account_inventory(&key.account)?.cloned();
     draft.require_not_moving(&key.account)?;
     match row.filter(|item| item.due() == Some(deadline)) {
         // The session was ended or shortened after the scan.

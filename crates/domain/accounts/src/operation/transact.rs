@@ -200,19 +200,21 @@ impl<'t> AccountPart<'t> {
         for key in self.keys.iter().filter(|key| !key.place.key.is_empty()) {
             draft.item_row(key)?;
         }
-        draft.open_items(&self.id).map(drop)
+        draft.load_account_inventory(&self.id).map(drop)
     }
 
     /// The account before the transaction, perhaps without its personal data.
     fn account_header<'d, V: View>(&self, draft: &'d mut PlanDraft<'_, V>) -> OpResult<&'d Account, V> {
-        Ok(draft.open_items(&self.id)?.ok_or(Refusal::AccountNotFound)?)
+        Ok(draft
+            .load_account_inventory(&self.id)?
+            .ok_or(Refusal::AccountNotFound)?)
     }
 
     /// Checks the account's state, its etag and the conditions.
     fn check_preconditions<V: View>(&self, draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
         if self.transaction.create.is_some() {
             return draft
-                .open_items(&self.id)?
+                .load_account_inventory(&self.id)?
                 .map_or(Ok(()), |_| Err(Refusal::AccountExists.into()));
         }
         let (standing, transaction) = (self.account_header(draft)?, self.transaction);
@@ -291,7 +293,9 @@ impl<'t> AccountPart<'t> {
     /// Changes the fields of a part's account, and records the part's result.
     fn update<V: View>(&self, draft: &mut PlanDraft<'_, V>, progress: &mut StepResults) -> OpResult<(), V> {
         // At this point, an account is absent only if the transaction creates it.
-        let mut revision = draft.open_items(&self.id)?.map_or(1, |account| account.revision);
+        let mut revision = draft
+            .load_account_inventory(&self.id)?
+            .map_or(1, |account| account.revision);
         if let Some(update) = &self.transaction.update {
             let before = draft.account_by_id(&self.id)?.ok_or(Refusal::AccountNotFound)?;
             let mut after = before.clone();

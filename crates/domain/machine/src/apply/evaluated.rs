@@ -95,7 +95,7 @@ pub(crate) fn verify_rows<T: Tables>(
         );
     }
     let mut at_once = Overlay::on(tables);
-    sequenced.write(state.shard, &mut at_once, HIGH_LOG_INDEX)?;
+    sequenced.write_rows(state.shard, &mut at_once, HIGH_LOG_INDEX)?;
     assert!(
         one_by_one.into_parts() == at_once.into_parts(),
         "the rows of a sequenced command are not those of its changes"

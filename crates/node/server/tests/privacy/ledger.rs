@@ -257,7 +257,7 @@ async fn backups_of_each_generation_miss_the_erasures_of_a_cluster_that_was_put_
         recovered.wait_for_ledger().await;
         for doubt in [
             before.distrust_reason(&[]).await,
-            oldest.doubt(&[(site.id, true)]).await,
+            oldest.distrust_reason(&[(site.id, true)]).await,
         ] {
             assert!(
                 matches!(doubt, Some(LedgerProblem::Gaps(_))),

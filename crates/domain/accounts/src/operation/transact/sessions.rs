@@ -62,7 +62,9 @@ pub(super) fn authorize_write<V: View>(
         draft.need_right(Right::LetIn);
     }
     let session = if let Some(stamp) = stamp {
-        let account = draft.open_items(&key.account)?.ok_or(Refusal::AccountNotFound)?;
+        let account = draft
+            .load_account_inventory(&key.account)?
+            .ok_or(Refusal::AccountNotFound)?;
         let state = account.state();
         if state != AccountState::Active {
             return Err(Refusal::StateForbids { state }.into());
