@@ -6,7 +6,7 @@ use holdfast_types::{ClusterId, Location, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tonic::transport::Endpoint;
 
-/// The name of a data directory: 16 random bytes, drawn when a node first uses the directory.
+/// The ID of a data directory: 16 random bytes, drawn when a node first uses the directory.
 pub type Directory = [u8; 16];
 
 /// The addresses of a member, each as `host:port`, and the data directory it joined with. They are

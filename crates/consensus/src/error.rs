@@ -65,7 +65,7 @@ pub enum StartError {
     Raft(String),
 }
 
-/// Why a proposal has no reply.
+/// Why a proposal returned no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The proposal is in no log and never will be. After any other error it may still take effect.
@@ -77,21 +77,21 @@ pub enum ProposeError {
     /// The proposal may or may not take effect, now or later.
     #[error("the outcome of the proposal is unknown: {why}")]
     Unknown {
-        /// What happened.
+        /// Why the outcome of the proposal is unknown.
         why: String,
     },
 }
 
-/// Why a read barrier was not passed.
+/// Why a read barrier (the wait that makes a read linearizable) failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BarrierError {
     /// There is no leader, or it could not be reached, or it could not reach a quorum.
     #[error("no leader confirmed the read: {why}")]
     NoLeader {
-        /// What happened.
+        /// Why no leader confirmed the read.
         why: String,
     },
-    /// The deadline came first.
+    /// The deadline passed before the read barrier completed.
     #[error("the deadline passed before the read could be confirmed")]
     Timeout,
     /// This node is stopping.
@@ -138,7 +138,7 @@ pub enum MembershipError {
     /// The change may or may not take effect. The caller must look at the membership.
     #[error("the outcome of the membership change is unknown: {why}")]
     Unknown {
-        /// What happened.
+        /// Why the outcome of the change is unknown.
         why: String,
     },
 }
@@ -160,7 +160,7 @@ pub enum FlushError {
     /// Raft is stopping or has failed.
     #[error("Raft has stopped on this node: {why}")]
     Stopped {
-        /// What happened.
+        /// Why Raft stopped.
         why: String,
     },
 }

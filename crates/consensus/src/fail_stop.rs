@@ -23,7 +23,8 @@ use holdfast_types::Family;
 
 use crate::fatal::FatalSink;
 
-/// The engine that all modules of a node share.
+/// A storage engine wrapper that stops the node at the first failure. All modules of a node share
+/// it.
 pub struct FailStop {
     engine: Arc<dyn Engine>,
     fatal: FatalSink,
@@ -48,7 +49,7 @@ impl FailStop {
 
     /// Returns an error if the node has failed. A failed node must write nothing, whatever the
     /// cause of the failure.
-    fn unless_failed(&self) -> Result<(), EngineError> {
+    fn check_not_failed(&self) -> Result<(), EngineError> {
         match self.fatal.reason() {
             Some(message) => {
                 reached!("engine.closed-after-failure");
@@ -59,9 +60,9 @@ impl FailStop {
     }
 }
 
-/// Reports every engine error, although the sink keeps only the first one. A later error usually
-/// follows from an earlier one. But the earlier one may have happened in the background, where no
-/// caller could report it.
+/// Reports every engine error as fatal, even one that only follows from an earlier failure. The
+/// earlier failure may have happened in the background, where no caller could report it. The sink
+/// keeps only the first report.
 fn report_error<T>(fatal: &FatalSink, result: Result<T, EngineError>) -> Result<T, EngineError> {
     if let Err(error) = &result
         && !matches!(error, EngineError::NotKept { .. } | EngineError::Locked { .. })
@@ -74,12 +75,12 @@ fn report_error<T>(fatal: &FatalSink, result: Result<T, EngineError>) -> Result<
 #[async_trait]
 impl Engine for FailStop {
     fn write(&self, batch: Batch) -> Result<Seq, EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         report_error(&self.fatal, self.engine.write(batch))
     }
 
     async fn sync(&self) -> Result<Seq, EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         let synced = self.engine.sync().await;
         if planted!("retry-after-failed-sync") {
             return synced;
@@ -88,7 +89,7 @@ impl Engine for FailStop {
     }
 
     async fn write_and_sync(&self, batch: Batch, written: Written) -> Result<Seq, EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         let synced = self.engine.write_and_sync(batch, written).await;
         if planted!("retry-after-failed-sync") {
             return synced;
@@ -97,7 +98,7 @@ impl Engine for FailStop {
     }
 
     async fn flush(&self) -> Result<Seq, EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         report_error(&self.fatal, self.engine.flush().await)
     }
 
@@ -124,7 +125,7 @@ impl Engine for FailStop {
     }
 
     async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<Checked, EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         report_error(&self.fatal, self.engine.check_rows(family, from, bytes_max).await)
     }
 
@@ -150,7 +151,7 @@ impl Engine for FailStop {
 #[async_trait]
 impl KeptViews for FailStop {
     async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         let view = report_error(&self.fatal, self.engine.kept_views().keep(name).await)?;
         Ok(self.wrap_view(view))
     }
@@ -178,7 +179,7 @@ impl Staging for FailStop {
         rows: Vec<Row>,
         note: Bytes,
     ) -> Result<(), EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         report_error(
             &self.fatal,
             self.engine.staging().stage(number, family, rows, note).await,
@@ -186,29 +187,29 @@ impl Staging for FailStop {
     }
 
     async fn staged(&self) -> Result<Vec<StagedTable>, EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         report_error(&self.fatal, self.engine.staging().staged().await)
     }
 
     async fn discard(&self, from: u64) -> Result<(), EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         report_error(&self.fatal, self.engine.staging().discard(from).await)
     }
 
     async fn clear(&self, family: Family) -> Result<(), EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         report_error(&self.fatal, self.engine.staging().clear(family).await)
     }
 
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         report_error(&self.fatal, self.engine.staging().ingest(tables).await)
     }
 }
 
 impl Rewriting for FailStop {
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
-        self.unless_failed()?;
+        self.check_not_failed()?;
         Ok(Box::new(FailStopRewrite {
             rewrite: report_error(&self.fatal, self.engine.rewriting().begin())?,
             node: FailStop::new(self.engine.clone(), self.fatal.clone()),
@@ -229,7 +230,7 @@ impl Rewrite for FailStopRewrite {
     }
 
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
-        self.node.unless_failed()?;
+        self.node.check_not_failed()?;
         report_error(&self.node.fatal, self.rewrite.rewrite_some().await)
     }
 
@@ -238,7 +239,7 @@ impl Rewrite for FailStopRewrite {
     }
 
     async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
-        self.node.unless_failed()?;
+        self.node.check_not_failed()?;
         report_error(&self.node.fatal, self.rewrite.leftover().await)
     }
 }
@@ -250,8 +251,8 @@ struct FailStopView {
 }
 
 impl FailStopView {
-    /// Reports a failed read as fatal. `absent` is the result for a missing row; only a
-    /// planted bug uses it.
+    /// Reports a failed read as fatal. `absent` is the result for a missing row. It is used only by
+    /// a bug that the simulator injects on purpose.
     fn report_error<T>(
         &self,
         read: Result<T, EngineError>,

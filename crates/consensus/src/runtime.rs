@@ -104,7 +104,7 @@ impl<T> SharedQueue<T> {
     pub(crate) async fn take(&self) -> Option<Vec<T>> {
         let mut queue = self.0.lock().await;
         let first = queue.recv().await?;
-        Some(drain_after(first, &mut queue))
+        Some(collect_with_queued(first, &mut queue))
     }
 
     /// Like [`take`](Self::take), but lets other tasks run after the first item has arrived, so
@@ -114,7 +114,7 @@ impl<T> SharedQueue<T> {
         let mut queue = self.0.lock().await;
         let first = queue.recv().await?;
         yield_to_others().await;
-        Some(drain_after(first, &mut queue))
+        Some(collect_with_queued(first, &mut queue))
     }
 
     /// Takes what is waiting now, if anything. Returns nothing while another consumer is taking
@@ -127,7 +127,7 @@ impl<T> SharedQueue<T> {
     }
 }
 
-fn drain_after<T>(first: T, queue: &mut tokio_sync::mpsc::UnboundedReceiver<T>) -> Vec<T> {
+fn collect_with_queued<T>(first: T, queue: &mut tokio_sync::mpsc::UnboundedReceiver<T>) -> Vec<T> {
     std::iter::once(first).chain(drain_queue(queue)).collect()
 }
 

@@ -111,7 +111,7 @@ pub enum MemberRole {
 /// One member, as this node knows it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct MemberStatus {
-    /// The node.
+    /// The member's node ID.
     pub id: NodeId,
     /// Whether the member's vote counts.
     pub role: MemberRole,

@@ -27,7 +27,7 @@ where
         let shard = ShardId(0);
         let fatal = FatalSink::new();
         let writer = LogWriter::start(engine.clone(), fatal.clone());
-        // Without a cache, everything written is read from the engine.
+        // The log cache has size 0, so that every entry is read back from the engine.
         let log = LogStore::open(engine.clone(), writer, shard, 0).map_err(read_failed)?;
         let (machine, _) =
             StateMachine::open(engine, shard, log.clone(), 1 << 20, fatal).map_err(read_failed)?;

@@ -26,7 +26,7 @@ pub fn traced<F: Future>(trace_parent: String, work: F) -> impl Future<Output = 
 }
 
 /// The trace parent of the request that the current task works for; empty if there is none.
-pub(crate) fn current() -> String {
+pub(crate) fn current_trace_parent() -> String {
     TRACE_PARENT.try_with(String::clone).unwrap_or_default()
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn id(trace_parent: &str) -> &str {
 /// The trace ids of the requests that a command came from.
 pub(crate) fn command_trace_ids(command: &Command) -> Vec<String> {
     let events: Vec<Bytes> = match &command.body {
-        // All events of a mutation are of one request.
+        // All change events of a mutation come from one request, so the first event suffices.
         Body::Mutate(mutation) => mutation.events.first().cloned().into_iter().collect(),
         Body::Sequenced(sequenced) => sequenced.decode_rows().filter_map(change_event_in).collect(),
         Body::Tick

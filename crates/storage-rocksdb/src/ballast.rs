@@ -19,7 +19,8 @@ use std::path::PathBuf;
 
 use rustix::fs::FallocateFlags;
 
-/// The ballast's file and its size.
+/// The path and size of the ballast: a file that reserves disk space and is deleted when the disk
+/// is full.
 #[derive(Debug)]
 pub(crate) struct Ballast {
     path: PathBuf,

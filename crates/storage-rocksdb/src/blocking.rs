@@ -25,7 +25,8 @@ const WORK_PER_THREAD: Duration = Duration::from_micros(500);
 /// times as long is mostly waiting, so a core can then serve ten threads. More would only use
 /// memory.
 const READ_CPU_TIME: Duration = Duration::from_micros(40);
-/// If no read completes for this long, the disk is taken to be stalled and the cores to be idle.
+/// If no read completes for this long, the pool assumes that the disk is stalled and the CPU cores
+/// are idle.
 const STALL_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Whether this thread may block on disk I/O, because it runs no async tasks. Threads for bulk work
@@ -68,7 +69,7 @@ struct Queue {
     /// The number of reads that are queued or in progress.
     unfinished: usize,
     threads: usize,
-    /// When a read job last completed, or when the first thread started.
+    /// When a read job last completed, or when the first reader thread started if none has.
     progress: Option<Instant>,
     /// Results that await delivery. They are kept here so that another thread can deliver them if
     /// their own thread blocks on its next read.
@@ -87,7 +88,7 @@ fn run_read_jobs(queue: &Mutex<Queue>) {
     let mut queue = queue.lock();
     let mut since = Instant::now();
     while let Some((part, reads)) = queue.parts.pop_front() {
-        // After a panic, the caller gets no result.
+        // If the job panics, its caller gets no result, but this thread continues.
         let delivery = MutexGuard::unlocked(&mut queue, || catch_unwind(AssertUnwindSafe(part)));
         queue.finished.extend(delivery);
         queue.unfinished -= reads;
@@ -106,7 +107,7 @@ struct WakeOnDrop<'r>(&'r ReaderPool);
 
 impl Drop for WakeOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.wake();
+        self.0.start_threads();
     }
 }
 
@@ -121,7 +122,7 @@ impl ReaderPool {
     }
 
     /// Starts as many threads as the queued reads justify.
-    fn wake(&self) {
+    fn start_threads(&self) {
         // If there is no runtime, it is shutting down, and no caller waits for a read any more.
         let Ok(runtime) = Handle::try_current() else {
             return;
@@ -164,7 +165,7 @@ impl ReaderPool {
             let place = match self.places.clone().try_acquire_owned() {
                 Ok(place) => place,
                 Err(_) => {
-                    self.wake();
+                    self.start_threads();
                     self.places.clone().acquire_owned().await.ok()?
                 }
             };

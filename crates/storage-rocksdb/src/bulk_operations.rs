@@ -36,7 +36,7 @@ fn flush_families(core: &SharedDatabase) -> Result<Seq, EngineError> {
     options.set_wait(true);
     core.db
         .flush_cfs_opt(&handles.iter().collect::<Vec<_>>(), &options)
-        .map_err(|error| core.failure_state.stop_rocks("flush", &error))?;
+        .map_err(|error| core.failure_state.stop_on_rocks_error("flush", &error))?;
     core.mark
         .raise(sequence)
         .map_err(|error| core.failure_state.stop(error))?;
@@ -90,7 +90,7 @@ pub(crate) fn ingest(
     for (family, table) in tables {
         // While any snapshot exists, RocksDB would assign the table a sequence number, and later
         // rewrite the table to remove it. That is needed only if a view can read this family.
-        options.set_snapshot_consistency(core.db.may_be_viewed(family));
+        options.set_snapshot_consistency(core.db.may_have_open_view(family));
         // A file system without hard links gets a copy.
         fs::hard_link(&table, &entering)
             .or_else(|error| match error.kind() {
@@ -102,9 +102,9 @@ pub(crate) fn ingest(
             .map_err(|error| core.failure_state.stop(io_error("ingest", &table, &error)))?;
         core.db
             .ingest_external_file_cf_opts(&core.handle(family), &options, vec![&entering])
-            .map_err(|error| core.failure_state.stop_rocks("ingest", &error))?;
+            .map_err(|error| core.failure_state.stop_on_rocks_error("ingest", &error))?;
     }
-    // All earlier rows are in tables now, and so are the ingested ones.
+    // All rows, ingested or earlier, are in table files now. So this normally flushes nothing.
     flush_unless_empty(core)
 }
 
@@ -115,12 +115,12 @@ pub(crate) fn clear(core: &SharedDatabase, family: Family) -> Result<(), EngineE
         .db
         .get_column_family_metadata_cf(&core.handle(family))
         .file_count;
-    if files == 0 && !core.db.may_be_viewed(family) {
+    if files == 0 && !core.db.may_have_open_view(family) {
         return Ok(());
     }
     core.db
         .recreate(family, &core.tuning.family_options(family))
-        .map_err(|error| core.failure_state.stop_rocks("clearing a family", &error))
+        .map_err(|error| core.failure_state.stop_on_rocks_error("clearing a family", &error))
 }
 
 /// Restores a missing table from the copy that a failed ingest left behind. Returns whether there

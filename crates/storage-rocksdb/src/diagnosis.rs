@@ -14,7 +14,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{Family, counted};
 use rocksdb::{ErrorKind, LiveFile, properties};
 
-use crate::errors::{DAMAGE_REMEDY, damaged, io_error, read_damage, with_remedy, without_repetition};
+use crate::errors::{DAMAGE_REMEDY, damage_error, io_error, read_damage_error, with_remedy, strip_repeated_text};
 use crate::families::Db;
 
 /// Whether `db` contains a store, as far as that is visible before RocksDB opens it.
@@ -27,7 +27,7 @@ pub(crate) fn store_exists(db: &Path, synced_through: u64) -> Result<bool, Engin
         Err(error) if error.kind() == io::ErrorKind::NotFound && synced_through == 0 => return Ok(false),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let missing = if db.exists() { &current } else { db };
-            return Err(damaged(missing, "is missing"));
+            return Err(damage_error(missing, "is missing"));
         }
         Err(error) => return Err(io_error("reading", &current, &error)),
     };
@@ -36,12 +36,12 @@ pub(crate) fn store_exists(db: &Path, synced_through: u64) -> Result<bool, Engin
         .and_then(|text| text.strip_suffix('\n'))
         .filter(|name| name.starts_with("MANIFEST-") && is_number(&name["MANIFEST-".len()..]));
     let Some(manifest) = manifest else {
-        return Err(damaged(&current, "does not name a manifest"));
+        return Err(damage_error(&current, "does not name a manifest"));
     };
     let manifest = db.join(manifest);
     match fs::metadata(&manifest) {
         Ok(_) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(damaged(&manifest, "is missing")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(damage_error(&manifest, "is missing")),
         Err(error) => Err(io_error("reading", &manifest, &error)),
     }
 }
@@ -49,24 +49,24 @@ pub(crate) fn store_exists(db: &Path, synced_through: u64) -> Result<bool, Engin
 /// Converts RocksDB's error on opening an existing store into an [`EngineError`].
 pub(crate) fn open_error(db: &Path, error: &rocksdb::Error) -> EngineError {
     let said = error.as_ref();
-    let gone = says_file_missing(said);
+    let gone = is_missing_file_message(said);
     if error.kind() != ErrorKind::Corruption && !gone {
         return EngineError::Io {
             operation: "opening the store",
             message: with_remedy(format!(
                 "{}: {}",
                 damaged_path(db, said).display(),
-                without_repetition(said)
+                strip_repeated_text(said)
             )),
         };
     }
     let file = damaged_path(db, said);
     if gone {
-        damaged(&file, "is missing")
+        damage_error(&file, "is missing")
     } else {
-        damaged(
+        damage_error(
             &file,
-            &format!("is damaged (RocksDB: {})", without_repetition(said)),
+            &format!("is damaged (RocksDB: {})", strip_repeated_text(said)),
         )
     }
 }
@@ -74,17 +74,17 @@ pub(crate) fn open_error(db: &Path, error: &rocksdb::Error) -> EngineError {
 /// Why a store was not opened.
 pub(crate) struct OpenFailure {
     pub(crate) why: EngineError,
-    /// The missing table, if that is the reason.
+    /// The path of the missing table file, if that is why the store did not open.
     pub(crate) missing_table: Option<PathBuf>,
 }
 
 impl OpenFailure {
     /// Builds the failure from the error with which RocksDB refused to open the store.
-    pub(crate) fn from_rocks(db: &Path, error: &rocksdb::Error) -> Self {
+    pub(crate) fn from_rocks_error(db: &Path, error: &rocksdb::Error) -> Self {
         let file = damaged_path(db, error.as_ref());
         OpenFailure {
             why: open_error(db, error),
-            missing_table: (is_table(&file) && says_file_missing(error.as_ref())).then_some(file),
+            missing_table: (is_table(&file) && is_missing_file_message(error.as_ref())).then_some(file),
         }
     }
 }
@@ -101,7 +101,7 @@ impl From<EngineError> for OpenFailure {
 /// Checks that every table and every blob file exists and has the right length. RocksDB checks only
 /// some of the tables when it opens a store, and finds out about the others when they are read.
 pub(crate) fn check_live_files(path: &Path, db: &Db) -> Result<(), OpenFailure> {
-    let files = || live_files(db).map_err(|error| OpenFailure::from_rocks(path, &error));
+    let files = || live_files(db).map_err(|error| OpenFailure::from_rocks_error(path, &error));
     for (name, length) in files()? {
         let file = path.join(&name);
         let found = match fs::metadata(&file) {
@@ -112,7 +112,7 @@ pub(crate) fn check_live_files(path: &Path, db: &Db) -> Result<(), OpenFailure> 
                     continue;
                 }
                 return Err(OpenFailure {
-                    why: read_damage(&format!("{} is missing", file.display())),
+                    why: read_damage_error(&format!("{} is missing", file.display())),
                     missing_table: is_table(&file).then_some(file),
                 });
             }
@@ -122,7 +122,7 @@ pub(crate) fn check_live_files(path: &Path, db: &Db) -> Result<(), OpenFailure> 
             let file = file.display();
             let found = counted(found, "byte", "bytes");
             let why = format!("{file} has {found}, not the {length} that were written");
-            return Err(read_damage(&why).into());
+            return Err(read_damage_error(&why).into());
         }
     }
     Ok(())
@@ -147,7 +147,7 @@ pub(crate) fn live_files(db: &Db) -> Result<BTreeMap<String, u64>, rocksdb::Erro
 /// interface that names them.
 fn blob_files(listing: &str) -> impl Iterator<Item = (String, u64)> {
     /// A blob file has a header of 30 bytes and a footer of 32.
-    const FRAME_BYTES: u64 = 30 + 32;
+    const HEADER_AND_FOOTER_BYTES: u64 = 30 + 32;
     listing.lines().filter_map(|line| {
         let mut words = line.strip_prefix("blob_file_number: ")?.split(' ');
         let number: u64 = words.next()?.parse().ok()?;
@@ -156,7 +156,7 @@ fn blob_files(listing: &str) -> impl Iterator<Item = (String, u64)> {
             .nth(1)?
             .parse()
             .ok()?;
-        Some((format!("{number:06}.blob"), bytes + FRAME_BYTES))
+        Some((format!("{number:06}.blob"), bytes + HEADER_AND_FOOTER_BYTES))
     })
 }
 
@@ -164,7 +164,7 @@ fn is_table(file: &Path) -> bool {
     file.extension().is_some_and(|is| is == "sst")
 }
 
-fn says_file_missing(said: &str) -> bool {
+fn is_missing_file_message(said: &str) -> bool {
     said.contains("No such file") || said.contains("missing in")
 }
 

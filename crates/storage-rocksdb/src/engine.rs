@@ -22,7 +22,7 @@ use crate::ballast::Ballast;
 use crate::blocking::ReaderPool;
 use crate::database::SharedDatabase;
 use crate::diagnosis;
-use crate::errors::read_damage;
+use crate::errors::read_damage_error;
 use crate::failure_state::FailureState;
 use crate::families::{Db, Store};
 use crate::file_system::disk_at;
@@ -83,7 +83,7 @@ impl RocksEngine {
         check_processor()?;
         let layout = Layout::open(&options.directory)?;
         let kept = KeptDirectories::find(layout.root())?;
-        let ballast = Ballast::new(layout.ballast(), options.ballast_bytes);
+        let ballast = Ballast::new(layout.ballast_path(), options.ballast_bytes);
         adjust_ballast_at_start(&ballast, layout.root())?;
         let mark = SyncMark::open(&layout.sync_mark_path())?;
         let tuning = Tuning::new(options.memory_budget_bytes);
@@ -101,7 +101,7 @@ impl RocksEngine {
         let core = Arc::new(SharedDatabase {
             db: Store::of(db),
             tuning,
-            failure_state: FailureState::new(layout.damage_note()),
+            failure_state: FailureState::new(layout.damage_record_path()),
             writers: RwLock::default(),
             readers: ReaderPool::new(),
             mark,
@@ -151,17 +151,17 @@ impl RocksEngine {
 
     /// Runs blocking work outside the async runtime. The work is finished even if the caller is
     /// cancelled.
-    pub(crate) async fn blocking<T: Send + 'static>(
+    pub(crate) async fn run_blocking_task<T: Send + 'static>(
         &self,
         operation: &'static str,
         work: impl FnOnce(&SharedDatabase) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, EngineError> {
-        blocking(&self.core, operation, work).await
+        run_blocking_task(&self.core, operation, work).await
     }
 }
 
-/// [`RocksEngine::blocking`], for callers that have only the core.
-pub(crate) async fn blocking<T: Send + 'static>(
+/// Like [`RocksEngine::run_blocking_task`], for callers that have only the shared database.
+pub(crate) async fn run_blocking_task<T: Send + 'static>(
     core: &Arc<SharedDatabase>,
     operation: &'static str,
     work: impl FnOnce(&SharedDatabase) -> Result<T, EngineError> + Send + 'static,
@@ -218,13 +218,13 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
             });
         }
         // `wal_gap` needs a directory without logs, and the ingest directory never contains any.
-        wal_gap::truncate_after_gap(&path, &layout.ingest(), synced_through)?;
+        wal_gap::truncate_after_gap(&path, &layout.ingest_directory(), synced_through)?;
     }
     let open = || {
         let db = tuning
             .database_options(!exists)
             .and_then(|options| Db::open_cf_descriptors(&options, &path, tuning.families()))
-            .map_err(|error| diagnosis::OpenFailure::from_rocks(&path, &error))?;
+            .map_err(|error| diagnosis::OpenFailure::from_rocks_error(&path, &error))?;
         diagnosis::check_live_files(&path, &db)?;
         Ok(db)
     };
@@ -258,7 +258,7 @@ impl Engine for RocksEngine {
     }
 
     async fn flush(&self) -> Result<Seq, EngineError> {
-        self.blocking("flush", bulk_operations::flush).await
+        self.run_blocking_task("flush", bulk_operations::flush).await
     }
 
     fn view(&self) -> Box<dyn View> {
@@ -279,21 +279,21 @@ impl Engine for RocksEngine {
 
     async fn checkpoint(&self, directory: &Path) -> Result<(), EngineError> {
         let directory = directory.to_owned();
-        self.blocking("checkpoint", move |core| {
+        self.run_blocking_task("checkpoint", move |core| {
             bulk_operations::checkpoint(core, &directory)
         })
         .await
     }
 
     async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<Checked, EngineError> {
-        self.blocking("checking stored rows", move |core| {
+        self.run_blocking_task("checking stored rows", move |core| {
             scrub::check_rows(core, family, &from, bytes_max)
         })
         .await
     }
 
     fn condemn(&self, message: String) -> EngineError {
-        self.core.failure_state.stop(read_damage(&message))
+        self.core.failure_state.stop(read_damage_error(&message))
     }
 
     fn usage(&self) -> Result<Usage, EngineError> {

@@ -1,9 +1,9 @@
 //! Ensures that deleted and overwritten rows eventually leave the tables, even on a node that runs
 //! no [erasure compaction](crate::rewriting).
 //!
-//! RocksDB compacts rows older than [`COMPACT_AFTER`] into the last level, which removes their
-//! older versions. But it does not compact a family that has only a few tables in level 0, however
-//! old they are. This module triggers that compaction.
+//! RocksDB compacts rows older than [`PERIODIC_COMPACTION_AGE`] into the last level, which removes
+//! their older versions. But it does not compact a family that has only a few tables in level 0,
+//! however old they are. This module triggers that compaction.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile};
 use crate::families::Db;
 
 /// Rows older than this are compacted into the last level, which removes their older versions.
-pub(crate) const COMPACT_AFTER: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const PERIODIC_COMPACTION_AGE: Duration = Duration::from_secs(7 * 86_400);
 
 /// Merges the tables of each family that has tables only in level 0, if one of them is too old.
 /// `path` is the directory of `db`. Blocks until they are merged.
@@ -29,7 +29,7 @@ pub(crate) fn compact_level_0(db: &Db, path: &Path, now: SystemTime) -> Result<(
         let are_first = tables.iter().all(|table| table.level == 0);
         let is_old = |table: &LiveFile| {
             let file = path.join(table.name.trim_start_matches('/'));
-            is_older(&file, COMPACT_AFTER, now)
+            is_older(&file, PERIODIC_COMPACTION_AGE, now)
         };
         let is_due = are_first && tables.iter().any(|table| is_old(table));
         if is_due && let Some(handle) = db.cf_handle(family.name()) {
@@ -85,7 +85,7 @@ mod tests {
         let now = SystemTime::now();
         compact_level_0(&db, path, now).unwrap();
         assert!(tables_contain(path, "lovelace"), "nothing is too old yet");
-        compact_level_0(&db, path, now + 2 * COMPACT_AFTER).unwrap();
+        compact_level_0(&db, path, now + 2 * PERIODIC_COMPACTION_AGE).unwrap();
         // RocksDB deletes the files with its next flush or compaction, and a moment later.
         for _ in 0..100 {
             if !tables_contain(path, "lovelace") {

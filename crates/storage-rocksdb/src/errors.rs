@@ -28,16 +28,16 @@ pub(crate) fn with_remedy(message: String) -> String {
     }
 }
 
-/// Damage that was found while reading, such as a missing table, or a log entry whose own checksum
-/// is wrong.
-pub(crate) fn read_damage(message: &str) -> EngineError {
+/// The error for damage found while reading, such as a missing table, or a log entry whose own
+/// checksum is wrong.
+pub(crate) fn read_damage_error(message: &str) -> EngineError {
     EngineError::Damaged {
         message: format!("{message}. {DAMAGE_REMEDY}"),
     }
 }
 
-/// Damage that was found before anything was written.
-pub(crate) fn damaged(path: &Path, what: &str) -> EngineError {
+/// The error for damage that was found while opening the store, before anything was written.
+pub(crate) fn damage_error(path: &Path, what: &str) -> EngineError {
     EngineError::Damaged {
         message: format!("{} {what}. Nothing was changed. {DAMAGE_REMEDY}", path.display()),
     }
@@ -46,10 +46,10 @@ pub(crate) fn damaged(path: &Path, what: &str) -> EngineError {
 /// Converts an error of RocksDB.
 pub(crate) fn rocks_error(operation: &'static str, error: &rocksdb::Error) -> EngineError {
     match error.kind() {
-        ErrorKind::Corruption => read_damage(&format!("{operation}: {}", without_repetition(error.as_ref()))),
+        ErrorKind::Corruption => read_damage_error(&format!("{operation}: {}", strip_repeated_text(error.as_ref()))),
         _ => EngineError::Io {
             operation,
-            message: with_remedy(without_repetition(error.as_ref())),
+            message: with_remedy(strip_repeated_text(error.as_ref())),
         },
     }
 }
@@ -64,7 +64,7 @@ pub(crate) fn io_error(operation: &'static str, path: &Path, error: &io::Error) 
 
 /// Removes repetitions: RocksDB wraps errors in others that repeat the inner text. Also removes its
 /// remark about the manifest, which it adds whichever file is damaged.
-pub(crate) fn without_repetition(said: &str) -> String {
+pub(crate) fn strip_repeated_text(said: &str) -> String {
     let said = said.split("  The file ").next().unwrap_or(said);
     let mut parts: Vec<&str> = Vec::new();
     for part in said.split(": ").map(str::trim) {
@@ -84,7 +84,7 @@ mod tests {
         let said = "Corruption: IO error: No such file: While open: /x/000010.sst: No such file  The file \
                     /x/MANIFEST-000005 may be corrupted.";
         assert_eq!(
-            without_repetition(said),
+            strip_repeated_text(said),
             "Corruption: IO error: No such file: While open: /x/000010.sst"
         );
     }

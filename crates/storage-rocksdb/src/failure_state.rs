@@ -29,17 +29,17 @@ use crate::file_system::sync_directory;
 pub(crate) struct FailureState {
     stopped: OnceLock<String>,
     /// The file that records damage.
-    damage_note: PathBuf,
+    damage_record_path: PathBuf,
     /// Set once damage has been recorded.
     noted: OnceLock<()>,
 }
 
 impl FailureState {
-    /// The state of a healthy engine. Damage will be recorded in `damage_note`.
-    pub(crate) fn new(damage_note: PathBuf) -> Self {
+    /// The state of a healthy engine. Damage will be recorded in `damage_record_path`.
+    pub(crate) fn new(damage_record_path: PathBuf) -> Self {
         FailureState {
             stopped: OnceLock::new(),
-            damage_note,
+            damage_record_path,
             noted: OnceLock::new(),
         }
     }
@@ -69,14 +69,14 @@ impl FailureState {
 
     /// Threads that find damage at the same time wait until the first report is written.
     fn record_damage(&self, damage: &str) {
-        self.noted.get_or_init(|| self.write_note(damage));
+        self.noted.get_or_init(|| self.write_damage_record(damage));
     }
 
-    fn write_note(&self, damage: &str) {
-        let path = &self.damage_note;
+    fn write_damage_record(&self, damage: &str) {
+        let path = &self.damage_record_path;
         let write = || -> io::Result<()> {
             let mut file = File::create(path)?;
-            writeln!(file, "{damage}. {}", override_advice(path))?;
+            writeln!(file, "{damage}. {}", damage_override_advice(path))?;
             file.sync_all()?;
             path.parent().map_or(Ok(()), sync_directory)
         };
@@ -87,38 +87,39 @@ impl FailureState {
     }
 
     /// Stops the engine because RocksDB failed.
-    pub(crate) fn stop_rocks(&self, operation: &'static str, error: &rocksdb::Error) -> EngineError {
+    pub(crate) fn stop_on_rocks_error(&self, operation: &'static str, error: &rocksdb::Error) -> EngineError {
         self.stop(rocks_error(operation, error))
     }
 }
 
 /// Fails if an earlier process recorded damage here.
-pub(crate) fn refuse_known_damage(damage_note: &Path) -> Result<(), EngineError> {
-    let damage = match fs::read(damage_note) {
+pub(crate) fn check_no_recorded_damage(damage_record_path: &Path) -> Result<(), EngineError> {
+    let damage = match fs::read(damage_record_path) {
         Ok(damage) => damage,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(io_error("reading the record of damage", damage_note, &error)),
+        Err(error) => return Err(io_error("reading the record of damage", damage_record_path, &error)),
     };
-    let path = damage_note.display();
+    let path = damage_record_path.display();
     let message = match String::from_utf8_lossy(&damage).trim() {
-        // The process that created the file could not write the text, because of a power failure or
-        // a full disk.
+        // The damage record is empty if a power failure or a full disk kept its text from being
+        // written.
         "" => format!(
             "{path} exists, so an earlier process found damage. {DAMAGE_REMEDY}. {}",
-            override_advice(damage_note)
+            damage_override_advice(damage_record_path)
         ),
         damage => format!("{path}, written by an earlier process, says: {damage}"),
     };
     Err(EngineError::Damaged { message })
 }
 
-/// Instructions for an operator who knows that the disk is not the cause.
-fn override_advice(damage_note: &Path) -> String {
+/// Tells an operator who is sure that the disk is healthy how to open the store despite the damage
+/// record.
+fn damage_override_advice(damage_record_path: &Path) -> String {
     format!(
         "If the disk was not the cause, but for example faulty memory that has been replaced, delete {}: the node then \
          starts again, and stops again if the data is still damaged. Never start an older copy in this way, because \
          the cluster could lose writes",
-        damage_note.display()
+        damage_record_path.display()
     )
 }
 
@@ -143,7 +144,7 @@ mod tests {
             other => panic!("{other:?}"),
         }
         // The disk may work for the next process, so this failure is not recorded.
-        refuse_known_damage(&note).unwrap();
+        check_no_recorded_damage(&note).unwrap();
     }
 
     #[test]
@@ -181,7 +182,7 @@ mod tests {
         failure_state.stop(EngineError::Damaged {
             message: "another row is wrong".into(),
         });
-        let refused = refuse_known_damage(&note).unwrap_err().to_string();
+        let refused = check_no_recorded_damage(&note).unwrap_err().to_string();
         assert!(
             refused.contains("says: a row is wrong. If the disk was not the cause"),
             "{refused}"
@@ -194,14 +195,14 @@ mod tests {
             operation: "sync",
             message: "input/output error".into(),
         });
-        refuse_known_damage(&another).unwrap();
+        check_no_recorded_damage(&another).unwrap();
         failure_state.stop(EngineError::Damaged {
             message: "a row is wrong".into(),
         });
-        refuse_known_damage(&another).unwrap_err();
+        check_no_recorded_damage(&another).unwrap_err();
 
         fs::write(&note, "").unwrap();
-        let refused = refuse_known_damage(&note).unwrap_err().to_string();
+        let refused = check_no_recorded_damage(&note).unwrap_err().to_string();
         assert!(refused.contains("start a new node with a new id"), "{refused}");
         assert!(refused.contains("delete "), "{refused}");
     }

@@ -60,10 +60,11 @@ impl Store {
     }
 
     /// Whether a view may hold the current handle of a family.
-    pub(crate) fn may_be_viewed(&self, family: Family) -> bool {
+    pub(crate) fn may_have_open_view(&self, family: Family) -> bool {
         self.with_dependent(|_, current| {
             let current = current.read();
-            // The database and the current list account for two references to the handle.
+            // Two references always exist: the database's and the current handle list's. Any
+            // further one belongs to a view.
             Arc::strong_count(&current.0) > 1 || Arc::strong_count(current.get(family)) > 2
         })
     }
@@ -74,7 +75,8 @@ impl Store {
         self.with_dependent(|db, current| {
             db.drop_cf(family.name())?;
             db.create_cf(family.name(), options)?;
-            // Dropped after the lock is released, because that may delete the old files.
+            // Drop the old handles only after the lock is released, because dropping them may
+            // delete the old family's files.
             let _old = std::mem::replace(&mut *current.write(), Families::of(db));
             Ok(())
         })

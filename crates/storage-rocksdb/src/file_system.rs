@@ -24,7 +24,7 @@ pub(crate) fn disk_at(path: &Path) -> Result<Disk, EngineError> {
     let stat = rustix::fs::statvfs(path)
         .map_err(|error| io_error("reading the size of the file system", path, &error.into()))?;
     Ok(Disk {
-        // Without the blocks reserved for the superuser.
+        // The free space excludes the blocks reserved for the superuser.
         free_bytes: stat.f_bavail * stat.f_frsize,
         total_bytes: stat.f_blocks * stat.f_frsize,
     })

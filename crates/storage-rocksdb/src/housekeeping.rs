@@ -14,9 +14,9 @@ use crate::{erasure, open_files, syncer, usage};
 /// How often the size of the cache is adjusted.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of ticks between two queries of the file system and RocksDB (one *round*).
-const TICKS_PER_ROUND: u32 = 20;
+const TICKS_PER_PERIODIC_RUN: u32 = 20;
 /// Number of rounds in an hour. Old files are checked, and warnings are repeated, once an hour.
-const ROUNDS_PER_HOUR: u64 = 720;
+const PERIODIC_RUNS_PER_HOUR: u64 = 720;
 
 /// The housekeeping thread. Dropping this value stops it.
 pub(crate) struct Housekeeping {
@@ -38,11 +38,11 @@ impl Housekeeping {
                 core.tuning.cache_size.lock().adjust(&core.tuning.cache);
                 stopped.recv_timeout(TICK_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout)
             };
-            while (0..TICKS_PER_ROUND).all(tick) {
+            while (0..TICKS_PER_PERIODIC_RUN).all(tick) {
                 let files = usage::list_files(&core);
                 run_periodic_tasks(&core);
                 report_background_errors(&core, &mut errors);
-                if round.is_multiple_of(ROUNDS_PER_HOUR) {
+                if round.is_multiple_of(PERIODIC_RUNS_PER_HOUR) {
                     warn_of_open_file_limit(files);
                     compact_old_tables(&core);
                 }
@@ -60,7 +60,8 @@ impl Drop for Housekeeping {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // A panic in the thread affects nothing else.
+            // Ignore a panic in the housekeeping thread, because no stored data depends on that
+            // thread.
             let _ = thread.join();
         }
     }

@@ -36,7 +36,7 @@ use crate::scan::{READAHEAD_BYTES, next_key};
 
 /// The directory of all kept views (named checkpoints that survive a restart), in the data
 /// directory.
-pub(crate) const KEPT_VIEWS: &str = "kept";
+pub(crate) const KEPT_VIEWS_DIRECTORY: &str = "kept";
 /// The marker file that says that a kept view's checkpoint is complete.
 const MARKER_FILE: &str = "KEPT";
 /// The limit on open files per view. A view is read in key order, so it needs about one table per
@@ -58,7 +58,7 @@ impl KeptDirectories {
     /// because opening the store needs free space.
     pub(crate) fn find(data_directory: &Path) -> Result<Self, EngineError> {
         let kept = KeptDirectories {
-            root: data_directory.join(KEPT_VIEWS),
+            root: data_directory.join(KEPT_VIEWS_DIRECTORY),
             opened: Mutex::default(),
         };
         let disk = disk_at(data_directory)?;
@@ -74,12 +74,13 @@ impl KeptDirectories {
     /// Releases the views that are idle too long or pin too much space, and deletes incomplete
     /// views left by a crash.
     pub(crate) fn release_costly_views(&self, usage: &Usage, now: SystemTime) {
-        // Creating a view holds the lock while it waits for a flush. If so, skip this round.
+        // Skip this run if the lock is held, because creating a view holds it while waiting for a
+        // flush.
         let Some(mut opened) = self.opened.try_lock() else {
             return;
         };
         opened.retain(|_, readers| Arc::strong_count(readers) > 1);
-        for directory in entries(&self.root) {
+        for directory in list_directory(&self.root) {
             let name = directory.file_name().to_string_lossy().into_owned();
             let mark = directory.path().join(MARKER_FILE);
             if opened.contains_key(&name) {
@@ -87,7 +88,8 @@ impl KeptDirectories {
                 let _ = set_modified_time(&mark, now);
             }
             let idle = match fs::metadata(&mark).and_then(|mark| mark.modified()) {
-                // The clock may have been set back.
+                // If the clock was set back, the marker's time is in the future. Then the absolute
+                // difference counts.
                 Ok(open) => now.duration_since(open).unwrap_or_else(|ahead| ahead.duration()),
                 Err(_) => Duration::MAX,
             };
@@ -113,7 +115,7 @@ impl KeptDirectories {
     /// The size of the files that only kept views still hold on disk.
     fn pinned_bytes(&self) -> u64 {
         let store = crate::layout::db_directory(self.root.parent().unwrap_or(&self.root));
-        let files = entries(&self.root).flat_map(|view| entries(&view.path()));
+        let files = list_directory(&self.root).flat_map(|view| list_directory(&view.path()));
         let pinned = files.filter(|file| !store.join(file.file_name()).exists());
         let sizes = pinned.filter_map(|file| file.metadata().ok());
         // Several views may share a file.
@@ -135,18 +137,18 @@ impl KeptDirectories {
             is_released.store(true, Ordering::SeqCst);
         }
         let directory = self.root.join(name);
-        let unless_missing = |deleted: io::Result<()>| match deleted {
+        let none_if_not_found = |deleted: io::Result<()>| match deleted {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         };
-        unless_missing(
+        none_if_not_found(
             fs::remove_file(directory.join(MARKER_FILE)).and_then(|()| sync_directory(&directory)),
         )?;
-        unless_missing(fs::remove_dir_all(directory))
+        none_if_not_found(fs::remove_dir_all(directory))
     }
 }
 
-fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
+fn list_directory(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
@@ -238,7 +240,7 @@ impl KeptView {
         if self.is_released.load(Ordering::SeqCst) || error.as_ref().contains("No such file") {
             return released();
         }
-        self.core.failure_state.stop_rocks("reading a kept view", error)
+        self.core.failure_state.stop_on_rocks_error("reading a kept view", error)
     }
 }
 
@@ -324,7 +326,7 @@ mod tests {
                 ..Usage::default()
             };
             kept.release_costly_views(&usage, now);
-            let mut names: Vec<_> = entries(&kept.root).map(|view| view.file_name()).collect();
+            let mut names: Vec<_> = list_directory(&kept.root).map(|view| view.file_name()).collect();
             names.sort();
             names
         };

@@ -10,20 +10,20 @@ use std::path::{Path, PathBuf};
 
 use holdfast_storage::engine::{EngineError, is_disk_full_message};
 
-use crate::errors::{damaged, io_error};
-use crate::failure_state::refuse_known_damage;
+use crate::errors::{damage_error, io_error};
+use crate::failure_state::check_no_recorded_damage;
 use crate::file_system::sync_directory;
-use crate::set_aside::{DAMAGED_DATA, NEW_ID_FILE};
+use crate::set_aside::{DAMAGED_DATA_DIRECTORY, NEW_ID_FILE};
 use crate::sync_mark::SyncMark;
 
 /// The layout that this release writes and reads.
 const FORMAT: u32 = 1;
 
 /// The file in which a process records damage for the next one.
-pub(crate) const DAMAGE_NOTE: &str = "DAMAGED";
+pub(crate) const DAMAGE_RECORD_FILE: &str = "DAMAGED";
 
 /// First word of the `FORMAT` file.
-const FORMAT_WORD: &str = "holdfast-data";
+const FORMAT_FILE_PREFIX: &str = "holdfast-data";
 
 /// A data directory that this process has locked. Dropping it releases the lock, so it must outlive
 /// everything that uses the directory.
@@ -62,8 +62,8 @@ impl Layout {
                 init_directory(root, 0)?;
             }
         }
-        refuse_known_damage(&layout.damage_note())?;
-        for directory in [layout.ingest(), layout.staged()] {
+        check_no_recorded_damage(&layout.damage_record_path())?;
+        for directory in [layout.ingest_directory(), layout.staged_directory()] {
             if !directory.exists() {
                 let created = fs::create_dir(&directory).and_then(|()| sync_directory(root));
                 created.map_err(|error| io_error("creating a directory for tables", &directory, &error))?;
@@ -84,40 +84,40 @@ impl Layout {
 
     /// The directory of the staged tables. It is on the same file system as `db`, so that they can
     /// be hard-linked.
-    pub(crate) fn staged(&self) -> PathBuf {
+    pub(crate) fn staged_directory(&self) -> PathBuf {
         self.root.join("staged")
     }
 
     /// The directory that holds a table while RocksDB ingests it.
-    pub(crate) fn ingest(&self) -> PathBuf {
+    pub(crate) fn ingest_directory(&self) -> PathBuf {
         self.root.join("ingest")
     }
 
     /// The table that RocksDB is ingesting now.
     pub(crate) fn ingesting_table(&self) -> PathBuf {
-        self.ingest().join("entering.sst")
+        self.ingest_directory().join("entering.sst")
     }
 
     /// The path of the file that records how far the write-ahead log was synced.
     pub(crate) fn sync_mark_path(&self) -> PathBuf {
-        mark_file(&self.root)
+        sync_mark_file(&self.root)
     }
 
     /// The path of the ballast file, which reserves disk space.
-    pub(crate) fn ballast(&self) -> PathBuf {
+    pub(crate) fn ballast_path(&self) -> PathBuf {
         self.root.join("ballast")
     }
 
     /// The file in which a process records damage for the next start.
-    pub(crate) fn damage_note(&self) -> PathBuf {
-        self.root.join(DAMAGE_NOTE)
+    pub(crate) fn damage_record_path(&self) -> PathBuf {
+        self.root.join(DAMAGE_RECORD_FILE)
     }
 
     /// Deletes tables that a crash has left in the ingest directory. Call this only after the store
     /// has been opened. Until then, one of these tables may have to be
     /// [restored](crate::bulk_operations::restore_table) into it.
     pub(crate) fn empty_ingest_directory(&self) -> Result<(), EngineError> {
-        let path = self.ingest();
+        let path = self.ingest_directory();
         let operation = "emptying the ingest directory";
         match fs::remove_dir_all(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -134,7 +134,7 @@ pub(crate) fn db_directory(root: &Path) -> PathBuf {
     root.join("db")
 }
 
-fn mark_file(root: &Path) -> PathBuf {
+fn sync_mark_file(root: &Path) -> PathBuf {
     root.join("synced")
 }
 
@@ -142,12 +142,12 @@ fn mark_file(root: &Path) -> PathBuf {
 /// may exist already (for a checkpoint) or be created later (for a new node, with sequence 0).
 pub(crate) fn init_directory(root: &Path, synced_through: u64) -> Result<(), EngineError> {
     let operation = "laying out the data directory";
-    SyncMark::create(&mark_file(root), synced_through)?;
+    SyncMark::create(&sync_mark_file(root), synced_through)?;
     let path = root.join("FORMAT");
     let staged = root.join("FORMAT.new");
     let write = || -> io::Result<()> {
         let mut file = File::create(&staged)?;
-        file.write_all(format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())?;
+        file.write_all(format!("{FORMAT_FILE_PREFIX} {FORMAT}\n").as_bytes())?;
         file.sync_all()?;
         fs::rename(&staged, &path)?;
         sync_directory(root)
@@ -214,31 +214,32 @@ fn read_format(root: &Path) -> Result<Option<u32>, EngineError> {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
-            return Err(damaged(&path, "is a directory, not a file"));
+            return Err(damage_error(&path, "is a directory, not a file"));
         }
         Err(error) => return Err(io_error("reading the format", &path, &error)),
     };
     std::str::from_utf8(&text)
         .ok()
-        .and_then(|text| text.trim().strip_prefix(FORMAT_WORD))
+        .and_then(|text| text.trim().strip_prefix(FORMAT_FILE_PREFIX))
         .and_then(|number| number.trim().parse().ok())
         .map(Some)
-        .ok_or_else(|| damaged(&path, "does not contain a format version"))
+        .ok_or_else(|| damage_error(&path, "does not contain a format version"))
 }
 
 /// Without `FORMAT`, a directory may contain what an interrupted first start left, and damaged data
 /// that was set aside, but nothing else.
 fn refuse_unknown_files(root: &Path) -> Result<(), EngineError> {
     if db_directory(root).exists() {
-        return Err(damaged(
+        return Err(damage_error(
             &root.join("FORMAT"),
             "is missing, but there is a store beside it: the file was lost, or this is an incomplete copy",
         ));
     }
-    let mark = mark_file(root);
-    // An interrupted start leaves a mark with sequence 0, or an incomplete one.
+    let mark = sync_mark_file(root);
+    // An interrupted first start leaves a sync mark that is incomplete or has sequence number 0. A
+    // higher number means that data was stored here.
     if SyncMark::open(&mark).is_ok_and(|mark| mark.sequence() > 0) {
-        return Err(damaged(
+        return Err(damage_error(
             &mark,
             "shows that data was stored here, but FORMAT and the store are missing",
         ));
@@ -252,7 +253,7 @@ fn refuse_unknown_files(root: &Path) -> Result<(), EngineError> {
             "FORMAT.new",
             "lost+found",
             NEW_ID_FILE,
-            DAMAGED_DATA,
+            DAMAGED_DATA_DIRECTORY,
         ];
         if !known.iter().any(|known| name == *known) {
             return Err(unusable_error(format!(

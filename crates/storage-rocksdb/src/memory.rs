@@ -16,7 +16,7 @@ const CACHE_BYTES_MIN: usize = 48 << 20;
 pub(crate) struct CacheSize {
     full_bytes: usize,
     bytes: usize,
-    /// `None`: the cache keeps its full size.
+    /// The memory limit for the whole process. `None`: the cache keeps its full size.
     pub(crate) process_bytes_max: Option<usize>,
 }
 

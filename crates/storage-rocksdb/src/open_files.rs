@@ -13,18 +13,18 @@ const LIMIT_REMEDY: &str =
     "Raise the limit with `ulimit -n`, or with LimitNOFILE in systemd, and restart this node";
 
 /// The process's limit on open files.
-fn limit() -> u64 {
+fn open_file_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// The number of tables and blob files that the store keeps open.
 pub(crate) fn open_tables_max() -> i32 {
-    i32::try_from(limit() / 2).unwrap_or(i32::MAX)
+    i32::try_from(open_file_limit() / 2).unwrap_or(i32::MAX)
 }
 
 /// What to tell an operator if a store with this many tables and blob files cannot keep them open.
 pub(crate) fn limit_warning(files: u64) -> Option<String> {
-    limit_warning_for(limit(), files)
+    limit_warning_for(open_file_limit(), files)
 }
 
 fn limit_warning_for(limit: u64, files: u64) -> Option<String> {
@@ -44,7 +44,7 @@ pub(crate) fn limit_remedy(message: &str) -> Option<String> {
     is_reached.then(|| {
         format!(
             "The process has reached its limit of {} open files, but the stored data is intact. {LIMIT_REMEDY}",
-            limit()
+            open_file_limit()
         )
     })
 }
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn a_failure_at_the_limit_names_it() {
         let said = |errno| io_error("reading", Path::new("000007.sst"), &io::Error::from(errno)).to_string();
-        let named = format!("limit of {} open files", limit());
+        let named = format!("limit of {} open files", open_file_limit());
         assert!(said(Errno::MFILE).contains(&named), "{}", said(Errno::MFILE));
         assert!(!said(Errno::NFILE).contains(&named));
     }

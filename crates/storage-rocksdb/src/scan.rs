@@ -37,7 +37,7 @@ pub(crate) struct Scan<'v> {
     lower: Option<Vec<u8>>,
     upper: Option<Vec<u8>>,
     direction: Direction,
-    /// `None` before the first row.
+    /// RocksDB's iterator. `None` until the first row is read.
     rows: Option<DBRawIteratorWithThreadMode<'v, Db>>,
     /// The last key that was read from memory.
     last: Option<Bytes>,
@@ -139,7 +139,7 @@ impl<'v> Scan<'v> {
     /// the scan.
     fn scan_item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
         self.is_over = !matches!(step, Ok(Some(_)));
-        let failed = |error| self.core.failure_state.stop_rocks("scanning rows", &error);
+        let failed = |error| self.core.failure_state.stop_on_rocks_error("scanning rows", &error);
         step.map_err(failed).transpose()
     }
 

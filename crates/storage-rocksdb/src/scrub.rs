@@ -34,6 +34,6 @@ pub(crate) fn check_rows(
     }
     // The iterator also ends after a failure, so check its status.
     rows.status()
-        .map_err(|error| core.failure_state.stop_rocks("checking stored rows", &error))?;
+        .map_err(|error| core.failure_state.stop_on_rocks_error("checking stored rows", &error))?;
     Ok(Checked { bytes, next: None })
 }

@@ -21,7 +21,8 @@ use aho_corasick::AhoCorasick;
 const LZ4: u8 = 4;
 /// The size of a block in a log or a manifest.
 const LOG_BLOCK_LEN: usize = 32 * 1024;
-/// In longer keys, a string is found only if it lies in the stored suffix.
+/// The longest key whose shared prefix is reconstructed. In longer keys, only the stored suffix is
+/// searched.
 const KEY_LEN_MAX: usize = 4096;
 
 /// Maps each of `texts` that occurs below `directory` to the files that contain it. The directory
@@ -30,7 +31,7 @@ pub fn texts_in(directory: &Path, texts: &[&str]) -> io::Result<BTreeMap<String,
     let forms_of = |text: &&str| [(*text).to_owned(), hex::encode_upper(text), hex::encode(text)];
     let searcher = AhoCorasick::new(texts.iter().flat_map(forms_of)).map_err(io::Error::other)?;
     let mut found: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
-    let mut waiting = entries(directory)?;
+    let mut waiting = list_directory(directory)?;
     while let Some(path) = waiting.pop() {
         let mut search = |bytes: &[u8]| {
             for hit in searcher.find_overlapping_iter(bytes) {
@@ -42,8 +43,8 @@ pub fn texts_in(directory: &Path, texts: &[&str]) -> io::Result<BTreeMap<String,
             }
         };
         let read = match path.is_dir() {
-            true => entries(&path).map(|inner| waiting.extend(inner)),
-            false => fs::read(&path).map(|bytes| unpack(&path, &bytes, &mut search)),
+            true => list_directory(&path).map(|inner| waiting.extend(inner)),
+            false => fs::read(&path).map(|bytes| search_decoded_forms(&path, &bytes, &mut search)),
         };
         match read {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -53,12 +54,12 @@ pub fn texts_in(directory: &Path, texts: &[&str]) -> io::Result<BTreeMap<String,
     Ok(found)
 }
 
-fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_directory(directory: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 /// Calls `search` with a file's bytes, and with all that can be unpacked from them.
-fn unpack(path: &Path, bytes: &[u8], search: &mut dyn FnMut(&[u8])) {
+fn search_decoded_forms(path: &Path, bytes: &[u8], search: &mut dyn FnMut(&[u8])) {
     search(bytes);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let mut without_headers = |header_len: usize| {
@@ -102,13 +103,13 @@ fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
 
 /// Consumes an entry, and returns the length of its shared prefix and the rest of its key.
 fn read_entry<'b>(rest: &mut &'b [u8]) -> Option<(usize, &'b [u8])> {
-    let (shared, own_len, value_len) = (varint(rest)?, varint(rest)?, varint(rest)?);
+    let (shared, own_len, value_len) = (read_varint(rest)?, read_varint(rest)?, read_varint(rest)?);
     let own = rest.split_off(..own_len).filter(|_| own_len <= KEY_LEN_MAX)?;
     rest.split_off(..value_len)?;
     Some((shared, own))
 }
 
-fn varint(rest: &mut &[u8]) -> Option<usize> {
+fn read_varint(rest: &mut &[u8]) -> Option<usize> {
     let mut value = 0;
     for shift in (0..35).step_by(7) {
         let byte = *rest.split_off_first()?;
@@ -123,7 +124,7 @@ fn varint(rest: &mut &[u8]) -> Option<usize> {
 /// Decompresses the block at the start of `rest`, if there is one: its size, then LZ4 sequences of
 /// literals and matches. A library cannot be used, because it needs to know where the block ends.
 fn decompress(mut rest: &[u8]) -> Option<Vec<u8>> {
-    let size = varint(&mut rest)?;
+    let size = read_varint(&mut rest)?;
     let mut block = Vec::new();
     loop {
         let token = *rest.split_off_first()?;

@@ -16,18 +16,18 @@ use holdfast_storage::engine::EngineError;
 
 use crate::errors::{DAMAGE_REMEDY, io_error};
 use crate::file_system::{disk_at, sync_directory};
-use crate::layout::{self, DAMAGE_NOTE};
+use crate::layout::{self, DAMAGE_RECORD_FILE};
 
 /// The file with the ID that the node uses since its damaged data was moved aside.
 pub(crate) const NEW_ID_FILE: &str = "REBUILT";
 /// The directory with the damaged data.
-pub(crate) const DAMAGED_DATA: &str = "damaged";
+pub(crate) const DAMAGED_DATA_DIRECTORY: &str = "damaged";
 /// The file that holds the node's new ID while the damaged data is being moved.
 const PENDING_ID_FILE: &str = "REBUILT.new";
 /// The entries that are not moved aside.
-const UNMOVED_ENTRIES: [&str; 4] = ["LOCK", "lost+found", PENDING_ID_FILE, DAMAGED_DATA];
+const UNMOVED_ENTRIES: [&str; 4] = ["LOCK", "lost+found", PENDING_ID_FILE, DAMAGED_DATA_DIRECTORY];
 /// The subdirectories that hold most of the damaged data.
-const STORE_DIRECTORIES: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS];
+const STORE_DIRECTORIES: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS_DIRECTORY];
 
 /// The damaged data that was set aside in a data directory, if there is any.
 #[derive(Debug, Clone)]
@@ -43,7 +43,7 @@ impl QuarantinedData {
 
     /// The directory with the damaged data.
     pub fn directory(&self) -> PathBuf {
-        self.root.join(DAMAGED_DATA)
+        self.root.join(DAMAGED_DATA_DIRECTORY)
     }
 
     /// Whether there is damaged data that was set aside, or at least its directory.
@@ -51,7 +51,7 @@ impl QuarantinedData {
         self.directory().exists()
     }
 
-    /// Whether the damaged data still has its rows.
+    /// Whether the quarantine directory still holds the damaged store's data files.
     pub(crate) fn has_rows(&self) -> bool {
         STORE_DIRECTORIES
             .iter()
@@ -60,7 +60,7 @@ impl QuarantinedData {
 
     /// Whether a process has found damage in the data that is in use.
     pub fn is_damage_recorded(&self) -> bool {
-        self.root.join(DAMAGE_NOTE).exists()
+        self.root.join(DAMAGE_RECORD_FILE).exists()
     }
 
     /// Moves the data aside, records `why` as the damage, and stores the node's new ID. The
@@ -71,9 +71,9 @@ impl QuarantinedData {
     pub fn begin(&self, new_id: &str, why: &str) -> Result<(), EngineError> {
         let _lock = layout::lock(&self.root)?;
         let begin = || -> io::Result<()> {
-            // This frees some space, in case the disk is full.
+            // Delete the ballast file first, to free some space in case the disk is full.
             delete_file(&self.root.join("ballast"))?;
-            let note = self.root.join(DAMAGE_NOTE);
+            let note = self.root.join(DAMAGE_RECORD_FILE);
             if !note.exists() {
                 fs::write(note, format!("{why}\n"))?;
             }
@@ -111,7 +111,8 @@ impl QuarantinedData {
     /// here. If a crash interrupted `begin`, this completes it.
     pub fn new_id(&self) -> Result<Option<String>, EngineError> {
         let read = |name: &str| read_line(&self.root.join(name)).map_err(|error| self.error(&error));
-        // An incomplete file is from a crash before anything was moved.
+        // An incomplete pending ID file is ignored: it stems from a crash before anything was
+        // moved.
         if read(PENDING_ID_FILE)?.is_some() {
             let _lock = layout::lock(&self.root)?;
             self.finish_move().map_err(|error| self.error(&error))?;
@@ -124,8 +125,8 @@ impl QuarantinedData {
         total_bytes(&self.directory()).map_err(|error| self.error(&error))
     }
 
-    /// Deletes the rows of the damaged data if less than `free_bytes_min` is free on the disk, and
-    /// returns whether it did. The directory remains, with the record of the damage.
+    /// Deletes the damaged store's data files if less than `free_bytes_min` is free on the disk,
+    /// and returns whether it did. The directory remains, with the record of the damage.
     pub fn make_room(&self, free_bytes_min: u64) -> Result<bool, EngineError> {
         let stores = STORE_DIRECTORIES.map(|store| self.directory().join(store));
         if !self.has_rows() || disk_at(&self.root)?.free_bytes >= free_bytes_min {
@@ -247,12 +248,12 @@ mod tests {
         assert!(data.directory().join("db").exists());
         assert!(data.make_room(u64::MAX).unwrap());
         assert!(!data.make_room(u64::MAX).unwrap(), "nothing is left to delete");
-        assert!(data.exists() && data.directory().join(DAMAGE_NOTE).exists());
+        assert!(data.exists() && data.directory().join(DAMAGE_RECORD_FILE).exists());
     }
 
     #[test]
     fn a_message_about_damage_can_be_told_without_advice() {
-        let told = crate::errors::read_damage("a row is wrong").to_string();
+        let told = crate::errors::read_damage_error("a row is wrong").to_string();
         assert_eq!(
             without_advice(&told),
             "the data directory is damaged: a row is wrong"

@@ -23,7 +23,7 @@ use crate::file_system::sync_directory;
 use crate::{RocksEngine, bulk_operations};
 
 const TABLE_EXTENSION: &str = "sst";
-const NOTE_EXTENSION: &str = "note";
+const METADATA_EXTENSION: &str = "note";
 
 /// The maximum size of a staged table. Larger ones would save few files, and an interrupted load
 /// loses those that are being built.
@@ -37,7 +37,8 @@ const TABLES_AT_ONCE_MAX: usize = 8;
 pub(crate) fn limits(memory_budget_bytes: u64) -> StagingLimits {
     let cpus = available_parallelism().map_or(2, usize::from);
     let tables_at_once = cpus.clamp(2, TABLES_AT_ONCE_MAX);
-    // Add one for the table whose rows are still being buffered.
+    // Divide by one more than the tables being built, for the table whose rows are still being
+    // buffered.
     let table_bytes = memory_budget_bytes / 4 / (tables_at_once as u64 + 1);
     StagingLimits {
         table_bytes: table_bytes.clamp(1 << 20, TABLE_BYTES_MAX) as usize,
@@ -58,11 +59,11 @@ impl Staging for RocksEngine {
         rows: Vec<Row>,
         note: Bytes,
     ) -> Result<(), EngineError> {
-        self.blocking("staging a table", move |core| {
-            build_table(core, &file(core, number, TABLE_EXTENSION), family, rows)?;
+        self.run_blocking_task("staging a table", move |core| {
+            build_table(core, &staged_file_path(core, number, TABLE_EXTENSION), family, rows)?;
             in_staging_directory(core, "staging a table", |directory| {
                 let content = [&[family as u8], &note[..]].concat();
-                let mut file = File::create(file(core, number, NOTE_EXTENSION))?;
+                let mut file = File::create(staged_file_path(core, number, METADATA_EXTENSION))?;
                 file.write_all(&[&crc32fast::hash(&content).to_be_bytes(), &content[..]].concat())?;
                 file.sync_all()?;
                 sync_directory(directory)
@@ -73,11 +74,11 @@ impl Staging for RocksEngine {
 
     async fn staged(&self) -> Result<Vec<StagedTable>, EngineError> {
         let operation = "listing staged tables";
-        self.blocking(operation, move |core| {
+        self.run_blocking_task(operation, move |core| {
             in_staging_directory(core, operation, |directory| {
                 let mut tables = Vec::new();
-                for (number, note) in files(directory, NOTE_EXTENSION)? {
-                    tables.extend(read_note(number, &note)?);
+                for (number, note) in list_numbered_files(directory, METADATA_EXTENSION)? {
+                    tables.extend(read_table_metadata(number, &note)?);
                 }
                 Ok(tables)
             })
@@ -87,10 +88,10 @@ impl Staging for RocksEngine {
 
     async fn discard(&self, from: u64) -> Result<(), EngineError> {
         let operation = "deleting staged tables";
-        self.blocking(operation, move |core| {
+        self.run_blocking_task(operation, move |core| {
             in_staging_directory(core, operation, |directory| {
-                for extension in [NOTE_EXTENSION, TABLE_EXTENSION] {
-                    let mut files = files(directory, extension)?;
+                for extension in [METADATA_EXTENSION, TABLE_EXTENSION] {
+                    let mut files = list_numbered_files(directory, extension)?;
                     files.retain(|(number, _)| *number >= from);
                     files.iter().try_for_each(|(_, path)| fs::remove_file(path))?;
                     if !files.is_empty() {
@@ -104,7 +105,7 @@ impl Staging for RocksEngine {
     }
 
     async fn clear(&self, family: Family) -> Result<(), EngineError> {
-        self.blocking("clearing a family", move |core| {
+        self.run_blocking_task("clearing a family", move |core| {
             bulk_operations::clear(core, family)
         })
         .await
@@ -112,18 +113,18 @@ impl Staging for RocksEngine {
 
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError> {
         let tables: Vec<_> = tables.iter().map(|table| (table.family, table.number)).collect();
-        self.blocking("ingest", move |core| {
+        self.run_blocking_task("ingest", move |core| {
             let files = tables
                 .iter()
-                .map(|(family, number)| (*family, file(core, *number, TABLE_EXTENSION)));
+                .map(|(family, number)| (*family, staged_file_path(core, *number, TABLE_EXTENSION)));
             bulk_operations::ingest(core, files)
         })
         .await
     }
 }
 
-fn file(core: &SharedDatabase, number: u64, extension: &str) -> PathBuf {
-    core.layout.staged().join(format!("{number}.{extension}"))
+fn staged_file_path(core: &SharedDatabase, number: u64, extension: &str) -> PathBuf {
+    core.layout.staged_directory().join(format!("{number}.{extension}"))
 }
 
 /// Does work in the directory of the staged tables. A failure stops the engine.
@@ -133,12 +134,12 @@ fn in_staging_directory<T>(
     work: impl FnOnce(&Path) -> io::Result<T>,
 ) -> Result<T, EngineError> {
     core.failure_state.check()?;
-    let directory = core.layout.staged();
+    let directory = core.layout.staged_directory();
     work(&directory).map_err(|error| core.failure_state.stop(io_error(operation, &directory, &error)))
 }
 
 /// The files with this extension, in the order of their numbers.
-fn files(directory: &Path, extension: &str) -> io::Result<Vec<(u64, PathBuf)>> {
+fn list_numbered_files(directory: &Path, extension: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
@@ -153,7 +154,7 @@ fn files(directory: &Path, extension: &str) -> io::Result<Vec<(u64, PathBuf)>> {
 
 /// Reads the metadata file (`.note`) of a staged table. `None`: the file is incomplete, or the
 /// table is missing.
-fn read_note(number: u64, path: &Path) -> io::Result<Option<StagedTable>> {
+fn read_table_metadata(number: u64, path: &Path) -> io::Result<Option<StagedTable>> {
     let stored = Bytes::from(fs::read(path)?);
     let family = stored
         .split_first_chunk()
@@ -194,7 +195,7 @@ fn build_table(
     };
     build().map_err(|error| {
         core.failure_state
-            .stop_rocks("building a table to ingest", &error)
+            .stop_on_rocks_error("building a table to ingest", &error)
     })
 }
 
@@ -209,7 +210,7 @@ mod tests {
         // The stored form must never change.
         let stored = b"\xdd\x5b\x74\xd5\x04note";
         fs::write(&path, stored).unwrap();
-        assert_eq!(read_note(7, &path).unwrap(), None, "the table is missing");
+        assert_eq!(read_table_metadata(7, &path).unwrap(), None, "the table is missing");
         fs::write(path.with_extension(TABLE_EXTENSION), "rows").unwrap();
         let table = StagedTable {
             number: 7,
@@ -217,10 +218,10 @@ mod tests {
             disk_bytes: 4,
             note: "note".into(),
         };
-        assert_eq!(read_note(7, &path).unwrap(), Some(table));
+        assert_eq!(read_table_metadata(7, &path).unwrap(), Some(table));
         for length in 0..stored.len() {
             fs::write(&path, &stored[..length]).unwrap();
-            assert_eq!(read_note(7, &path).unwrap(), None, "{length} bytes");
+            assert_eq!(read_table_metadata(7, &path).unwrap(), None, "{length} bytes");
         }
     }
 
@@ -264,7 +265,7 @@ mod tests {
             .map(|table| table.level)
             .collect();
         assert_eq!(levels, [6, 6]);
-        assert_eq!(fs::metadata(file(core, 0, TABLE_EXTENSION)).unwrap().nlink(), 2);
+        assert_eq!(fs::metadata(staged_file_path(core, 0, TABLE_EXTENSION)).unwrap().nlink(), 2);
     }
 
     #[test]

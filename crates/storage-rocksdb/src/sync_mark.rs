@@ -21,7 +21,7 @@ use std::path::Path;
 use holdfast_storage::engine::EngineError;
 use parking_lot::Mutex;
 
-use crate::errors::{damaged, io_error, with_remedy};
+use crate::errors::{damage_error, io_error, with_remedy};
 
 /// The distance between the two slots: one page, which is at least as large as what a disk writes
 /// atomically.
@@ -48,7 +48,7 @@ struct Slot {
 }
 
 impl SyncMark {
-    /// Writes a new mark durably, replacing what an interrupted start left.
+    /// Creates the sync mark file durably, replacing any file left by an interrupted start.
     pub(crate) fn create(path: &Path, sequence: u64) -> Result<(), EngineError> {
         let write = || -> std::io::Result<()> {
             let file = File::create(path)?;
@@ -62,8 +62,8 @@ impl SyncMark {
         write().map_err(|error| io_error("creating the synced-through mark", path, &error))
     }
 
-    /// Opens the mark. A missing or unreadable mark is damage: without it, nothing shows whether
-    /// the log is complete.
+    /// Opens the file that records how far the write-ahead log was synced. A missing or unreadable
+    /// file counts as damage, because nothing else shows whether the log is complete.
     pub(crate) fn open(path: &Path) -> Result<Self, EngineError> {
         let file = match File::options().read(true).write(true).open(path) {
             Ok(file) => file,
@@ -125,7 +125,7 @@ fn mark_io_error(operation: &'static str, error: &std::io::Error) -> EngineError
 }
 
 fn unreadable_error(path: &Path, what: &str) -> EngineError {
-    damaged(
+    damage_error(
         path,
         &format!("{what}, so it is unknown how much of the log must exist"),
     )

@@ -44,8 +44,8 @@ impl Syncer {
     /// Starts the threads.
     pub(crate) fn start(core: &Arc<SharedDatabase>) -> Result<Self, EngineError> {
         let (waiters, queue) = mpsc::channel();
-        // A *nudge* tells the second thread that the mark was raised. The channel holds one nudge,
-        // so the last raise is always followed by a sync of the mark.
+        // Wakes the thread that syncs the mark file after the mark was raised. The channel buffers
+        // one wake-up, so the last raise is always followed by a sync.
         let (nudge, nudges) = mpsc::sync_channel(1);
         let fail_next = Arc::new(AtomicBool::new(false));
         let log = {
@@ -56,7 +56,7 @@ impl Syncer {
         };
         let mark = {
             let core = core.clone();
-            spawn("holdfast-mark", move || sync_mark(&core, &nudges))?
+            spawn("holdfast-mark", move || run_mark_syncer(&core, &nudges))?
         };
         Ok(Self {
             waiters: Some(waiters),
@@ -65,7 +65,7 @@ impl Syncer {
         })
     }
 
-    /// Makes everything written before the call durable, and `write` too.
+    /// Writes the batch `write`, if given, and makes it and all earlier writes durable.
     pub(crate) async fn sync(
         &self,
         core: &SharedDatabase,
@@ -136,8 +136,8 @@ fn sync_log(
             .try_for_each(|(batch, written)| write(core, &batch).map(|_| written()))
             .and_then(|()| sync_once(core, fail_next));
         if result.is_ok() {
-            // If the channel is full, a wake-up is already pending. If it is closed, the other
-            // thread has stopped the engine.
+            // A failed send is harmless. If the channel is full, a wake-up is already pending. If
+            // it is closed, the thread that syncs the mark has already stopped the engine.
             let _ = nudge.try_send(());
         }
         for waiter in waiters {
@@ -180,10 +180,10 @@ fn sync_failed(core: &SharedDatabase, error: &rocksdb::Error) -> EngineError {
             thread::sleep(Duration::from_millis(1));
         }
     }
-    core.failure_state.stop_rocks("sync", error)
+    core.failure_state.stop_on_rocks_error("sync", error)
 }
 
-fn sync_mark(core: &SharedDatabase, nudges: &mpsc::Receiver<()>) {
+fn run_mark_syncer(core: &SharedDatabase, nudges: &mpsc::Receiver<()>) {
     let sync = || {
         core.mark
             .sync()

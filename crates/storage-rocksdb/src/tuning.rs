@@ -78,30 +78,30 @@ pub(crate) const COMPACTION_BYTES_MAX: u64 = 100 * TABLE_BYTES;
 /// flushed together, so a table in level 0 is much smaller than a full memtable. With RocksDB's
 /// default of 4, the next level would be rewritten for a few MiB; 12 reduces the cost of compaction
 /// to a quarter. A read checks the filter of each table, which is in memory.
-const LEVEL_0_TABLES: i32 = 12;
+const LEVEL_0_COMPACTION_TRIGGER: i32 = 12;
 
 /// How many memtables a family may have before writes stop. A flush reads back the table that it
 /// has written, so it blocks while disk reads stall. With RocksDB's default of 2, writes would then
 /// stop within seconds, although they need no read. The extra memtables exist only while flushes
 /// are late, and take their memory from the cache.
-const MEMORY_TABLES_MAX: i32 = 7;
+const MEMTABLES_MAX: i32 = 7;
 
-/// With this many tables in level 0, RocksDB slows down all writes. Its default of 20 would leave
-/// no range in which only bulk work is throttled.
-const LEVEL_0_TABLES_SLOW: i32 = 3 * LEVEL_0_TABLES;
+/// With this many tables in level 0, RocksDB slows down all writes. Bulk work is throttled earlier,
+/// and RocksDB's default of 20 would leave no margin for that.
+const LEVEL_0_SLOWDOWN_TRIGGER: i32 = 3 * LEVEL_0_COMPACTION_TRIGGER;
 
 /// The three backlogs for which RocksDB slows down writes: the property, its highest normal value,
 /// and a value just below the limit. The limit for pending compaction is 64 GiB.
 pub(crate) const STALL_THRESHOLDS: [(&CStr, u64, u64); 3] = [
     (
         c"rocksdb.num-files-at-level0",
-        LEVEL_0_TABLES as u64 + 8,
-        LEVEL_0_TABLES_SLOW as u64 - 4,
+        LEVEL_0_COMPACTION_TRIGGER as u64 + 8,
+        LEVEL_0_SLOWDOWN_TRIGGER as u64 - 4,
     ),
     (
         c"rocksdb.num-immutable-mem-table",
         2,
-        MEMORY_TABLES_MAX as u64 - 3,
+        MEMTABLES_MAX as u64 - 3,
     ),
     (c"rocksdb.estimate-pending-compaction-bytes", 24 << 30, 56 << 30),
 ];
@@ -109,7 +109,7 @@ pub(crate) const STALL_THRESHOLDS: [(&CStr, u64, u64); 3] = [
 /// Bloom filter bits per key, for a false positive rate of 1 in 600. A read checks up to twenty
 /// filters, and creating an account looks up several absent keys. With the usual 10 bits, every
 /// second new account would cost a disk read.
-const FILTER_BITS: f64 = 14.0;
+const BLOOM_BITS_PER_KEY: f64 = 14.0;
 
 /// The maximum number of flush and compaction threads. More would only compete for the disk.
 const BACKGROUND_THREADS_MAX: usize = 32;
@@ -132,7 +132,7 @@ pub(crate) struct Tuning {
     buffer_bytes: usize,
 }
 
-/// How a family is used.
+/// The access pattern of a column family, which decides its RocksDB options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FamilyKind {
     /// Long-lived rows, mostly read by whole key.
@@ -143,7 +143,7 @@ enum FamilyKind {
     Series,
     /// Rows that are appended, read soon or never, and deleted by range.
     Log,
-    /// A few rows.
+    /// A family with only a few rows.
     Small,
 }
 
@@ -194,7 +194,8 @@ impl Tuning {
         // first option.
         let mut options = Options::default().get_options_from_string("max_manifest_space_amp_pct=100")?;
         options.set_max_manifest_file_size(MIB / 4);
-        // The process has one thread pool, so this sets the priority for all engines in it.
+        // RocksDB has one thread pool per process, so the compaction priority set here applies to
+        // all engines in the process.
         let mut env = Env::new()?;
         env.lower_thread_pool_cpu_priority();
         options.set_env(&env);
@@ -252,7 +253,8 @@ impl Tuning {
             // Session deadlines are sorted by time, and the earliest are compacted after almost
             // every flush. Small tables keep the later deadlines out of those compactions.
             Family::Due => options.set_target_file_size_base(2 * MIB as u64),
-            // Some builds stored accounts in blob files. Compaction moves those into the tables.
+            // Some earlier builds stored accounts in blob files. Compaction moves those accounts
+            // into the tables.
             Family::Account => {
                 options.set_enable_blob_gc(true);
                 options.set_blob_gc_age_cutoff(1.0);
@@ -263,8 +265,8 @@ impl Tuning {
     }
 
     fn kind_options(&self, kind: FamilyKind) -> Options {
-        // The blocks of a table that compaction has replaced leave the cache at once. Otherwise its
-        // filter and index would keep their priority, and displace those of tables in use. The
+        // Evict a table's blocks from the cache as soon as compaction has replaced it. Otherwise
+        // its filter and index would keep their priority, and displace those of tables in use. The
         // crate has no method for this option.
         let mut options = Options::default()
             .get_options_from_string("uncache_aggressiveness=300")
@@ -275,15 +277,15 @@ impl Tuning {
         options.set_target_file_size_multiplier(2);
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_write_buffer_size(self.write_buffer_bytes(kind));
-        options.set_max_write_buffer_number(MEMORY_TABLES_MAX);
+        options.set_max_write_buffer_number(MEMTABLES_MAX);
         // Memtables allocate in blocks of this size. Keep them small, so that half-empty blocks do
         // not trigger a flush.
         options.set_arena_block_size((self.buffer_bytes / 128).min(MIB));
-        options.set_level_zero_slowdown_writes_trigger(LEVEL_0_TABLES_SLOW);
-        options.set_level_zero_stop_writes_trigger(LEVEL_0_TABLES_SLOW + LEVEL_0_TABLES);
-        options.set_ttl(erasure::COMPACT_AFTER.as_secs());
+        options.set_level_zero_slowdown_writes_trigger(LEVEL_0_SLOWDOWN_TRIGGER);
+        options.set_level_zero_stop_writes_trigger(LEVEL_0_SLOWDOWN_TRIGGER + LEVEL_0_COMPACTION_TRIGGER);
+        options.set_ttl(erasure::PERIODIC_COMPACTION_AGE.as_secs());
         if matches!(kind, FamilyKind::Record | FamilyKind::Index | FamilyKind::Series) {
-            options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
+            options.set_level_zero_file_num_compaction_trigger(LEVEL_0_COMPACTION_TRIGGER);
         }
         if matches!(kind, FamilyKind::Record | FamilyKind::Index) {
             // Memtables get filters too, because most point reads check that a row does not exist
@@ -297,7 +299,7 @@ impl Tuning {
                 .expect("RocksDB knows this option");
         }
         if kind == FamilyKind::Log {
-            // Entries are deleted before compression or compaction could pay off.
+            // Raft log entries are purged before compression or compaction could pay off.
             options.set_compression_type(DBCompressionType::None);
             options.set_level_zero_file_num_compaction_trigger(8);
         }
@@ -319,7 +321,7 @@ impl Tuning {
                 // Delta-encode the index, to offset the larger number of blocks.
                 table.set_index_block_restart_interval(8);
                 // The last level has filters too, because creating an account looks up absent keys.
-                table.set_bloom_filter(FILTER_BITS, false);
+                table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
                 table.set_partition_filters(true);
                 table.set_optimize_filters_for_memory(true);
             }

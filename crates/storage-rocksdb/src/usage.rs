@@ -62,7 +62,8 @@ pub(crate) fn backlog(core: &SharedDatabase) -> f64 {
     let mut most = f64::from(stall(core) != Stall::None);
     for family in Family::ALL {
         for (property, usual, near_stall) in STALL_THRESHOLDS {
-            // `measure_and_publish` reports properties that cannot be read.
+            // Ignore a property that cannot be read, because `measure_and_publish` reports that
+            // error.
             let now = family_property(core, family, property).unwrap_or(0);
             most = most.max(now.saturating_sub(usual) as f64 / (near_stall - usual) as f64);
         }
@@ -125,7 +126,7 @@ pub(crate) fn rows_in_memory(core: &SharedDatabase) -> Result<u64, EngineError> 
 }
 
 /// The size of the values in a family's blob files that tables still refer to.
-pub(crate) fn needed_blob_bytes(core: &SharedDatabase, family: Family) -> Result<u64, EngineError> {
+pub(crate) fn referenced_blob_bytes(core: &SharedDatabase, family: Family) -> Result<u64, EngineError> {
     let garbage = family_property(core, family, c"rocksdb.live-blob-file-garbage-size")?;
     Ok(family_property(core, family, LIVE_BLOB_FILE_SIZE)?.saturating_sub(garbage))
 }

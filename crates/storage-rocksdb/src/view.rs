@@ -26,7 +26,7 @@ struct ReadSnapshot<'a> {
     snapshot: SnapshotWithThreadMode<'a, Db>,
     families: Families<'a>,
     options: ReadOptions,
-    /// For reads that fail if they need a file.
+    /// Options for reads that use only memory, and fail instead of reading from disk.
     memory_only: ReadOptions,
 }
 
@@ -71,7 +71,7 @@ impl RocksView {
         }
     }
 
-    fn core(&self) -> &SharedDatabase {
+    fn database(&self) -> &SharedDatabase {
         self.pinned.borrow_owner()
     }
 
@@ -85,7 +85,7 @@ impl RocksView {
         key: &[u8],
         options: &ReadOptions,
     ) -> Result<Option<Bytes>, rocksdb::Error> {
-        let core = self.core();
+        let core = self.database();
         let value = core
             .db
             .get_pinned_cf_opt(self.snapshot().families.get(family), key, options);
@@ -102,14 +102,14 @@ impl RocksView {
         let ReadSnapshot {
             snapshot, families, ..
         } = self.snapshot();
-        Scan::new(self.core(), snapshot, families.get(family), from, to, direction)
+        Scan::new(self.database(), snapshot, families.get(family), from, to, direction)
     }
 
-    fn unless_stopped<'v>(
+    fn scan_unless_stopped<'v>(
         &self,
         scan: Scan<'v>,
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
-        match self.core().failure_state.check() {
+        match self.database().failure_state.check() {
             Ok(()) => Box::new(scan),
             Err(error) => Box::new(std::iter::once(Err(error))),
         }
@@ -117,9 +117,9 @@ impl RocksView {
 
     /// Reads a row, blocking the thread if that needs disk I/O.
     fn read_blocking(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.core().failure_state.check()?;
+        self.database().failure_state.check()?;
         let found = self.read(family, key, &self.snapshot().options);
-        found.map_err(|error| self.core().failure_state.stop_rocks("reading a row", &error))
+        found.map_err(|error| self.database().failure_state.stop_on_rocks_error("reading a row", &error))
     }
 }
 
@@ -140,19 +140,20 @@ impl View for RocksView {
     }
 
     fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
-        let core = self.core();
+        let core = self.database();
         core.failure_state.check()?;
         match self.read(family, key, &self.snapshot().memory_only) {
-            // In some of its paths, RocksDB returns an empty value for a row that needs a file.
+            // In a memory-only read, RocksDB sometimes returns an empty value for a row that is
+            // only on disk.
             Ok(Some(value)) if value.is_empty() => Ok(NonBlockingRead::NeedsFile),
             Ok(value) => Ok(NonBlockingRead::Known(value)),
             Err(error) if error.kind() == ErrorKind::Incomplete => Ok(NonBlockingRead::NeedsFile),
-            Err(error) => Err(core.failure_state.stop_rocks("reading a row", &error)),
+            Err(error) => Err(core.failure_state.stop_on_rocks_error("reading a row", &error)),
         }
     }
 
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
-        let core = self.core();
+        let core = self.database();
         core.failure_state.check()?;
         let view = self.clone();
         let read = move |(family, key): &(Family, Bytes)| view.read_blocking(*family, key);
@@ -164,7 +165,7 @@ impl View for RocksView {
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
-        let core = self.core();
+        let core = self.database();
         core.failure_state.check()?;
         // RocksDB's batched lookup has no memory-only mode, so small batches use single lookups.
         if keys.len() < MULTI_GET_ROWS_MIN {
@@ -178,7 +179,7 @@ impl View for RocksView {
             .map(|value| {
                 value
                     .map(|value| value.map(|value| Bytes::copy_from_slice(&value)))
-                    .map_err(|error| core.failure_state.stop_rocks("reading rows", &error))
+                    .map_err(|error| core.failure_state.stop_on_rocks_error("reading rows", &error))
             })
             .collect()
     }
@@ -190,7 +191,7 @@ impl View for RocksView {
         to: Bound<&[u8]>,
         direction: Direction,
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
-        self.unless_stopped(self.new_scan(family, from, to, direction))
+        self.scan_unless_stopped(self.new_scan(family, from, to, direction))
     }
 
     fn scan_once<'v>(
@@ -198,7 +199,7 @@ impl View for RocksView {
         family: Family,
         from: Bound<&[u8]>,
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
-        self.unless_stopped(
+        self.scan_unless_stopped(
             self.new_scan(family, from, Bound::Unbounded, Direction::Forward)
                 .without_cache_fill(),
         )

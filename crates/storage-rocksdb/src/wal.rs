@@ -7,7 +7,7 @@
 //! [`crate::tuning`], all logs are recyclable. A batch consists of one or more fragments, and
 //! begins with its first sequence number and the count of numbers it uses.
 //!
-//! [`Batches`] reads what RocksDB's point-in-time recovery would read, **including its blind
+//! [`WalBatchReader`] reads what RocksDB's point-in-time recovery would read, **including its blind
 //! spot**: RocksDB does not treat a header of zeros as damage, but skips the rest of the block.
 //! [`crate::wal_gap`] decides what that means.
 
@@ -42,7 +42,7 @@ pub(crate) struct Batch {
 
 /// The batches of a log, up to its end or to the point where RocksDB would stop.
 #[derive(Debug)]
-pub(crate) struct Batches {
+pub(crate) struct WalBatchReader {
     file: File,
     number: u32,
     block: Vec<u8>,
@@ -62,12 +62,12 @@ enum FragmentType {
     Zeros,
 }
 
-impl Batches {
+impl WalBatchReader {
     /// Opens the log with that number.
     pub(crate) fn open(path: &Path, number: u64) -> io::Result<Self> {
         Ok(Self {
             file: File::open(path)?,
-            // Fragments contain only the low 4 bytes.
+            // Fragment headers contain only the low 4 bytes of the log's number.
             number: number as u32,
             block: Vec::with_capacity(BLOCK_LEN),
             block_start: 0,
@@ -79,12 +79,12 @@ impl Batches {
     pub(crate) fn next(&mut self) -> io::Result<Option<Batch>> {
         let mut header = Vec::with_capacity(BATCH_HEADER_LEN);
         let mut begun = false;
-        while let Some((part, content)) = self.fragment()? {
+        while let Some((part, content)) = self.next_fragment()? {
             match part {
                 FragmentType::Zeros if !begun => continue,
                 FragmentType::Whole | FragmentType::First if !begun => begun = true,
                 FragmentType::Middle | FragmentType::Last if begun => {}
-                // Fragments in the wrong order are damage, for RocksDB too.
+                // RocksDB also treats fragments in the wrong order as damage, and stops here.
                 _ => return Ok(None),
             }
             let missing = BATCH_HEADER_LEN - header.len();
@@ -98,7 +98,7 @@ impl Batches {
     }
 
     /// The next fragment, if it is valid and belongs to this log.
-    fn fragment(&mut self) -> io::Result<Option<(FragmentType, &[u8])>> {
+    fn next_fragment(&mut self) -> io::Result<Option<(FragmentType, &[u8])>> {
         loop {
             let left = &self.block[self.at..];
             // Too short for a header: the last bytes of a block or of the file.
@@ -118,7 +118,7 @@ impl Batches {
                 6 => FragmentType::First,
                 7 => FragmentType::Middle,
                 8 => FragmentType::Last,
-                // A type that our logs do not contain.
+                // RocksDB never writes other fragment types with our options.
                 _ => return Ok(None),
             };
             let start = self.at;
@@ -202,7 +202,7 @@ mod tests {
                 })
                 .max()
                 .unwrap();
-            let mut batches = Batches::open(&log, number).unwrap();
+            let mut batches = WalBatchReader::open(&log, number).unwrap();
             let mut next = begin;
             let mut end = 0;
             for count in written {

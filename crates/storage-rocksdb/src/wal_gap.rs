@@ -40,7 +40,7 @@ use rocksdb::{DB, InfoLogger, LogLevel, Options, properties};
 use crate::diagnosis;
 use crate::errors::io_error;
 use crate::file_system::sync_directory;
-use crate::wal::Batches;
+use crate::wal::WalBatchReader;
 
 /// A log file.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ struct Gap {
 pub(crate) fn truncate_after_gap(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
     let (in_tables, first_log) =
         read_manifest(db, no_logs).map_err(|error| diagnosis::open_error(db, &error))?;
-    let logs = logs_from(db, first_log)?;
+    let logs = list_logs_from(db, first_log)?;
     let Some(gap) = find_gap(&logs, in_tables + 1)? else {
         return Ok(());
     };
@@ -91,8 +91,8 @@ pub(crate) fn truncate_after_gap(db: &Path, no_logs: &Path, synced_through: u64)
 fn read_manifest(db: &Path, no_logs: &Path) -> Result<(u64, u64), rocksdb::Error> {
     let mut options = Options::default();
     options.set_wal_dir(no_logs);
-    // RocksDB repeats its messages when the store is opened, and then writes them to its own log
-    // file.
+    // Discard RocksDB's log messages here. It repeats them, in its own log file, when the store is
+    // really opened.
     options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| {}));
     let db = DB::open_as_secondary(&options, db, no_logs)?;
     let first_log = db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP)?;
@@ -100,7 +100,7 @@ fn read_manifest(db: &Path, no_logs: &Path) -> Result<(u64, u64), rocksdb::Error
 }
 
 /// The logs from this number on, oldest first.
-fn logs_from(db: &Path, first: u64) -> Result<Vec<Log>, EngineError> {
+fn list_logs_from(db: &Path, first: u64) -> Result<Vec<Log>, EngineError> {
     let fail = |error: io::Error| io_error("reading", db, &error);
     let mut logs = Vec::new();
     for entry in fs::read_dir(db).map_err(fail)? {
@@ -122,7 +122,7 @@ fn logs_from(db: &Path, first: u64) -> Result<Vec<Log>, EngineError> {
 fn find_gap(logs: &[Log], mut next: u64) -> Result<Option<Gap>, EngineError> {
     for (log, Log { number, path }) in logs.iter().enumerate() {
         let fail = |error: io::Error| io_error("reading", path, &error);
-        let mut batches = Batches::open(path, *number).map_err(fail)?;
+        let mut batches = WalBatchReader::open(path, *number).map_err(fail)?;
         let mut keep_bytes = 0;
         while let Some(batch) = batches.next().map_err(fail)? {
             if batch.first > next {

@@ -20,7 +20,7 @@ pub(crate) fn write(core: &SharedDatabase, batch: &Batch) -> Result<Seq, EngineE
     let started = Instant::now();
     if !batch.is_empty() {
         let _among_writers = core.writers.read();
-        write_through(core, batch)?;
+        write_to_rocksdb(core, batch)?;
     }
     // This number is at or above that of the batch. If another writer came in between, the caller
     // waits for a slightly later sync.
@@ -31,9 +31,10 @@ pub(crate) fn write(core: &SharedDatabase, batch: &Batch) -> Result<Seq, EngineE
 
 /// Writes a batch, while the thread's other tasks run on another thread. RocksDB may delay or block
 /// writers, and even a write to the page cache can wait for a stalled disk.
-pub(crate) fn write_through(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineError> {
+pub(crate) fn write_to_rocksdb(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineError> {
     let rocks = rocks_batch(core, batch);
-    // The log must be empty whenever the memtables are: an ingest relies on that.
+    // Skip an empty batch, which would reach the write-ahead log but no memtable. An ingest assumes
+    // that the log is empty whenever the memtables are.
     if rocks.is_empty() {
         return Ok(());
     }
@@ -41,7 +42,7 @@ pub(crate) fn write_through(core: &SharedDatabase, batch: &Batch) -> Result<(), 
     at_once.set_no_slowdown(true);
     run_blocking(|| match core.db.write_opt(rocks, &at_once) {
         Err(error) if error.kind() == ErrorKind::Incomplete => write_after_stall(core, batch),
-        result => result.map_err(|error| core.failure_state.stop_rocks("write", &error)),
+        result => result.map_err(|error| core.failure_state.stop_on_rocks_error("write", &error)),
     })
 }
 
@@ -61,17 +62,18 @@ fn write_after_stall(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineE
     }
     core.db
         .write(rocks_batch(core, batch))
-        .map_err(|error| core.failure_state.stop_rocks("write", &error))
+        .map_err(|error| core.failure_state.stop_on_rocks_error("write", &error))
 }
 
 fn rocks_batch(core: &SharedDatabase, batch: &Batch) -> WriteBatch {
-    let mut rocks = WriteBatch::with_capacity_bytes(bytes_max(batch));
+    let mut rocks = WriteBatch::with_capacity_bytes(encoded_bytes_max(batch));
     let families = core.db.families();
     for op in &batch.ops {
         match op {
             Op::Put(family, key, value) => rocks.put_cf(families.get(*family), key, value),
             Op::Delete(family, key) => rocks.delete_cf(families.get(*family), key),
-            // RocksDB would accept a reversed range into the log and then fail to apply it.
+            // Skip an empty or reversed range. RocksDB would write a reversed one to its
+            // write-ahead log and then fail to apply it.
             Op::DeleteRange(_, from, to) if from >= to => {}
             Op::DeleteRange(family, from, to) => rocks.delete_range_cf(families.get(*family), from, to),
         }
@@ -81,10 +83,11 @@ fn rocks_batch(core: &SharedDatabase, batch: &Batch) -> WriteBatch {
 
 /// An upper bound on the encoded size of a batch. If the buffer is a single byte too small, RocksDB
 /// allocates twice as much and copies everything.
-fn bytes_max(batch: &Batch) -> usize {
-    /// A sequence number and the number of operations.
+fn encoded_bytes_max(batch: &Batch) -> usize {
+    /// The size of a write batch's header: a sequence number and the number of operations.
     const HEADER_BYTES: usize = 12;
-    /// A tag, and three numbers of up to five bytes: the family and two lengths.
+    /// The maximum encoding overhead of one operation: a tag byte, and three varints of up to five
+    /// bytes (the column family, the key length and the value length).
     const OP_OVERHEAD_BYTES: usize = 16;
     let bytes_of = |op: &Op| match op {
         Op::Put(_, key, value) => key.len() + value.len(),

@@ -15,16 +15,16 @@ use holdfast_types::{Family, Feature, Millis, ShardId};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
-use crate::apply::catch_up::WaitGuard;
+use crate::apply::catch_up::CatchUpWaitGuard;
 use crate::apply::doubts::StateConfirmation;
 use crate::apply::hot_rows::{HotRows, RowCacheView};
 use crate::apply::recent_digests::{RecentDigests, StateDigest};
-use crate::apply::suspicion::Suspicion;
+use crate::apply::suspicion::StateDisputes;
 use crate::disk::codec::{self};
 use crate::disk::keys;
-use crate::log::change_count::{ChangeCount, LogCount};
+use crate::log::change_count::{ChangeCount, RetentionChangeCount};
 use crate::metric_definitions::RAFT_APPLIED_INDEX;
-use crate::snapshot::incoming::Incoming;
+use crate::snapshot::incoming::IncomingSnapshot;
 use crate::type_config::{LogId, StoredMembership};
 
 /// The state machine's applied state, shared with everything that reads it.
@@ -43,19 +43,19 @@ pub(crate) struct Applied {
     /// entries to reach it.
     rehearsed: Mutex<Vec<StateDigest>>,
     events: Mutex<ChangeCount>,
-    log_count: Mutex<LogCount>,
+    log_count: Mutex<RetentionChangeCount>,
     /// The last log entry whose writes are flushed to table files.
     flushed: Mutex<Option<LogId>>,
     pub(crate) doubts: StateConfirmation,
-    pub(crate) suspicion: Suspicion,
-    pub(crate) incoming: Incoming,
+    pub(crate) suspicion: StateDisputes,
+    pub(crate) incoming: IncomingSnapshot,
 }
 
 /// A view and the index of the last entry that it includes.
 #[derive(Clone)]
 struct IndexedView {
     view: Arc<dyn View>,
-    /// Read from the view on first use.
+    /// The index of the view's last entry. It is read from the view on first use.
     index: Arc<OnceLock<u64>>,
 }
 
@@ -83,8 +83,8 @@ impl Applied {
     ) -> io::Result<Self> {
         let last = stored.last.map(|last| last.index);
         let applied = Applied {
-            suspicion: Suspicion::open(engine.clone(), shard)?,
-            incoming: Incoming::new(engine.clone()),
+            suspicion: StateDisputes::open(engine.clone(), shard)?,
+            incoming: IncomingSnapshot::new(engine.clone()),
             engine,
             shard,
             next_index: watch::channel(0).0,
@@ -104,7 +104,7 @@ impl Applied {
             && stored.state.has(Feature::Sequencer)
             && !planted!("state-used-without-confirmation")
         {
-            applied.doubts.raise(last);
+            applied.doubts.mark_unconfirmed(last);
         }
         Ok(applied)
     }
@@ -125,7 +125,7 @@ impl Applied {
         if let Some(index) = index.get() {
             return Ok((view, *index));
         }
-        let applied = view.get(Family::Meta, &keys::applied(self.shard))?;
+        let applied = view.get(Family::Meta, &keys::last_applied_key(self.shard))?;
         let applied = applied.map(|bytes| codec::decode::<LogId>(&bytes)).transpose();
         let applied = applied.map_err(|error| EngineError::Damaged {
             message: error.to_string(),
@@ -161,7 +161,7 @@ impl Applied {
     }
 
     /// The last log entry whose writes are flushed to table files.
-    pub(crate) fn flushed(&self) -> Option<LogId> {
+    pub(crate) fn last_flushed(&self) -> Option<LogId> {
         *self.flushed.lock()
     }
 
@@ -226,7 +226,7 @@ impl Applied {
     }
 
     /// The state machine's own [`State`], and the index after the last entry that it includes.
-    pub(crate) fn position(&self) -> (State, u64) {
+    pub(crate) fn state_and_next_index(&self) -> (State, u64) {
         let state = self.state.read();
         (state.clone(), self.next_index())
     }
@@ -239,11 +239,11 @@ impl Applied {
     /// The digest of the state after the entry at `index`. `None`: the entry is not applied yet, or
     /// it was applied long ago.
     pub(crate) fn digest_after(&self, index: u64) -> Option<[u8; 16]> {
-        self.digests.lock().after(index)
+        self.digests.lock().digest_after(index)
     }
 
     /// A sample of the state digests after recent entries, for other members to compare. It
-    /// includes the digests of rehearsed entries that are not applied yet.
+    /// includes digests from a dry run of entries that are not applied yet.
     pub(crate) fn digests(&self) -> Vec<StateDigest> {
         let next_index = self.next_index();
         let mut rehearsed = self.rehearsed.lock();
@@ -258,23 +258,25 @@ impl Applied {
 
     /// Whether another member has confirmed the state, and no voter disputes it.
     pub(crate) fn is_trusted(&self) -> bool {
-        self.doubts.is_current_state_confirmed() && !self.suspicion.is_raised()
+        self.doubts.is_current_state_confirmed() && !self.suspicion.is_disputed()
     }
 
-    /// The number of changes in the log. Applying an entry waits until the guard is dropped.
-    pub(crate) fn changes(&self) -> MappedMutexGuard<'_, ChangeCount> {
+    /// Locks the map from log indexes to change counts that log retention uses. No entry is applied
+    /// until the guard is dropped.
+    pub(crate) fn change_counts(&self) -> MappedMutexGuard<'_, ChangeCount> {
         MutexGuard::map(self.log_count.lock(), |log| &mut log.count)
     }
 
-    /// Like [`Self::changes`], but an entry counts as its number of events, and at least as one.
-    pub(crate) fn events(&self) -> MutexGuard<'_, ChangeCount> {
+    /// Like [`Self::change_counts`], but each entry counts as its number of change log events, and
+    /// at least as one.
+    pub(crate) fn event_counts(&self) -> MutexGuard<'_, ChangeCount> {
         self.events.lock()
     }
 
     /// Waits until the entry at `index` is applied.
     pub(crate) async fn wait(&self, index: u64) {
         let mut next = self.next_index.subscribe();
-        let _waiting = WaitGuard::begin();
+        let _waiting = CatchUpWaitGuard::begin();
         while *next.borrow_and_update() <= index {
             if next.changed().await.is_err() {
                 // Waiting cannot fail, because `self` holds the channel's sender.
@@ -286,7 +288,7 @@ impl Applied {
     /// Waits until the log clock has reached `time`.
     pub(crate) async fn wait_log_clock(&self, time: Millis) {
         let mut next = self.next_index.subscribe();
-        let _waiting = WaitGuard::begin();
+        let _waiting = CatchUpWaitGuard::begin();
         while self.state().stamp.millis() < time && next.changed().await.is_ok() {}
     }
 
@@ -318,7 +320,7 @@ impl Applied {
         if let Some(last) = last {
             let mut digests = self.digests.lock();
             // After a start or a snapshot install, no digest is recorded for this entry yet.
-            if digests.after(last.index).is_none() {
+            if digests.digest_after(last.index).is_none() {
                 digests.add(last.index, state.digest);
             }
             let changes = last.index + state.extra_changes;
@@ -327,8 +329,8 @@ impl Applied {
         }
         let mut shared = self.state.write();
         *shared = state.clone();
-        // The state is still locked, so [`Applied::position`] returns a state and an index that
-        // match.
+        // The state is still locked, so [`Applied::state_and_next_index`] returns a state and an
+        // index that match.
         self.next_index.send_replace(last.map_or(0, |id| id.index + 1));
         drop(shared);
         handle!(gauge RAFT_APPLIED_INDEX).set(last.map_or(0, |id| id.index) as f64);
@@ -374,7 +376,7 @@ impl StoredState {
                 level,
             }));
         }
-        let last = read(&keys::applied(shard))?
+        let last = read(&keys::last_applied_key(shard))?
             .map(|bytes| codec::decode::<LogId>(&bytes))
             .transpose()
             .map_err(io::Error::other)?;

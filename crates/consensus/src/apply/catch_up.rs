@@ -22,8 +22,8 @@ impl CatchUp {
         CURRENT_READ.scope(self.clone(), read)
     }
 
-    /// Completes once the read passed to [`Self::observe`] has waited `patience` for this node to
-    /// apply the log. Otherwise it stays pending.
+    /// Completes once the read passed to [`Self::observe`] has spent the duration `patience`
+    /// waiting for this node to apply the log. Until then it stays pending.
     pub async fn takes(&self, patience: Duration) {
         loop {
             let waited = self.0.lock().map_or(Duration::ZERO, |since| since.elapsed());
@@ -36,19 +36,19 @@ impl CatchUp {
 }
 
 /// Marks the current read as waiting until this is dropped.
-pub(crate) struct WaitGuard(Option<CatchUp>);
+pub(crate) struct CatchUpWaitGuard(Option<CatchUp>);
 
-impl WaitGuard {
+impl CatchUpWaitGuard {
     pub(crate) fn begin() -> Self {
         let read = CURRENT_READ.try_with(CatchUp::clone).ok();
         if let Some(read) = &read {
             *read.0.lock() = Some(Instant::now());
         }
-        WaitGuard(read)
+        CatchUpWaitGuard(read)
     }
 }
 
-impl Drop for WaitGuard {
+impl Drop for CatchUpWaitGuard {
     fn drop(&mut self) {
         if let Some(read) = &self.0 {
             *read.0.lock() = None;
@@ -68,7 +68,7 @@ mod tests {
         let read = catch_up.observe(async {
             tokio::time::sleep(TIMEOUT + SHORT_WAIT).await;
             for wait in [SHORT_WAIT, SHORT_WAIT, Duration::from_secs(60)] {
-                let _waiting = WaitGuard::begin();
+                let _waiting = CatchUpWaitGuard::begin();
                 tokio::time::sleep(wait).await;
             }
         });

@@ -12,7 +12,7 @@
 
 use tokio::sync::{Notify, watch};
 
-use crate::apply::catch_up::WaitGuard;
+use crate::apply::catch_up::CatchUpWaitGuard;
 
 /// The log positions up to which the state is unverified, and up to which another member has
 /// confirmed it. Each is a log index plus one, or 0 for none.
@@ -51,7 +51,7 @@ impl StateConfirmation {
     }
 
     /// Marks the state after the entry at `index` as needing confirmation by another member.
-    pub(crate) fn raise(&self, index: u64) {
+    pub(crate) fn mark_unconfirmed(&self, index: u64) {
         self.marks
             .send_modify(|marks| marks.doubted = marks.doubted.max(index + 1));
     }
@@ -71,12 +71,12 @@ impl StateConfirmation {
         marks.confirmed >= marks.doubted
     }
 
-    /// Waits until another member has confirmed the current state. Later calls of `raise` do not
-    /// prolong the wait.
-    pub(crate) async fn settled(&self) {
+    /// Waits until another member has confirmed the current state. Later calls of
+    /// `mark_unconfirmed` do not prolong the wait.
+    pub(crate) async fn wait_confirmed(&self) {
         let ConfirmationIndexes { doubted, confirmed } = *self.marks.borrow();
         if confirmed < doubted {
-            let _waiting = WaitGuard::begin();
+            let _waiting = CatchUpWaitGuard::begin();
             let mut marks = self.marks.subscribe();
             // The sender is in `self`, so waiting cannot fail.
             drop(marks.wait_for(|marks| marks.confirmed >= doubted).await);
@@ -94,11 +94,11 @@ mod tests {
     fn only_a_state_that_includes_the_doubted_entry_ends_the_doubt() {
         let doubts = StateConfirmation::default();
         assert!(doubts.is_current_state_confirmed());
-        doubts.raise(7);
-        let mut reader = doubts.settled().boxed();
+        doubts.mark_unconfirmed(7);
+        let mut reader = doubts.wait_confirmed().boxed();
         doubts.confirm(6);
         assert!(!doubts.is_current_state_confirmed() && (&mut reader).now_or_never().is_none());
-        doubts.raise(9);
+        doubts.mark_unconfirmed(9);
         doubts.confirm(7);
         assert!(reader.now_or_never().is_some(), "it began before entry 9");
         assert!(!doubts.is_current_state_confirmed());

@@ -1,4 +1,5 @@
-//! Keeps recently read rows and new sessions in memory, and knows which rows were written recently.
+//! A row cache for recently read rows and new sessions. It also tracks which rows were written
+//! recently.
 //!
 //! Each applied batch begins a new *generation*, and a view belongs to the generation in which it
 //! was opened. Before a batch is written, its rows replace those in memory. So a row in memory is
@@ -29,11 +30,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// Number of lock stripes for the table that records when each key was last written.
 const LOCK_STRIPES: usize = 64;
 /// Expected size of a row, for sizing the cache's tables.
-const ROW_BYTES: u64 = 512;
+const EXPECTED_ROW_BYTES: u64 = 512;
 /// Memory used by a row besides its key and value: two headers and the table entry.
-const OVERHEAD_BYTES: u64 = 192;
+const ROW_OVERHEAD_BYTES: u64 = 192;
 /// The maximum size of a row that is cached on write. Larger rows are cached only when read.
-const SESSION_BYTES_MAX: usize = 2 << 10;
+const CACHE_ON_WRITE_BYTES_MAX: usize = 2 << 10;
 /// The fraction of the cache for rows that were read more than once. The rest is for new rows,
 /// which must stay cached until their session is next checked.
 const HOT_FRACTION: f64 = 0.7;
@@ -50,7 +51,7 @@ fn is_cached(family: Family) -> bool {
 fn is_cached_on_write(family: Family, key: &[u8], value: &[u8]) -> bool {
     let is_kind = |kind: RowKind| kind.family() == family && kind.has_key(key);
     let is_of_item = is_kind(RowKind::Item) || is_kind(RowKind::Inventory);
-    value.len() <= SESSION_BYTES_MAX
+    value.len() <= CACHE_ON_WRITE_BYTES_MAX
         && (is_of_item || (family == Family::Claim && claim::may_be_of_item(key)))
 }
 
@@ -121,7 +122,7 @@ struct RowWeighter;
 impl Weighter<Key<Box<[u8]>>, HotRow> for RowWeighter {
     fn weight(&self, key: &Key<Box<[u8]>>, hot: &HotRow) -> u64 {
         let values = hot.value.iter().chain(&hot.attached).map(Bytes::len);
-        (key.1.len() + values.sum::<usize>()) as u64 + OVERHEAD_BYTES
+        (key.1.len() + values.sum::<usize>()) as u64 + ROW_OVERHEAD_BYTES
     }
 }
 
@@ -140,7 +141,7 @@ impl HotRows {
     /// A cache of about this size.
     pub(crate) fn new(bytes: usize) -> Self {
         let bytes = bytes as u64;
-        let expected = usize::try_from(bytes / ROW_BYTES).unwrap_or(usize::MAX);
+        let expected = usize::try_from(bytes / EXPECTED_ROW_BYTES).unwrap_or(usize::MAX);
         let (hasher, lifecycle) = (BuildHasherDefault::default(), DefaultLifecycle::default());
         let options = OptionsBuilder::new()
             .estimated_items_capacity(expected)
@@ -156,19 +157,19 @@ impl HotRows {
         }
     }
 
-    /// The counter with the generation in which a key was last written, and the lock that guards
-    /// it.
-    fn mark(&self, family: Family, key: &[u8]) -> (&AtomicU64, &Mutex<()>) {
+    /// The counter that records the write generation (batch number) in which a key last changed,
+    /// and the lock that guards it.
+    fn generation_and_lock(&self, family: Family, key: &[u8]) -> (&AtomicU64, &Mutex<()>) {
         let at = generation_slot(family, key) as usize;
         (&self.marks[at], &self.locks[at % LOCK_STRIPES])
     }
 
-    fn floor(&self, family: Family) -> &AtomicU64 {
+    fn invalidation_generation(&self, family: Family) -> &AtomicU64 {
         let at = Family::ALL.iter().position(|other| *other == family);
         &self.floors[at.expect("all families are listed")]
     }
 
-    /// An upper bound on the generation in which the row was last written.
+    /// An upper bound on the write generation (batch number) in which the row last changed.
     fn last_written(&self, family: Family, key: &[u8]) -> u64 {
         self.last_written_in_slot(family, generation_slot(family, key))
     }
@@ -177,11 +178,11 @@ impl HotRows {
     /// last written.
     fn last_written_in_slot(&self, family: Family, mark: u32) -> u64 {
         let mark = self.marks[mark as usize].load(Ordering::Acquire);
-        mark.max(self.floor(family).load(Ordering::Acquire))
+        mark.max(self.invalidation_generation(family).load(Ordering::Acquire))
     }
 
-    /// Notes the rows that `batch` changes. This must happen before the batch is written. The batch
-    /// begins `generation`.
+    /// Updates the cache for the rows that `batch` changes. Call this before the batch is written.
+    /// `generation` is the batch's number.
     pub(crate) fn before_write(&self, batch: &Batch, generation: u64) {
         for op in &batch.ops {
             match op {
@@ -193,7 +194,7 @@ impl HotRows {
     }
 
     fn replace_row(&self, family: Family, key: &[u8], value: Option<&Bytes>, generation: u64) {
-        let (mark, lock) = self.mark(family, key);
+        let (mark, lock) = self.generation_and_lock(family, key);
         let _lock = lock.lock();
         mark.store(generation, Ordering::Release);
         // The planted bug (a fault that the simulator must find) excludes `Meta`: every call reads
@@ -217,7 +218,7 @@ impl HotRows {
     pub(crate) fn evict_families(&self, families: &[Family], generation: u64) {
         let _locks = self.locks.each_ref().map(Mutex::lock);
         for family in families {
-            self.floor(*family).store(generation, Ordering::Release);
+            self.invalidation_generation(*family).store(generation, Ordering::Release);
         }
         if families.iter().copied().any(is_cached) {
             self.rows.clear();
@@ -229,12 +230,12 @@ impl HotRows {
 pub(crate) struct RowCacheView {
     pub(crate) view: Box<dyn View>,
     pub(crate) hot: Arc<HotRows>,
-    /// The generation of the newest batch that the view certainly includes.
+    /// The write generation (batch number) of the newest batch that the view certainly includes.
     pub(crate) generation: u64,
 }
 
 impl RowCacheView {
-    /// The row, if it is in memory and valid for this view.
+    /// The cached row, unless it was cached after a write that this view must not see.
     fn cached_row(&self, family: Family, key: &[u8]) -> Option<HotRow> {
         let hot = is_cached(family).then(|| self.hot.rows.get(&Key(family, key)))??;
         // Simulations inject cache misses, because their stores are too small to evict a row.
@@ -251,7 +252,7 @@ impl RowCacheView {
         if !is_cached(family) || (value.is_none() && family != Family::Meta) {
             return;
         }
-        let _lock = self.hot.mark(family, key).1.lock();
+        let _lock = self.hot.generation_and_lock(family, key).1.lock();
         let generation = self.hot.last_written(family, key);
         if generation <= self.generation {
             let hot = HotRow::new(generation, value.cloned());
@@ -314,8 +315,8 @@ impl View for RowCacheView {
     }
 
     fn is_unchanged(&self, rows: &Footprint) -> bool {
-        // The rows may have been read from an older or a newer view, so compare with the earlier of
-        // the two generations.
+        // The rows may have been read through another view, older or newer than this one. So look
+        // for writes after the earlier of the two views' write generations.
         let (both, mut marks) = (rows.generation.min(self.generation), rows.marks.iter());
         marks.all(|(family, mark)| self.hot.last_written_in_slot(*family, *mark) <= both)
     }
@@ -325,12 +326,13 @@ impl View for RowCacheView {
     }
 
     fn attach(&self, family: Family, key: &[u8], made: Bytes) {
-        let _lock = self.hot.mark(family, key).1.lock();
-        // `peek`, so that a row which was read once does not count as read twice.
+        let _lock = self.hot.generation_and_lock(family, key).1.lock();
+        // Use `peek`, which does not count as an access, so that a row read once is not promoted as
+        // if read twice.
         let hot = self.hot.rows.peek(&Key(family, key));
         if let Some(hot) = hot.filter(|hot| hot.generation <= self.generation) {
             let attached = Some(made);
-            // A failure is ignored: the row may just have been evicted.
+            // Replacing fails if the row has just been evicted, which is harmless.
             drop(
                 self.hot
                     .rows
@@ -473,8 +475,8 @@ mod tests {
             store.hot.before_write(&batch, 0);
             store.view().cached_row(family, key.as_bytes()).is_some()
         };
-        assert!(!enters(Family::Activity, item, SESSION_BYTES_MAX + 1));
-        assert!(enters(Family::Activity, item, SESSION_BYTES_MAX));
+        assert!(!enters(Family::Activity, item, CACHE_ON_WRITE_BYTES_MAX + 1));
+        assert!(enters(Family::Activity, item, CACHE_ON_WRITE_BYTES_MAX));
         assert!(!enters(Family::Activity, "12345678ann", 10));
         assert!(!enters(Family::Account, "12345678ann", 10));
         assert!(

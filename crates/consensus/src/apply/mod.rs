@@ -82,7 +82,7 @@ impl EntryContent {
         })
     }
 
-    /// The rows that are checked when the entry is applied.
+    /// The entry's preconditions on rows, which are checked when it is applied.
     fn guards(&self) -> &[Guard] {
         match self {
             EntryContent::Command(Command {
@@ -94,7 +94,7 @@ impl EntryContent {
     }
 
     /// Whether applying the entry may read rows. A command that the leader has already evaluated (a
-    /// sequenced one) reads rows only if it has changes to check.
+    /// sequenced one) reads rows only if it carries the extra checks that test builds add.
     fn reads_rows(&self) -> bool {
         match self {
             EntryContent::Blank | EntryContent::Membership(_) => false,
@@ -125,15 +125,16 @@ struct BatchResult {
     replies: Vec<(ApplyResponder<TypeConfig>, ApplyReply)>,
     /// The digest of the state after each entry, by log index.
     digests: Vec<(u64, [u8; 16])>,
-    /// Whether a sequenced command had no effect, because it was evaluated on another state. The
-    /// reason is nearly always that its leader lost an entry. It may also be that this replica
-    /// differs from the leader's.
+    /// Whether a command was skipped because the leader had evaluated it on a different state.
+    /// Nearly always, that leader lost an earlier entry. But this replica may also have diverged
+    /// from the leader's.
     other_state: bool,
     /// The index of the last entry from another node that was skipped, because that node had
     /// evaluated it on a different state.
     skipped: Option<u64>,
-    /// The index of the last command that another node evaluated and that took effect here. This
-    /// proves that the two nodes had the same state.
+    /// The index of the last command that another node prepared and that took effect here. A
+    /// command takes effect only on the state it was prepared on, so the two nodes had the same
+    /// state.
     shared: Option<u64>,
 }
 
@@ -225,7 +226,7 @@ impl StateMachine {
         };
         let apart = planted!("applied-id-written-apart");
         if !apart {
-            batch.put(Family::Meta, keys::applied(self.shard), codec::encode(&applied));
+            batch.put(Family::Meta, keys::last_applied_key(self.shard), codec::encode(&applied));
         }
         self.log.wait_written(last.index).await?;
         wait_for_stall_end(&*self.engine).await;
@@ -237,7 +238,7 @@ impl StateMachine {
         if let Some(index) = executed.skipped
             && !planted!("state-used-without-confirmation")
         {
-            self.shared.doubts.raise(index);
+            self.shared.doubts.mark_unconfirmed(index);
         }
         if let Some(index) = executed.shared {
             self.shared.doubts.confirm(index);
@@ -246,7 +247,7 @@ impl StateMachine {
         self.engine.write(batch).map_err(io::Error::other)?;
         if apart {
             let mut id = Batch::default();
-            id.put(Family::Meta, keys::applied(self.shard), codec::encode(&applied));
+            id.put(Family::Meta, keys::last_applied_key(self.shard), codec::encode(&applied));
             self.shared.before_write(&id);
             self.engine.write(id).map_err(io::Error::other)?;
         }
@@ -297,7 +298,7 @@ impl StateMachine {
         Ok(executed)
     }
 
-    /// Executes decoded entries on these tables. Rows that consensus itself keeps go into `batch`.
+    /// Executes decoded entries on `tables`. Raft's own metadata rows go into `batch`.
     fn execute_on(
         &mut self,
         tables: &mut impl Tables<Error = EngineError>,
@@ -308,8 +309,8 @@ impl StateMachine {
         let mut next = self.stored.last.map(|last| last.index + 1);
         for (log_id, content, responder) in entries {
             // Check that no entry is missing. A release build of openraft does not detect a gap,
-            // and this replica would continue without the missing entries. openraft's test suite
-            // skips to entries that are in no log, which a node never applies.
+            // and this replica would continue without the missing entries. A gap before the start
+            // of the log is allowed, because only openraft's test suite applies such entries.
             if next.is_some_and(|next| next != log_id.index) && !self.log.begins_after(log_id.index) {
                 let expected = next.unwrap_or_default();
                 return Err(apply_error(log_id.index, &format!("entry {expected} comes next")));
@@ -357,7 +358,7 @@ impl StateMachine {
             }
             EntryContent::Command(mut command) => {
                 if planted!("expiry-by-local-clock") {
-                    expire_by_own_clock(&mut command);
+                    inject_local_clock_bug(&mut command);
                 }
                 if tracing::enabled!(tracing::Level::DEBUG) {
                     for trace_id in trace::command_trace_ids(&command) {
@@ -413,8 +414,9 @@ impl StateMachine {
     }
 }
 
-/// A planted bug: request IDs expire by the local clock instead of the replicated one.
-fn expire_by_own_clock(command: &mut Command) {
+/// A bug that the simulator injects on purpose: request IDs expire by the local clock instead of
+/// the replicated one.
+fn inject_local_clock_bug(command: &mut Command) {
     if let Body::ExpireRequests { before, .. } = &mut command.body {
         let window_ms = command.wall.0.saturating_sub(before.0);
         let since_epoch = std::time::SystemTime::now()
@@ -475,8 +477,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        // The rows of a snapshot from the network are already staged. Holding `_turn` keeps other
-        // snapshots from replacing them until they are installed.
+        // The rows of a snapshot from the network are already staged. `_turn` is the lock on the
+        // staged tables. It keeps other snapshots from replacing the rows until they are installed.
         let (_turn, tables) = match snapshot {
             SnapshotData::Incoming { mut turn, tables } => {
                 // The install discards the staged tables, so the transfer cannot be resumed.
@@ -510,8 +512,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<SnapshotData>>, io::Error> {
-        // This returns the present state. No older snapshot is kept, because opening a view costs
-        // little compared with sending it.
+        // Return the current state as the snapshot. No older one is kept, because opening a view
+        // costs little compared with sending it.
         if self.stored.last.is_none() {
             return Ok(None);
         }
@@ -691,7 +693,7 @@ mod tests {
         for index in [7, 8] {
             let mut batch = Batch::default();
             let id = codec::encode(&log_id(1, index));
-            batch.put(Family::Meta, keys::applied(shard), id);
+            batch.put(Family::Meta, keys::last_applied_key(shard), id);
             applied.before_write(&batch);
             engine.write(batch).unwrap();
             applied.renew_view();

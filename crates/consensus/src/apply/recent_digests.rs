@@ -10,14 +10,14 @@ use std::collections::VecDeque;
 
 /// Number of digests that are kept. A member that lags by more entries cannot be compared until it
 /// has caught up.
-const DIGESTS_MAX: usize = 4_096;
+const RECENT_DIGESTS_MAX: usize = 4_096;
 /// Number of newest entries whose digests are sent to other members.
-const NEWEST_SAMPLES: u64 = 16;
-/// The index distance between the earlier entries whose digests are sent.
+const NEWEST_DIGESTS_SENT: u64 = 16;
+/// Of the older digests, only that of every `SAMPLE_STRIDE`th entry is sent to other members.
 const SAMPLE_STRIDE: u64 = 64;
 /// Number of older digests, one per `SAMPLE_STRIDE` entries, that are sent to other members. At
 /// peak load they span a fraction of a second.
-const OLDER_SAMPLES: u64 = 32;
+const OLDER_DIGESTS_SENT: u64 = 32;
 
 /// The digest of everything that was applied up to a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,9 +31,9 @@ pub struct StateDigest {
 /// The digest of the state after each of the last entries.
 #[derive(Debug, Default)]
 pub(crate) struct RecentDigests {
-    /// Log index of the entry after the newest state.
+    /// The log index that follows the entry of the newest digest.
     next_index: u64,
-    /// Oldest first.
+    /// The digests of consecutive entries, oldest first.
     digests: VecDeque<[u8; 16]>,
 }
 
@@ -43,7 +43,7 @@ impl RecentDigests {
     pub(crate) fn add(&mut self, index: u64, digest: [u8; 16]) {
         if index != self.next_index {
             self.digests.clear();
-        } else if self.digests.len() == DIGESTS_MAX {
+        } else if self.digests.len() == RECENT_DIGESTS_MAX {
             self.digests.pop_front();
         }
         self.digests.push_back(digest);
@@ -52,7 +52,7 @@ impl RecentDigests {
 
     /// The digest of the state after the entry at `index`. `None`: the entry is not applied yet, or
     /// the digest is no longer remembered.
-    pub(crate) fn after(&self, index: u64) -> Option<[u8; 16]> {
+    pub(crate) fn digest_after(&self, index: u64) -> Option<[u8; 16]> {
         let newer = self.next_index.checked_sub(index.checked_add(1)?)?;
         let place = self.digests.len().checked_sub(usize::try_from(newer).ok()?)?;
         self.digests.get(place.checked_sub(1)?).copied()
@@ -63,14 +63,14 @@ impl RecentDigests {
         let Some(last) = self.next_index.checked_sub(1) else {
             return Vec::new();
         };
-        let newest = last.saturating_sub(NEWEST_SAMPLES - 1)..=last;
-        let earlier = (0..OLDER_SAMPLES).map_while(|back| (last / SAMPLE_STRIDE).checked_sub(back));
+        let newest = last.saturating_sub(NEWEST_DIGESTS_SENT - 1)..=last;
+        let earlier = (0..OLDER_DIGESTS_SENT).map_while(|back| (last / SAMPLE_STRIDE).checked_sub(back));
         let earlier = earlier.map(|number| number * SAMPLE_STRIDE);
         let indexes = earlier
             .filter(|index| !newest.contains(index))
             .chain(newest.clone());
         let with_digest = |index| {
-            let digest = self.after(index)?;
+            let digest = self.digest_after(index)?;
             Some(StateDigest { index, digest })
         };
         indexes.filter_map(with_digest).collect()
@@ -84,20 +84,20 @@ mod tests {
     #[test]
     fn the_last_states_are_remembered_until_there_is_a_gap() {
         let mut recent = RecentDigests::default();
-        assert_eq!(recent.after(0), None);
-        assert_eq!(recent.after(u64::MAX), None);
+        assert_eq!(recent.digest_after(0), None);
+        assert_eq!(recent.digest_after(u64::MAX), None);
         let digest = |index: u64| [index as u8; 16];
-        let last = DIGESTS_MAX as u64 + 6;
+        let last = RECENT_DIGESTS_MAX as u64 + 6;
         for index in 5..=last {
             recent.add(index, digest(index));
         }
-        assert_eq!([4, 5, 6].map(|index| recent.after(index)), [None; 3]);
-        assert_eq!(recent.after(7), Some(digest(7)));
-        assert_eq!(recent.after(last), Some(digest(last)));
-        assert_eq!(recent.after(last + 1), None);
+        assert_eq!([4, 5, 6].map(|index| recent.digest_after(index)), [None; 3]);
+        assert_eq!(recent.digest_after(7), Some(digest(7)));
+        assert_eq!(recent.digest_after(last), Some(digest(last)));
+        assert_eq!(recent.digest_after(last + 1), None);
         recent.add(last + 10, digest(1));
-        assert_eq!([last, last + 9].map(|index| recent.after(index)), [None; 2]);
-        assert_eq!(recent.after(last + 10), Some(digest(1)));
+        assert_eq!([last, last + 9].map(|index| recent.digest_after(index)), [None; 2]);
+        assert_eq!(recent.digest_after(last + 10), Some(digest(1)));
     }
 
     #[test]
@@ -115,7 +115,7 @@ mod tests {
         let expected = [[64, 0].to_vec(), (85..=100).collect()].concat();
         assert_eq!(told(100), expected);
         let (ahead, behind) = (told(9_000), told(7_500));
-        assert_eq!(ahead.len() as u64, NEWEST_SAMPLES + OLDER_SAMPLES);
+        assert_eq!(ahead.len() as u64, NEWEST_DIGESTS_SENT + OLDER_DIGESTS_SENT);
         assert!(ahead.iter().any(|index| behind.contains(index)));
     }
 }

@@ -20,42 +20,42 @@ use crate::apply::applied::StoredState;
 use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::type_config::{LogEntry, Payload};
 
-/// Maximum size of the written rows that a dry run keeps in memory, bytes. They are read only to
-/// check the guards of entries from an unfinished upgrade from release 0.1.0. So the limit does not
-/// restrict a dry run of other entries.
+/// The maximum size, in bytes, of the written rows that a dry run keeps in memory. Only entries
+/// from an unfinished upgrade from release 0.1.0 read these rows back, to check their
+/// preconditions. A dry run of other entries may exceed the limit.
 const ROWS_BYTES_MAX: usize = 64 << 20;
 
 /// Why a dry run of log entries failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RehearsalError {
+pub(crate) enum LocalDryRunError {
     #[error("the entries read more rows of each other than fit into memory")]
     TooLong,
     #[error("{0}")]
     Failed(String),
 }
 
-fn rehearsal_error(error: impl std::fmt::Display) -> RehearsalError {
-    RehearsalError::Failed(error.to_string())
+fn dry_run_error(error: impl std::fmt::Display) -> LocalDryRunError {
+    LocalDryRunError::Failed(error.to_string())
 }
 
 /// A dry run of unapplied log entries: an in-memory state that is ahead of the applied state.
-pub(crate) struct Rehearsal<'v> {
-    rows: RehearsalRows<'v>,
+pub(crate) struct DryRun<'v> {
+    rows: DryRunRows<'v>,
     state: State,
     /// The last entry that the state includes.
     index: u64,
     digests: RecentDigests,
 }
 
-impl<'v> Rehearsal<'v> {
+impl<'v> DryRun<'v> {
     /// Begins a dry run on a view that includes the entries up to `index`.
-    pub(crate) fn begin(view: &'v dyn View, index: u64, shard: ShardId) -> Result<Self, RehearsalError> {
-        let rows = RehearsalRows {
+    pub(crate) fn begin(view: &'v dyn View, index: u64, shard: ShardId) -> Result<Self, LocalDryRunError> {
+        let rows = DryRunRows {
             staged: Some(Staged::new(view)),
             room_bytes: ROWS_BYTES_MAX,
         };
-        let state = StoredState::state(view, shard).map_err(rehearsal_error)?;
-        Ok(Rehearsal {
+        let state = StoredState::state(view, shard).map_err(dry_run_error)?;
+        Ok(DryRun {
             rows,
             state,
             index,
@@ -64,16 +64,16 @@ impl<'v> Rehearsal<'v> {
     }
 
     /// Executes the next entry. One that the state already includes is ignored.
-    pub(crate) fn execute(&mut self, entry: &LogEntry) -> Result<(), RehearsalError> {
+    pub(crate) fn execute(&mut self, entry: &LogEntry) -> Result<(), LocalDryRunError> {
         let index = entry.log_id.index;
         if index <= self.index {
             return Ok(());
         }
         if index != self.index + 1 {
-            return Err(rehearsal_error(format!("entry {} is missing", self.index + 1)));
+            return Err(dry_run_error(format!("entry {} is missing", self.index + 1)));
         }
         if let Payload::Normal(encoded) = &entry.payload {
-            let mut command = command::decode(&encoded.0).map_err(rehearsal_error)?;
+            let mut command = command::decode(&encoded.0).map_err(dry_run_error)?;
             if let Body::Sequenced(sequenced) = &mut command.body {
                 // Skip the checks that test builds add: they would read rows, and do not change the
                 // digest.
@@ -82,7 +82,7 @@ impl<'v> Rehearsal<'v> {
             match holdfast_machine::apply(&mut self.state, &mut self.rows, index, &command) {
                 Ok(_) => {}
                 Err(holdfast_machine::ApplyError::Tables(error)) => return Err(error),
-                Err(error) => return Err(rehearsal_error(error)),
+                Err(error) => return Err(dry_run_error(error)),
             }
         }
         self.index = index;
@@ -90,7 +90,7 @@ impl<'v> Rehearsal<'v> {
         Ok(())
     }
 
-    /// Some of the digests after the executed entries, for other members to compare.
+    /// A sample of the state digests that the dry run computed, for other members to compare.
     pub(crate) fn digest_sample(&self) -> Vec<StateDigest> {
         self.digests.digest_sample()
     }
@@ -105,14 +105,14 @@ impl<'v> Rehearsal<'v> {
 }
 
 /// The rows that a dry run of log entries reads and writes, in memory.
-struct RehearsalRows<'v> {
+struct DryRunRows<'v> {
     /// `None`: the written rows exceeded the memory limit, so reads fail from now on.
     staged: Option<Staged<'v>>,
     room_bytes: usize,
 }
 
-impl<'v> RehearsalRows<'v> {
-    fn with_room_for(&mut self, bytes: usize) -> Option<&mut Staged<'v>> {
+impl<'v> DryRunRows<'v> {
+    fn reserve_bytes(&mut self, bytes: usize) -> Option<&mut Staged<'v>> {
         match self.room_bytes.checked_sub(bytes) {
             Some(left) => self.room_bytes = left,
             None => self.staged = None,
@@ -121,28 +121,28 @@ impl<'v> RehearsalRows<'v> {
     }
 }
 
-impl Tables for RehearsalRows<'_> {
-    type Error = RehearsalError;
+impl Tables for DryRunRows<'_> {
+    type Error = LocalDryRunError;
 
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, RehearsalError> {
-        let staged = self.staged.as_ref().ok_or(RehearsalError::TooLong)?;
-        Tables::get(staged, family, key).map_err(rehearsal_error)
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, LocalDryRunError> {
+        let staged = self.staged.as_ref().ok_or(LocalDryRunError::TooLong)?;
+        Tables::get(staged, family, key).map_err(dry_run_error)
     }
 
     fn put(&mut self, family: Family, key: Bytes, value: Bytes) {
-        if let Some(staged) = self.with_room_for(key.len() + value.len()) {
+        if let Some(staged) = self.reserve_bytes(key.len() + value.len()) {
             staged.put(family, key, value);
         }
     }
 
     fn delete(&mut self, family: Family, key: Bytes) {
-        if let Some(staged) = self.with_room_for(key.len()) {
+        if let Some(staged) = self.reserve_bytes(key.len()) {
             staged.delete(family, key);
         }
     }
 
     fn delete_range(&mut self, family: Family, from: Bytes, to: Bytes) {
-        if let Some(staged) = self.with_room_for(from.len() + to.len()) {
+        if let Some(staged) = self.reserve_bytes(from.len() + to.len()) {
             staged.delete_range(family, from, to);
         }
     }
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn entries_of_a_damaged_state_have_no_effect_and_none_may_be_missing() {
         let view = FaultyDisk::new(1).open().unwrap().view();
-        let mut rehearsal = Rehearsal::begin(&*view, 0, ShardId(0)).unwrap();
+        let mut rehearsal = DryRun::begin(&*view, 0, ShardId(0)).unwrap();
         let sound = sequenced_on([0; 16]);
         let digest = sound.digest();
         rehearsal.execute(&entry(1, Body::Sequenced(sound))).unwrap();
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn only_guards_need_the_rows_that_did_not_fit() {
         let view = FaultyDisk::new(1).open().unwrap().view();
-        let mut rehearsal = Rehearsal::begin(&*view, 0, ShardId(0)).unwrap();
+        let mut rehearsal = DryRun::begin(&*view, 0, ShardId(0)).unwrap();
         rehearsal.rows.room_bytes = 3;
         rehearsal
             .execute(&entry(1, Body::Sequenced(sequenced_on([0; 16]))))
@@ -215,6 +215,6 @@ mod tests {
             ..Mutation::default()
         });
         let result = rehearsal.execute(&entry(2, guarded));
-        assert!(matches!(result, Err(RehearsalError::TooLong)), "{result:?}");
+        assert!(matches!(result, Err(LocalDryRunError::TooLong)), "{result:?}");
     }
 }

@@ -28,16 +28,16 @@ pub(crate) const SUSPECT_MESSAGE: &str =
     "the state of this node differs from that of another voter, and no majority has judged yet";
 
 /// The mismatches between this node's state and other voters' that no majority has resolved yet.
-pub(crate) struct Suspicion {
+pub(crate) struct StateDisputes {
     engine: Arc<dyn Engine>,
     shard: ShardId,
     disputes: Mutex<Disputes>,
     /// Whether any state mismatch with another voter is unresolved. It is atomic, because every
     /// request checks it.
-    is_raised: AtomicBool,
+    is_disputed: AtomicBool,
 }
 
-impl Suspicion {
+impl StateDisputes {
     /// Reads the stored state mismatches with other voters.
     pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
         let mut disputes = Disputes::new();
@@ -46,7 +46,7 @@ impl Suspicion {
         let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
         for row in view.scan(Family::RaftMeta, from, to, Direction::Forward) {
             let (key, value) = row.map_err(io::Error::other)?;
-            let (Some(node), Ok(index)) = (keys::node(&key), <[u8; 8]>::try_from(&value[..])) else {
+            let (Some(node), Ok(index)) = (keys::parse_node_id(&key), <[u8; 8]>::try_from(&value[..])) else {
                 let what = "the record of a member whose state differs is not readable";
                 return Err(io::Error::other(what));
             };
@@ -56,16 +56,16 @@ impl Suspicion {
         if planted!("suspicion-forgotten-at-restart") {
             disputes.clear();
         }
-        Ok(Suspicion {
+        Ok(StateDisputes {
             engine,
             shard,
-            is_raised: AtomicBool::new(!disputes.is_empty()),
+            is_disputed: AtomicBool::new(!disputes.is_empty()),
             disputes: Mutex::new(disputes),
         })
     }
 
-    pub(crate) fn is_raised(&self) -> bool {
-        self.is_raised.load(Ordering::Acquire)
+    pub(crate) fn is_disputed(&self) -> bool {
+        self.is_disputed.load(Ordering::Acquire)
     }
 
     pub(crate) fn disputes(&self) -> Disputes {
@@ -76,7 +76,7 @@ impl Suspicion {
     /// so must be stored.
     pub(crate) fn replace(&self, disputes: Disputes) -> bool {
         let mut known = self.disputes.lock();
-        self.is_raised.store(!disputes.is_empty(), Ordering::Release);
+        self.is_disputed.store(!disputes.is_empty(), Ordering::Release);
         std::mem::replace(&mut *known, disputes) != *known
     }
 
@@ -87,7 +87,7 @@ impl Suspicion {
         let (from, to) = keys::dispute_range(self.shard);
         batch.delete_range(Family::RaftMeta, from, to);
         for (node, index) in self.disputes() {
-            let key = keys::dispute(self.shard, node);
+            let key = keys::dispute_key(self.shard, node);
             batch.put(Family::RaftMeta, key, index.to_be_bytes().to_vec());
         }
         self.engine.write(batch)?;
@@ -102,8 +102,8 @@ mod tests {
 
     use super::*;
 
-    fn open(disk: &FaultyDisk) -> Suspicion {
-        Suspicion::open(Arc::new(disk.open().unwrap()), ShardId(0)).unwrap()
+    fn open(disk: &FaultyDisk) -> StateDisputes {
+        StateDisputes::open(Arc::new(disk.open().unwrap()), ShardId(0)).unwrap()
     }
 
     #[tokio::test]
@@ -119,11 +119,11 @@ mod tests {
         disk.crash();
 
         let suspicion = open(&disk);
-        assert!(suspicion.is_raised());
+        assert!(suspicion.is_disputed());
         assert_eq!(suspicion.disputes(), [(2, 300)].into());
         suspicion.replace(Disputes::new());
         suspicion.store().await.unwrap();
         disk.crash();
-        assert!(!open(&disk).is_raised());
+        assert!(!open(&disk).is_disputed());
     }
 }

@@ -1,8 +1,8 @@
 //! Distinguishes two clusters that have the same ID.
 //!
 //! An operator chooses the cluster ID, so empty nodes can bootstrap a second cluster with the same
-//! ID. But the directory names of the initial members, the *founders*, are random, and nodes of
-//! every release store these names. A hash of the names identifies one bootstrap.
+//! ID. But the data directory IDs of the initial members, the *founders*, are random, and nodes of
+//! every release store them. A hash of these IDs identifies one bootstrap.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -26,7 +26,7 @@ const CONTACT_TTL: Duration = Duration::from_secs(30);
 pub struct BootstrapId {
     /// When the newest of the initial members' data directories was created.
     pub time: Millis,
-    /// The hash of the initial members' random directory names.
+    /// The hash of the random IDs of the initial members' data directories.
     pub name: u64,
 }
 
@@ -35,7 +35,7 @@ impl BootstrapId {
     /// computation must never change.
     pub(crate) fn from_founders(founders: &[wire::Founder]) -> Option<Self> {
         let directories: Vec<&[u8]> = founders.iter().map(|founder| &founder.directory[..]).collect();
-        // A directory's name is a UUID of version 7, which begins with 48 bits of time.
+        // A directory's ID is a version 7 UUID, which begins with a 48-bit timestamp.
         let created = |name: &&[u8]| Some(u64::from_be_bytes(*name.first_chunk()?) >> 16);
         Some(BootstrapId {
             time: Millis(directories.iter().filter_map(created).max()?),
@@ -61,11 +61,11 @@ impl std::fmt::Display for BootstrapId {
     std::cmp::max(.own, .other).name
 )]
 pub struct TwoClusters {
-    /// The bootstrap of this node's cluster.
+    /// Identifies the bootstrap that created this node's cluster.
     pub own: BootstrapId,
     /// A node of the other cluster, if there was recent contact with one.
     pub node: Option<NodeId>,
-    /// The bootstrap of the other cluster.
+    /// Identifies the bootstrap that created the other cluster.
     pub other: BootstrapId,
 }
 
@@ -80,8 +80,8 @@ pub(crate) struct OtherClusters {
 
 impl OtherClusters {
     pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Self, EngineError> {
-        let stored = engine.view().get(Family::RaftMeta, &keys::earlier_bootstrap())?;
-        // Another length cannot occur here, because `Directories::open` refuses such a row.
+        let stored = engine.view().get(Family::RaftMeta, &keys::older_cluster_key())?;
+        // The row has the expected length, because `DataDirectoryIds::open` rejects any other.
         let earlier = stored.and_then(|stored| {
             Some(BootstrapId {
                 time: Millis(u64::from_be_bytes(*stored.first_chunk()?)),
@@ -108,7 +108,7 @@ impl OtherClusters {
         if Some(other) < own && self.earlier.set(other).is_ok() {
             let mut batch = Batch::default();
             let stored = [other.time.0, other.name].map(u64::to_be_bytes).concat();
-            batch.put(Family::RaftMeta, keys::earlier_bootstrap(), stored);
+            batch.put(Family::RaftMeta, keys::older_cluster_key(), stored);
             if let Err(error) = self.engine.write(batch) {
                 fatal.report(format!(
                     "storing that another cluster has this id failed: {error}"
@@ -118,7 +118,7 @@ impl OtherClusters {
     }
 
     /// An older cluster with the same ID, if this node has ever been in contact with one.
-    pub(crate) fn earlier(&self) -> Option<BootstrapId> {
+    pub(crate) fn older_cluster(&self) -> Option<BootstrapId> {
         self.earlier.get().copied()
     }
 
@@ -149,12 +149,12 @@ mod tests {
         for (own, other) in [(None, at(1)), (Some(at(3)), at(4)), (Some(at(3)), at(2))] {
             others.note_contact(own, None, other, &FatalSink::new());
         }
-        let stored = engine.view().get(Family::RaftMeta, &keys::earlier_bootstrap());
+        let stored = engine.view().get(Family::RaftMeta, &keys::older_cluster_key());
         assert_eq!(
             stored.unwrap().unwrap()[..],
             [0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 7]
         );
-        assert_eq!(OtherClusters::open(engine).unwrap().earlier(), Some(at(2)));
+        assert_eq!(OtherClusters::open(engine).unwrap().older_cluster(), Some(at(2)));
     }
 
     #[test]

@@ -231,23 +231,23 @@ pub(crate) struct LegacyInstallMarker {
 }
 
 #[derive(Encode, Decode)]
-pub(crate) struct InstallingRecord {
+pub(crate) struct InstallMarkerRecord {
     last_log_id: Option<LogIdRecord>,
     membership: StoredMembershipRecord,
 }
 
 impl Stored for LegacyInstallMarker {
     const DESCRIPTION: &'static str = "the mark of a snapshot being installed";
-    type Record = InstallingRecord;
+    type Record = InstallMarkerRecord;
 
-    fn to_record(&self) -> InstallingRecord {
-        InstallingRecord {
+    fn to_record(&self) -> InstallMarkerRecord {
+        InstallMarkerRecord {
             last_log_id: self.last_log_id.map(Into::into),
             membership: self.membership.to_record(),
         }
     }
 
-    fn from_record(record: InstallingRecord) -> Result<Self, String> {
+    fn from_record(record: InstallMarkerRecord) -> Result<Self, String> {
         Ok(LegacyInstallMarker {
             last_log_id: record.last_log_id.map(|id| log_id(id.term, id.index)),
             membership: StoredMembership::from_record(record.membership)?,
@@ -259,13 +259,13 @@ impl Stored for LegacyInstallMarker {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SnapshotInstallMarker {
     pub(crate) snapshot: LegacyInstallMarker,
-    /// The number of tables.
+    /// The number of staged table files that hold the snapshot.
     pub(crate) tables: u64,
 }
 
 impl Stored for SnapshotInstallMarker {
     const DESCRIPTION: &'static str = LegacyInstallMarker::DESCRIPTION;
-    type Record = (InstallingRecord, u64);
+    type Record = (InstallMarkerRecord, u64);
 
     fn to_record(&self) -> Self::Record {
         (self.snapshot.to_record(), self.tables)
@@ -280,7 +280,7 @@ impl Stored for SnapshotInstallMarker {
 /// The metadata stored with a staged table.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct StagedTableMetadata {
-    /// Names the snapshot or the backup that the rows come from.
+    /// Identifies the snapshot or the backup that the rows come from.
     pub(crate) source: String,
     /// The number of rows in this table and those before it.
     pub(crate) rows: u64,
@@ -304,11 +304,11 @@ impl Stored for StagedTableMetadata {
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
-    /// The cluster, 16 bytes.
+    /// The ID of the cluster that the directory belongs to.
     pub(crate) cluster_id: [u8; 16],
-    /// The node.
+    /// The ID of the node that owns the directory.
     pub(crate) node_id: u64,
-    /// The directory's random name.
+    /// The directory's random ID.
     pub(crate) directory: Directory,
     /// The version of the layout of everything in the directory.
     pub(crate) format: u32,

@@ -19,7 +19,7 @@ const KIND_BLANK: u8 = 0;
 const KIND_COMMAND: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 
-/// The bytes are not an entry in a format that this build knows. The node must stop.
+/// The bytes are not a log entry in a format that this build knows. The node must stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EntryError {
     #[error("a log entry has format {0:?}; this release knows format {FORMAT}")]

@@ -4,19 +4,19 @@
 //! stays with its node and keeps the node's promises. A node that has lost its directory has also
 //! forgotten its vote and its log, so it must not take part under its old id (Alagappan et al.,
 //! *Protocol-Aware Recovery for Consensus-Based Storage*, FAST'18). Therefore each directory gets a
-//! random name. A node that returns with a different directory than before is refused and told why.
-//! The other nodes know the names as follows:
+//! random ID. A node that returns with a different directory than before is refused and told why.
+//! The other nodes know these IDs as follows:
 //!
 //! - The directories of the initial members (*founders*) are known to every node that has any part
 //!   of the log. Each founder stores them durably with the initial membership. Every message
-//!   between nodes carries their names, so a node learns them before it stores any part of the log.
+//!   between nodes carries their IDs, so a node learns them before it stores any part of the log.
 //! - The directory of a member that joined later is part of the membership.
 //! - In addition, each node stores the directory with which it first met each other node.
 //!
-//! The names alone do not stop every node that has lost its directory. Such a node has forgotten
-//! its last vote and its log, but a candidate that has never contacted it before would accept its
-//! vote. So a node without data ignores any sender that does not already know the name of its
-//! directory. All legitimate senders know it.
+//! The IDs alone do not stop every node that has lost its directory. Such a node has forgotten its
+//! last vote and its log, but a candidate that has never contacted it before would accept its vote.
+//! So a node without data ignores any sender that does not already know the ID of its directory.
+//! All legitimate senders know it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -43,8 +43,8 @@ pub(crate) const FORMAT: u32 = 1;
 /// it.
 pub(crate) const FORMAT_UNFINISHED: u32 = u32::MAX;
 
-/// Checks the directory's identity. An empty directory gets one, durably. Returns the directory's
-/// name.
+/// Checks that the data directory belongs to this node and cluster, and returns its random ID. An
+/// empty directory is first given an identity, durably.
 pub(crate) async fn check(
     engine: &dyn Engine,
     cluster_id: ClusterId,
@@ -81,7 +81,7 @@ pub(crate) async fn check(
     Ok(found.directory)
 }
 
-/// Gives the directory an identity with a new name, durably.
+/// Durably gives the data directory an identity with a new random ID.
 async fn create(
     engine: &dyn Engine,
     cluster_id: ClusterId,
@@ -105,7 +105,7 @@ async fn create(
 /// The node that a data directory belongs to, as read before the node starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner {
-    /// The node and the directory's name. `None`: the directory has never been used.
+    /// The node's ID and the directory's random ID. `None`: the directory has never been used.
     pub identity: Option<(NodeId, Directory)>,
     /// Whether the directory has no vote, no log and no state, so its node has never voted or
     /// acknowledged an entry.
@@ -134,8 +134,8 @@ impl Owner {
         Ok(Some(Owner { identity, is_empty }))
     }
 
-    /// Assigns an empty directory to the node with this ID, and gives it a new name. Does nothing
-    /// if the directory is not empty.
+    /// Assigns an empty data directory to this node ID, and gives the directory a new random ID.
+    /// Does nothing if the directory is not empty.
     pub async fn renumber(
         self,
         engine: &dyn Engine,
@@ -153,10 +153,10 @@ impl Owner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DirectoryMismatch;
 
-/// The list of founders in a peer's message was not accepted.
+/// Why the list of initial members in a peer's message was not accepted.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LearnError {
-    /// A directory name in the list is malformed.
+pub(crate) enum FounderListError {
+    /// A directory ID in the list is malformed.
     #[error("a founder's data directory is not readable")]
     Unreadable,
     /// The list could not be stored.
@@ -164,31 +164,32 @@ pub(crate) enum LearnError {
     Engine(#[from] EngineError),
 }
 
-/// The directories of the other nodes.
-pub(crate) struct Directories {
-    /// This node's own directory.
+/// The IDs of this node's data directory and of those of the other nodes.
+pub(crate) struct DataDirectoryIds {
+    /// The ID of this node's own data directory.
     pub(crate) own: Directory,
     pub(crate) other_clusters: OtherClusters,
     engine: Arc<dyn Engine>,
-    known: Mutex<KnownDirectories>,
-    /// Held while a new directory is stored, because callers may continue only once it is stored.
-    /// `known` is a separate lock, because every message needs it and the engine may block a write
-    /// for seconds.
+    known: Mutex<KnownDirectoryIds>,
+    /// Held while a peer's directory ID is written, so that no caller continues before the write is
+    /// done. `known` is a separate lock, because every message needs it and the engine may block a
+    /// write for seconds.
     writing: Mutex<()>,
 }
 
 #[derive(Default)]
-struct KnownDirectories {
-    /// The directories of the cluster's initial members, if this node is one or has learned them.
+struct KnownDirectoryIds {
+    /// The data directory IDs of the cluster's initial members, if this node is one or has learned
+    /// them.
     founders: BTreeMap<NodeId, Directory>,
-    /// The initial members' directories, in the wire format that every message carries.
+    /// The initial members' data directory IDs, in the wire format that every message carries.
     told: Vec<wire::Founder>,
     bootstrap: Option<BootstrapId>,
-    /// The directory with which each other node was first met.
+    /// The data directory ID that each other node presented at its first contact with this node.
     met: BTreeMap<NodeId, Directory>,
 }
 
-impl KnownDirectories {
+impl KnownDirectoryIds {
     fn set_founders(&mut self, founders: BTreeMap<NodeId, Directory>) {
         self.told = founders
             .iter()
@@ -201,12 +202,12 @@ impl KnownDirectories {
         self.founders = founders;
     }
 
-    fn of(&self, node: NodeId) -> Option<Directory> {
+    fn directory_of(&self, node: NodeId) -> Option<Directory> {
         self.founders.get(&node).or_else(|| self.met.get(&node)).copied()
     }
 }
 
-impl Directories {
+impl DataDirectoryIds {
     pub(crate) fn open(own: Directory, engine: Arc<dyn Engine>) -> Result<Self, StartError> {
         let view = engine.view();
         let stored = |key: fn(NodeId) -> Bytes| {
@@ -219,20 +220,20 @@ impl Directories {
             );
             rows.map(|row| {
                 let (key, value) = row?;
-                match (keys::node(&key), Directory::try_from(&value[..])) {
+                match (keys::parse_node_id(&key), Directory::try_from(&value[..])) {
                     (Some(node), Ok(directory)) => Ok((node, directory)),
                     _ => Err(StartError::Damaged("a peer's directory is not readable".into())),
                 }
             })
             .collect::<Result<BTreeMap<_, _>, StartError>>()
         };
-        let mut known = KnownDirectories {
+        let mut known = KnownDirectoryIds {
             met: stored(keys::peer_directory)?,
-            ..KnownDirectories::default()
+            ..KnownDirectoryIds::default()
         };
-        known.set_founders(stored(keys::founder)?);
+        known.set_founders(stored(keys::founder_key)?);
         drop(view);
-        Ok(Directories {
+        Ok(DataDirectoryIds {
             own,
             other_clusters: OtherClusters::open(engine.clone())?,
             engine,
@@ -241,23 +242,23 @@ impl Directories {
         })
     }
 
-    /// The known directory of `node`.
-    pub(crate) fn of(&self, node: NodeId) -> Option<Directory> {
-        self.lock().of(node)
+    /// The ID of the data directory of `node`, if it is known.
+    pub(crate) fn directory_of(&self, node: NodeId) -> Option<Directory> {
+        self.lock().directory_of(node)
     }
 
-    /// The bootstrap identity that follows from the known initial members.
+    /// The bootstrap ID, computed from the data directory IDs of the initial members.
     pub(crate) fn bootstrap_id(&self) -> Option<BootstrapId> {
         self.lock().bootstrap
     }
 
-    /// The initial members' directories, in the wire format that every message carries.
+    /// The initial members' data directory IDs, in the wire format that every message carries.
     pub(crate) fn wire_founders(&self) -> Vec<wire::Founder> {
         self.lock().told.clone()
     }
 
-    /// Stores the directory of a node when the node is first met. Returns an error if the node
-    /// comes with another directory later.
+    /// Stores a peer's data directory ID at the first contact. Returns an error if the peer later
+    /// presents a different one.
     ///
     /// The row is written but not synced. If it is lost, the next message counts as the first.
     pub(crate) fn check_peer(
@@ -272,11 +273,11 @@ impl Directories {
                 Err(DirectoryMismatch)
             }
         };
-        if let Some(before) = self.of(node) {
+        if let Some(before) = self.directory_of(node) {
             return Ok(compare(before));
         }
         let _writing = self.writing.lock();
-        if let Some(before) = self.of(node) {
+        if let Some(before) = self.directory_of(node) {
             return Ok(compare(before));
         }
         let mut batch = Batch::default();
@@ -286,7 +287,7 @@ impl Directories {
         Ok(Ok(()))
     }
 
-    /// Stores the directories of the cluster's initial members durably.
+    /// Durably stores the data directory IDs of the cluster's initial members.
     pub(crate) async fn store_founders(
         &self,
         founders: BTreeMap<NodeId, Directory>,
@@ -298,13 +299,13 @@ impl Directories {
         self.engine.sync().await.map(drop)
     }
 
-    /// Stores the initial members that a peer names. If this node has `joined` a working cluster,
-    /// it keeps the ones that it knows. Otherwise it replaces them, because they may be from a
-    /// bootstrap that never completed.
+    /// Stores the list of initial members from a peer's message. If this node has `joined` a
+    /// working cluster, it keeps the list that it has. Otherwise it replaces that list, which may
+    /// be from a bootstrap that never completed.
     ///
     /// The rows are written but not synced. They are durable before any part of the log is, because
     /// both are in one write-ahead log.
-    pub(crate) fn learn_founders(&self, told: &[wire::Founder], joined: bool) -> Result<(), LearnError> {
+    pub(crate) fn learn_founders(&self, told: &[wire::Founder], joined: bool) -> Result<(), FounderListError> {
         let nothing_new = || {
             let known = self.lock();
             told.is_empty() || known.told == told || (joined && !known.founders.is_empty())
@@ -320,7 +321,7 @@ impl Directories {
             .iter()
             .map(|founder| Some((founder.node, Directory::try_from(&founder.directory[..]).ok()?)))
             .collect::<Option<_>>()
-            .ok_or(LearnError::Unreadable)?;
+            .ok_or(FounderListError::Unreadable)?;
         reached!("identity.founders-learned");
         Ok(self.write_founders(founders)?)
     }
@@ -328,17 +329,17 @@ impl Directories {
     fn write_founders(&self, founders: BTreeMap<NodeId, Directory>) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         for node in self.lock().founders.keys() {
-            batch.delete(Family::RaftMeta, keys::founder(*node));
+            batch.delete(Family::RaftMeta, keys::founder_key(*node));
         }
         for (node, directory) in &founders {
-            batch.put(Family::RaftMeta, keys::founder(*node), directory.to_vec());
+            batch.put(Family::RaftMeta, keys::founder_key(*node), directory.to_vec());
         }
         self.engine.write(batch)?;
         self.lock().set_founders(founders);
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, KnownDirectories> {
+    fn lock(&self) -> MutexGuard<'_, KnownDirectoryIds> {
         self.known.lock()
     }
 }
@@ -352,9 +353,9 @@ mod tests {
     #[tokio::test]
     async fn a_directory_is_remembered_over_restarts_and_another_is_refused() {
         let disk = FaultyDisk::new(1);
-        let open = || Directories::open([1; 16], Arc::new(disk.open().unwrap())).unwrap();
+        let open = || DataDirectoryIds::open([1; 16], Arc::new(disk.open().unwrap())).unwrap();
         let directories = open();
-        assert_eq!(directories.of(2), None);
+        assert_eq!(directories.directory_of(2), None);
         assert_eq!(directories.check_peer(2, [2; 16]).unwrap(), Ok(()));
         // A peer's directory from before the bootstrap is ignored. What founders store is durable.
         let founders = [(2, [22; 16]), (3, [3; 16])];
@@ -367,14 +368,14 @@ mod tests {
             Err(DirectoryMismatch)
         );
         assert_eq!(directories.check_peer(2, [22; 16]).unwrap(), Ok(()));
-        assert_eq!(directories.of(3), Some([3; 16]));
+        assert_eq!(directories.directory_of(3), Some([3; 16]));
     }
 
     #[tokio::test]
     async fn founders_are_learned_once_and_again_by_a_node_that_has_not_joined() {
         let open = || {
             let engine = FaultyDisk::new(1).open().unwrap();
-            Directories::open([1; 16], Arc::new(engine)).unwrap()
+            DataDirectoryIds::open([1; 16], Arc::new(engine)).unwrap()
         };
         let (first, other) = (open(), open());
         first.store_founders([(2, [2; 16])].into()).await.unwrap();
@@ -386,13 +387,13 @@ mod tests {
         let learner = open();
         learner.learn_founders(&first.wire_founders(), true).unwrap();
         learner.learn_founders(&other.wire_founders(), true).unwrap();
-        assert_eq!((learner.of(2), learner.of(3)), (Some([2; 16]), None));
+        assert_eq!((learner.directory_of(2), learner.directory_of(3)), (Some([2; 16]), None));
         learner.learn_founders(&[], false).unwrap();
         let mut broken = other.wire_founders();
         broken[0].directory.truncate(3);
         assert!(matches!(
             learner.learn_founders(&broken, false),
-            Err(LearnError::Unreadable)
+            Err(FounderListError::Unreadable)
         ));
         assert_eq!(learner.wire_founders(), first.wire_founders());
         learner.learn_founders(&other.wire_founders(), false).unwrap();

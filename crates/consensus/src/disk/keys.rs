@@ -7,7 +7,7 @@ use holdfast_types::{Family, NodeId, RowKind, ShardId};
 /// The placeholder shard in keys that apply to the whole data directory.
 const DIRECTORY_SHARD: ShardId = ShardId(u32::MAX);
 
-/// The row of a log entry.
+/// The key of a log entry's row.
 pub(crate) fn log(shard: ShardId, index: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(12);
     key.put_u32(shard.0);
@@ -37,7 +37,7 @@ fn range(kind: RowKind, shard: ShardId) -> (Bytes, Bytes) {
 }
 
 /// The node id in the key of a row about a node.
-pub(crate) fn node(key: &[u8]) -> Option<NodeId> {
+pub(crate) fn parse_node_id(key: &[u8]) -> Option<NodeId> {
     Some(u64::from_be_bytes(key.get(5..)?.try_into().ok()?))
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn vote(shard: ShardId) -> Bytes {
     shard_key(RowKind::Vote, shard)
 }
 
-pub(crate) fn purged(shard: ShardId) -> Bytes {
+pub(crate) fn last_purged_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Purged, shard)
 }
 
@@ -53,27 +53,27 @@ pub(crate) fn install_marker(shard: ShardId) -> Bytes {
     shard_key(RowKind::Installing, shard)
 }
 
-pub(crate) fn cleaned(shard: ShardId) -> Bytes {
+pub(crate) fn compacted_erasure_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Cleaned, shard)
 }
 
 /// The row that says how much of the log a member holds.
-pub(crate) fn held_index(shard: ShardId, node: NodeId) -> Bytes {
+pub(crate) fn held_index_key(shard: ShardId, node: NodeId) -> Bytes {
     node_key(RowKind::HeldLog, shard, node)
 }
 
 /// The row that records that a voter's state differs from this node's.
-pub(crate) fn dispute(shard: ShardId, node: NodeId) -> Bytes {
+pub(crate) fn dispute_key(shard: ShardId, node: NodeId) -> Bytes {
     node_key(RowKind::Dispute, shard, node)
 }
 
-/// The first key of a shard's disputes, and the first key after them.
+/// The key range (end exclusive) of the rows that record state mismatches with other voters.
 pub(crate) fn dispute_range(shard: ShardId) -> (Bytes, Bytes) {
     range(RowKind::Dispute, shard)
 }
 
-/// The first key of the rows of a snapshot that a release up to 0.2.0 has *staged* here, and the
-/// first key after them.
+/// The key range (end exclusive) in which releases up to 0.2.0 buffered the rows of an incoming
+/// snapshot.
 pub(crate) fn staged_range(shard: ShardId) -> (Bytes, Bytes) {
     range(RowKind::Staged, shard)
 }
@@ -87,23 +87,23 @@ pub(crate) fn identity() -> Bytes {
     shard_key(RowKind::Identity, DIRECTORY_SHARD)
 }
 
-/// The row that records another node's directory.
+/// The key of the row that records the ID of another node's data directory.
 pub(crate) fn peer_directory(node: NodeId) -> Bytes {
     node_key(RowKind::PeerDirectory, DIRECTORY_SHARD, node)
 }
 
 /// The row that records an older cluster with this cluster's ID. It uses node ID 0, which no node
 /// has, so earlier releases ignore it, and a recovery deletes it with the rows of the old members.
-pub(crate) fn earlier_bootstrap() -> Bytes {
+pub(crate) fn older_cluster_key() -> Bytes {
     peer_directory(0)
 }
 
-/// The row that records the data directory of an initial member.
-pub(crate) fn founder(node: NodeId) -> Bytes {
+/// The key of the row that records the ID of an initial member's data directory.
+pub(crate) fn founder_key(node: NodeId) -> Bytes {
     node_key(RowKind::Founder, DIRECTORY_SHARD, node)
 }
 
-pub(crate) fn applied(shard: ShardId) -> Bytes {
+pub(crate) fn last_applied_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Applied, shard)
 }
 
@@ -125,19 +125,19 @@ mod tests {
         let shard = ShardId(1);
         let keys: [(Bytes, &[u8]); 14] = [
             (vote(shard), b"\0\0\0\x01v"),
-            (purged(shard), b"\0\0\0\x01p"),
+            (last_purged_key(shard), b"\0\0\0\x01p"),
             (install_marker(shard), b"\0\0\0\x01i"),
-            (cleaned(shard), b"\0\0\0\x01c"),
-            (applied(shard), b"\0\0\0\x01a"),
+            (compacted_erasure_key(shard), b"\0\0\0\x01c"),
+            (last_applied_key(shard), b"\0\0\0\x01a"),
             (membership(shard), b"\0\0\0\x01m"),
-            (held_index(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
-            (dispute(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
+            (held_index_key(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
+            (dispute_key(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
             (dispute_range(shard).1, b"\0\0\0\x01y"),
             (staged_range(shard).0, b"\0\0\0\x01s"),
             (staged_range(shard).1, b"\0\0\0\x01t"),
             (identity(), b"\xff\xff\xff\xffn"),
             (peer_directory(2), b"\xff\xff\xff\xffd\0\0\0\0\0\0\0\x02"),
-            (founder(2), b"\xff\xff\xff\xfff\0\0\0\0\0\0\0\x02"),
+            (founder_key(2), b"\xff\xff\xff\xfff\0\0\0\0\0\0\0\x02"),
         ];
         for (key, golden) in keys {
             assert_eq!(key, golden);

@@ -1,7 +1,7 @@
 //! Detects a data directory that was restored from an older copy of itself, by remembering how much
 //! of the log each member holds.
 //!
-//! Such a directory has the right name, so [`identity`](crate::disk::identity) accepts it. But it
+//! Such a directory has the right ID, so [`identity`](crate::disk::identity) accepts it. But it
 //! lacks entries that its node has acknowledged, and the node was counted in the quorums that
 //! committed them. Two facts are remembered about each member:
 //!
@@ -47,9 +47,9 @@ pub(crate) struct RollbackGuard {
 #[derive(Default)]
 struct MemberLogs {
     led: LeaderProgress,
-    /// The last committed index that each member certainly has.
+    /// For each member, the last committed log index that it is known to have stored.
     held: BTreeMap<NodeId, u64>,
-    /// The part of `held` that is stored.
+    /// The entries of `held` as they were last written to disk.
     stored: BTreeMap<NodeId, u64>,
     /// Whether a call is writing the members' log positions (`held`) to disk now.
     storing: bool,
@@ -86,7 +86,7 @@ impl RollbackGuard {
     /// Reads the stored log positions of the members.
     pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
         let mut held = BTreeMap::new();
-        let (from, to) = (keys::held_index(shard, 0), keys::held_index(shard, NodeId::MAX));
+        let (from, to) = (keys::held_index_key(shard, 0), keys::held_index_key(shard, NodeId::MAX));
         let view = engine.view();
         let rows = view.scan(
             Family::RaftMeta,
@@ -96,7 +96,7 @@ impl RollbackGuard {
         );
         for row in rows {
             let (key, value) = row?;
-            match (keys::node(&key), <[u8; 8]>::try_from(&value[..])) {
+            match (keys::parse_node_id(&key), <[u8; 8]>::try_from(&value[..])) {
                 (Some(node), Ok(index)) => drop(held.insert(node, u64::from_be_bytes(index))),
                 _ => {
                     return Err(StartError::Damaged(
@@ -119,7 +119,7 @@ impl RollbackGuard {
     }
 
     /// Notes that a quorum holds everything up to `index`, while this node leads `term`.
-    pub(crate) fn committed(&self, term: u64, index: u64) {
+    pub(crate) fn note_committed(&self, term: u64, index: u64) {
         let mut known = self.lock();
         let Some(led) = known.leader_progress(term) else {
             return;
@@ -140,7 +140,7 @@ impl RollbackGuard {
 
     /// Notes that the log of `node` is durable and equal to this node's up to `index`, while this
     /// node leads `term`.
-    pub(crate) fn matched(&self, term: u64, node: NodeId, index: u64) {
+    pub(crate) fn note_matched(&self, term: u64, node: NodeId, index: u64) {
         let mut known = self.lock();
         let Some(led) = known.leader_progress(term) else {
             return;
@@ -155,7 +155,7 @@ impl RollbackGuard {
 
     /// Whether a majority of these voters has confirmed to this node, as the leader of `term`, that
     /// its log is durable up to `index`.
-    pub(crate) fn is_matched_by(&self, term: u64, voters: &BTreeSet<NodeId>, index: u64) -> bool {
+    pub(crate) fn majority_has_matched(&self, term: u64, voters: &BTreeSet<NodeId>, index: u64) -> bool {
         let known = self.lock();
         let matched = |node: &&NodeId| known.led.matched.get(*node).is_some_and(|at| *at >= index);
         known.led.term == term && voters.iter().filter(matched).count() * 2 > voters.len()
@@ -169,10 +169,10 @@ impl RollbackGuard {
         }
     }
 
-    /// Marks this directory as damaged, so that the node cannot restart with it. The peer that
-    /// revealed the rollback may be down by then.
+    /// Marks this data directory as damaged, so that the node cannot restart with it. A restart
+    /// might not detect the rollback again, because the peer that revealed it may be down.
     pub(crate) fn mark_damaged(&self, why: &str) {
-        // The caller reports the same failure.
+        // An error is ignored, because the caller stops the node in any case.
         drop(self.engine.condemn(why.to_owned()));
     }
 
@@ -216,7 +216,7 @@ impl RollbackGuard {
             changed
         };
         for (node, index) in &changed {
-            let key = keys::held_index(self.shard, *node);
+            let key = keys::held_index_key(self.shard, *node);
             batch.put(Family::RaftMeta, key, index.to_be_bytes().to_vec());
         }
         let written = self.engine.write(batch);
@@ -254,7 +254,7 @@ pub(crate) fn missing_acknowledged_index(
     held.max(matched).filter(|index| last < Some(*index))
 }
 
-/// The error message for a restored directory, with instructions.
+/// The error message, with instructions, for a data directory that was restored from an older copy.
 pub(crate) fn rollback_message(node: NodeId, has: Option<u64>, had: u64) -> String {
     let has = has.map_or("nothing of the log".into(), |index| {
         format!("the log up to entry {index}")
@@ -288,7 +288,7 @@ mod tests {
         let disk = FaultyDisk::new(1);
         let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
         let known = RollbackGuard::open(engine.clone(), SHARD).unwrap();
-        known.matched(3, 2, 10);
+        known.note_matched(3, 2, 10);
         assert_eq!(known.index_held_by(2), None, "not committed");
         assert_eq!(
             missing_acknowledged_index(&header(&known, 2), Some(9), 3),
@@ -301,14 +301,14 @@ mod tests {
             "the leader of term 4 may have cut it off"
         );
 
-        assert!(known.is_matched_by(3, &[2].into(), 10));
+        assert!(known.majority_has_matched(3, &[2].into(), 10));
         assert!(
-            !known.is_matched_by(3, &[2, 3].into(), 10),
+            !known.majority_has_matched(3, &[2, 3].into(), 10),
             "one of two is no majority"
         );
-        assert!(!known.is_matched_by(2, &[2].into(), 10) && !known.is_matched_by(3, &[2].into(), 11));
+        assert!(!known.majority_has_matched(2, &[2].into(), 10) && !known.majority_has_matched(3, &[2].into(), 11));
 
-        known.committed(3, 7);
+        known.note_committed(3, 7);
         assert_eq!(known.index_held_by(2), Some(7));
         assert_eq!(
             missing_acknowledged_index(&header(&known, 2), Some(6), 4),
@@ -318,9 +318,9 @@ mod tests {
 
         // Matched indexes do not carry over to the next term, and late answers from an old term are
         // ignored.
-        known.matched(5, 3, 20);
-        known.matched(3, 2, 20);
-        known.committed(3, 30);
+        known.note_matched(5, 3, 20);
+        known.note_matched(3, 2, 20);
+        known.note_committed(3, 30);
         assert_eq!((known.index_held_by(2), known.index_held_by(3)), (Some(7), None));
         assert_eq!(header(&known, 2).acknowledged, None);
 
@@ -349,8 +349,8 @@ mod tests {
         let disk = FaultyDisk::new(1);
         let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
         let known = Arc::new(RollbackGuard::open(engine.clone(), SHARD).unwrap());
-        known.matched(3, 2, 10);
-        known.committed(3, 7);
+        known.note_matched(3, 2, 10);
+        known.note_committed(3, 7);
         disk.configure(|faults| faults.stall = Stall::Stopped);
         let storing = std::thread::spawn({
             let known = known.clone();

@@ -15,18 +15,18 @@ use tokio::time::Instant;
 use crate::config::ConsensusConfig;
 
 /// For a member that is down, the log may grow to the size of the state divided by this number.
-const LOG_SIZE_DIVISOR: u64 = 10;
+const STATE_TO_LOG_RATIO: u64 = 10;
 /// A member that makes no progress for this long gets a snapshot. The log has the rows of accounts
 /// that were purged since, so it must not be kept for weeks.
 const ABSENCE_MAX: Duration = Duration::from_secs(3 * 86_400);
-/// How often the sizes are checked.
+/// How often the sizes of the log, the state and the free disk space are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides whether the log is worth keeping for a member that is down.
 #[derive(Default)]
 pub(super) struct DownMemberLogRetention {
     looked: Option<(Instant, bool)>,
-    /// The log index at which the slowest member is stuck, and since when.
+    /// The log index at which the slowest member is stuck, and the time when it got stuck.
     stuck: Option<(u64, Instant)>,
 }
 
@@ -66,11 +66,11 @@ fn is_log_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
         sizes.map(|(_, bytes)| bytes).sum()
     };
     let (state, log) = (size_of(&Family::STATE), size_of(&[Family::RaftLog]));
-    // The required free space grows with the state, as does the disk reserve below which the node
-    // refuses new accounts.
-    let free_min = config.log_disk_free_bytes_min.max(state / (2 * LOG_SIZE_DIVISOR));
+    // The required free space grows with the state. The disk reserve, below which the node refuses
+    // new accounts, grows in the same way.
+    let free_min = config.log_disk_free_bytes_min.max(state / (2 * STATE_TO_LOG_RATIO));
     let has_space = usage.disk_free_bytes.is_none_or(|free| free >= free_min);
-    state > LARGE_STATE_BYTES && log < state / LOG_SIZE_DIVISOR && has_space
+    state > LARGE_STATE_BYTES && log < state / STATE_TO_LOG_RATIO && has_space
 }
 
 #[cfg(all(test, not(madsim)))]

@@ -1,4 +1,5 @@
-//! Which bootstrap this node's cluster stems from, and which other clusters with its ID are known.
+//! Identifies the bootstrap that created this node's cluster, and tracks other clusters that have
+//! the same cluster ID.
 
 use holdfast_types::NodeId;
 
@@ -12,11 +13,11 @@ impl Group {
         self.inner
             .directories
             .bootstrap_id()
-            .filter(|_| self.inner.log.joined())
+            .filter(|_| self.inner.log.has_joined_cluster())
     }
 
-    /// Records that a node, or the backup location if `node` is `None`, has this cluster's ID and
-    /// the bootstrap `other`. Returns both bootstraps if this node's is a different one.
+    /// Records that `node` (or the backup location, if `None`) has this cluster's ID and stems from
+    /// the bootstrap `other`. Returns the conflict if this node stems from a different bootstrap.
     pub fn note_other_cluster(&self, node: Option<NodeId>, other: BootstrapId) -> Option<TwoClusters> {
         let own = self.bootstrap_id();
         if own == Some(other) {
@@ -42,17 +43,19 @@ impl Group {
             .0
     }
 
-    /// The other cluster with this cluster's ID, if there was recent contact with it.
+    /// Describes the conflict, if this node was recently in contact with a different cluster that
+    /// has the same cluster ID.
     pub fn two_clusters(&self) -> Option<TwoClusters> {
         let own = self.bootstrap_id()?;
         let (node, other) = self.inner.directories.other_clusters.recent_contact(Some(own))?;
         Some(TwoClusters { own, node, other })
     }
 
-    /// An older cluster with this cluster's ID, if there was ever contact with one.
+    /// Describes the conflict, if this node has ever been in contact with an older cluster that has
+    /// the same cluster ID.
     pub fn earlier_cluster(&self) -> Option<TwoClusters> {
         Some(TwoClusters {
-            other: self.inner.directories.other_clusters.earlier()?,
+            other: self.inner.directories.other_clusters.older_cluster()?,
             own: self.bootstrap_id()?,
             node: None,
         })

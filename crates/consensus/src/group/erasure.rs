@@ -20,7 +20,7 @@ use crate::error::StartError;
 /// Why the log is not purged yet. It is displayed as part of a message for operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LogPurgeBlocker {
-    /// Nothing holds the log back, so it will be purged shortly.
+    /// Nothing prevents the purge, and it will complete shortly.
     #[error("the log is being purged")]
     Purging,
     /// The log archive does not have all entries to be purged yet.
@@ -29,12 +29,14 @@ pub enum LogPurgeBlocker {
     /// This node is the leader, and the member with this ID lacks some of the entries.
     #[error("the log is kept until node {0} has caught up")]
     ForMember(NodeId),
-    /// A voter may need the entries to verify this node's state.
+    /// This node's state is unconfirmed or disputed, and another voter may need the entries to
+    /// verify it.
     #[error("the log is kept until another member has confirmed this node's state")]
     Untrusted,
 }
 
-/// The requested log purge, and the number of the last compacted erasure.
+/// The log purge that erasure compaction has requested, and the number of the last erasure that a
+/// compaction has covered.
 pub(crate) struct ErasureState {
     engine: Arc<dyn Engine>,
     shard: ShardId,
@@ -48,14 +50,14 @@ struct PurgeRequest {
     wanted: u64,
     /// The index after which the log must be retained, and the reason.
     kept: Option<(u64, LogPurgeBlocker)>,
-    /// A purged index, and the ticket of the log writer's request after which that purge is
-    /// written.
+    /// The index up to which the log is being purged, and the ticket of a log writer request. The
+    /// purge is in the engine once that request is written.
     queued: (u64, u64),
 }
 
 impl ErasureState {
     pub(super) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
-        let stored = engine.view().get(Family::RaftMeta, &keys::cleaned(shard))?;
+        let stored = engine.view().get(Family::RaftMeta, &keys::compacted_erasure_key(shard))?;
         let stored = stored
             .map(|bytes| codec::decode::<LastCompactedErasure>(&bytes))
             .transpose();
@@ -86,11 +88,11 @@ impl Group {
         let mut purge = inner.cleaning.purge.lock();
         purge.wanted = purge.wanted.max(index);
         if purge.queued.0 < index {
-            let purged = inner.log.purged().map_or(0, |id| id.index);
+            let purged = inner.log.last_purged().map_or(0, |id| id.index);
             purge.queued = (purged, inner.writer.last_ticket());
         }
         match (purge.queued, purge.kept) {
-            ((purged, ticket), _) if purged >= index => match inner.writer.written() >= ticket {
+            ((purged, ticket), _) if purged >= index => match inner.writer.last_written_ticket() >= ticket {
                 true => Ok(()),
                 false => Err(LogPurgeBlocker::Purging),
             },
@@ -105,12 +107,12 @@ impl Group {
         self.inner.cleaning.cleaned.load(Ordering::SeqCst)
     }
 
-    /// Stores the number of the last compacted erasure. It is durable before [`Group::cleaned`]
-    /// returns it. Calls must not overlap.
+    /// Stores the number of the last erasure that an erasure compaction has covered. It is durable
+    /// before [`Group::cleaned`] returns it. Calls must not overlap.
     pub async fn set_last_compacted_erasure(&self, number: u64) -> Result<(), EngineError> {
         let cleaning = &self.inner.cleaning;
         let mut batch = Batch::default();
-        let key = keys::cleaned(cleaning.shard);
+        let key = keys::compacted_erasure_key(cleaning.shard);
         batch.put(
             Family::RaftMeta,
             key,

@@ -53,8 +53,8 @@ impl LeaderLiveness {
         };
     }
 
-    /// Whether this node has also detected that the leader of `term` is gone. If so, it leaves the
-    /// election to the node that asks.
+    /// Whether this node has also detected that the leader of `term` is gone. If so, this node
+    /// delays its own candidacy, so that the asking node can win.
     pub(crate) fn agrees_leader_gone(&self, term: u64) -> bool {
         let mut findings = self.0.lock();
         let agrees = findings.gone_in == Some(term);
@@ -97,7 +97,8 @@ impl Failover {
         }
     }
 
-    /// Stands for election if a majority finds that the leader is gone. `last`: its last heartbeat.
+    /// Stands for election if a majority finds that the leader is gone. `last` is when the leader's
+    /// last heartbeat arrived.
     async fn try_election(&self, last: Instant, step: Duration) -> Option<()> {
         let me = self.peers.config.node_id;
         let (vote, leader, membership) = {
@@ -114,12 +115,13 @@ impl Failover {
         }
         let term = vote.leader_id.term;
         self.pulse.0.lock().gone_in = Some(term);
-        // Two voters that stand at once would split the votes.
+        // Wait for a time that depends on this voter's rank, because two voters that stand at once
+        // would split the votes.
         sleep(step * (1 + 2 * turn)).await;
         let is_open = || {
             let findings = self.pulse.0.lock();
             let is_taken = findings.agreed.is_some_and(|agreed| agreed.elapsed() < step * 10);
-            findings.gone_in == Some(term) && !is_taken && !self.peers.applied.suspicion.is_raised()
+            findings.gone_in == Some(term) && !is_taken && !self.peers.applied.suspicion.is_disputed()
         };
         if !is_open() || !self.has_majority(term, &followers, &membership).await || !is_open() {
             return None;
@@ -148,8 +150,8 @@ impl Failover {
             };
             let answer = timeout(ttl, client.snapshot_progress(request)).await.ok()?;
             if answer.is_ok() {
-                // The connection was not refused, so the leader is only slow, and more calls would
-                // make it slower.
+                // The connection was not refused, so the leader is only slow. Pause, because more
+                // probes would add to its load.
                 sleep(Duration::from_millis(self.peers.config.heartbeat_interval_ms) * 2).await;
             }
             answer.err()
@@ -157,8 +159,8 @@ impl Failover {
         answer.await.is_some_and(|status| tonic::was_refused(&status)) && !planted!("refusal-overlooked")
     }
 
-    /// Whether a majority also finds the leader of `term` gone, and has no longer log than this
-    /// node.
+    /// Whether a majority of the voters also finds the leader of `term` gone, counting only voters
+    /// whose log is not longer than this node's.
     async fn has_majority(&self, term: u64, followers: &[NodeId], membership: &StoredMembership) -> bool {
         let me = self.peers.config.node_id;
         let ttl = Duration::from_millis(self.peers.config.rpc_timeout_ms);

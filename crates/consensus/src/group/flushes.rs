@@ -22,14 +22,15 @@ use crate::type_config::LogId;
 /// How long to wait for a requested snapshot before requesting it again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Flushes once a snapshot is older than `pause`. The purge that follows a snapshot must take less.
+/// Flushes the memtables `pause` after each snapshot. `pause` must be long enough for the log purge
+/// that follows a snapshot.
 pub(crate) async fn flush_after_snapshots(raft: Raft, peers: Arc<Peers>, pause: Duration) {
     let metrics = raft.metrics();
     let mut before = None;
     loop {
         tokio::time::sleep(pause).await;
         let snapshot = metrics.borrow_watched().snapshot;
-        if snapshot == before && snapshot > peers.applied.flushed() && flush(&peers, snapshot).await.is_err()
+        if snapshot == before && snapshot > peers.applied.last_flushed() && flush(&peers, snapshot).await.is_err()
         {
             return;
         }
@@ -53,7 +54,7 @@ pub(crate) async fn flush_up_to(raft: &Raft, peers: &Peers, wanted: Option<u64>)
         };
         let covered = snapshot.map(|id| id.index);
         if covered >= wanted {
-            if snapshot > peers.applied.flushed() {
+            if snapshot > peers.applied.last_flushed() {
                 flush(peers, snapshot).await.map_err(stopped)?;
             }
             return Ok(covered.unwrap_or(0));

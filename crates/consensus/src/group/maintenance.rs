@@ -24,7 +24,7 @@ use crate::fatal::FatalSink;
 use crate::log::change_count::ChangeCount;
 use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
-use crate::members::quorum::{heard_since, is_majority, probe};
+use crate::members::quorum::{members_heard_since, is_majority, probe};
 use crate::members::{best_successor, caught_up, quorum_timeout};
 use crate::metric_definitions::{
     LEADER_CHANGES_TOTAL, RAFT_IS_LEADER, RAFT_SLOW_DISK_HANDOVERS_TOTAL, RAFT_TERM,
@@ -37,14 +37,14 @@ use crate::status::Leadership;
 use crate::type_config::{LogId, TypeConfig};
 
 /// How long the group may stay in joint consensus before the leader completes the change.
-const JOINT_TIMEOUT: Duration = Duration::from_secs(5);
+const JOINT_CONSENSUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum timeout of a staleness probe. The leader may be on another continent.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// Without enough disk space, this many times `log_entries_kept_max` changes are kept for members
-/// that are catching up.
-const CATCH_UP_FACTOR: u64 = 4;
+/// When disk space is short, at most this multiple of `log_entries_kept_max` changes is kept for
+/// members that are catching up.
+const CATCH_UP_RETENTION_FACTOR: u64 = 4;
 /// How often the free disk space is checked.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between two log messages about missing disk space.
@@ -52,8 +52,8 @@ const SPACE_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// How often the rollback guard stores how much of the log each member holds.
 const POSITION_STORE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps [`Leadership`] up to date. A leader is `ready` once a read barrier has succeeded in its
-/// term.
+/// Keeps [`Leadership`] up to date. A leader is `ready` once a read barrier (a ReadIndex round) has
+/// succeeded in its term.
 pub(crate) async fn watch_leadership(
     raft: Raft,
     barrier: Barrier,
@@ -65,8 +65,8 @@ pub(crate) async fn watch_leadership(
     // Most metrics change several times per log entry. The server metrics change only with the
     // leader, the vote and the members, and on a follower with each message from the leader.
     let mut server = raft.server_metrics();
-    // If the term is still the one stored before this node started, its leader may have been
-    // elected long ago.
+    // The term stored before this node started. Learning the leader of that term proves no recent
+    // quorum, because it may have been elected long ago.
     let remembered = receiver.borrow_and_update().current_term;
     loop {
         let Some((term, leader, is_me)) = current_leader(&mut receiver, &mut server).await else {
@@ -90,13 +90,13 @@ pub(crate) async fn watch_leadership(
             metrics::gauge!(RAFT_TERM).set(term as f64);
             if leader.is_some() && term > remembered {
                 // A majority has just elected the leader.
-                peers.confirmed.note(Instant::now());
+                peers.confirmed.record(Instant::now());
             }
             tracing::info!(term, leader, is_me, "leadership changed");
             crash_point!("leadership.changed").await;
         }
         if is_me && !sender.borrow().ready {
-            if let Ok(point) = barrier.pass(Instant::now() + barrier_ttl).await
+            if let Ok(point) = barrier.wait(Instant::now() + barrier_ttl).await
                 && point.term == Some(term)
             {
                 sender.send_if_modified(|current| {
@@ -105,8 +105,8 @@ pub(crate) async fn watch_leadership(
                     still
                 });
             }
-            // `ready` is read again here, because the barrier may have failed, or the term may have
-            // ended since the last check.
+            // Retry if this node is still not `ready`: the read barrier failed, or the term has
+            // ended meanwhile.
             if !sender.borrow().ready {
                 reached!("leadership.own-barrier-missed");
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -121,8 +121,9 @@ pub(crate) async fn watch_leadership(
 
 /// The term, the leader, and whether that is this node. `None`: Raft has stopped.
 ///
-/// openraft updates `server` first and the other metrics a moment later. So this waits until both
-/// agree. Otherwise it might miss the newest leader, because only `server` wakes the caller.
+/// openraft updates the server metrics (`server`) first and the full metrics a moment later, so
+/// this waits until both agree. Otherwise it might miss the newest leader, because only a change of
+/// `server` wakes the caller.
 async fn current_leader(
     metrics: &mut WatchRx<RaftMetrics<TypeConfig>>,
     server: &mut WatchRx<RaftServerMetrics<TypeConfig>>,
@@ -178,7 +179,7 @@ pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
         tokio::time::sleep(every).await;
         if barrier.staleness().is_none_or(|age| age >= every) {
             // An error is ignored: without a leader the staleness bound grows, which is correct.
-            drop(barrier.pass(Instant::now() + every.max(PROBE_TIMEOUT_MIN)).await);
+            drop(barrier.wait(Instant::now() + every.max(PROBE_TIMEOUT_MIN)).await);
         }
     }
 }
@@ -209,7 +210,7 @@ pub(crate) struct Maintenance {
 #[derive(Default)]
 struct PurgeState {
     turns: SnapshotSchedule,
-    room: DiskSpace,
+    room: CachedDiskSpaceCheck,
     absence: DownMemberLogRetention,
     snapshot_asked_at: Option<u64>,
     purge_asked_at: Option<u64>,
@@ -223,7 +224,8 @@ impl Maintenance {
         let mut joint_since: Option<(u64, Instant)> = None;
         let mut stored_at = Instant::now();
         let applied = &self.peers.applied;
-        // This reads a directory once. Later, connections may have taken all file descriptors.
+        // Delete outdated staged snapshot files now. That lists a directory, which could fail
+        // later, once connections have taken all file descriptors.
         applied.incoming.discard_outdated(applied.next_index());
         let mut membership = None;
         loop {
@@ -232,7 +234,7 @@ impl Maintenance {
             let newest = *metrics.membership_config.log_id();
             if membership != newest {
                 membership = newest;
-                self.peers.keep_addresses(metrics.membership_config.nodes());
+                self.peers.set_member_addresses(metrics.membership_config.nodes());
             }
             if let Err(error) = &metrics.running_state {
                 if !*self.stopping.borrow() {
@@ -264,25 +266,26 @@ impl Maintenance {
         let (applied, config) = (&self.peers.applied, &*self.config);
         let usage = || applied.usage();
         let mut at = self.positions(metrics);
-        let lacking = at.missing_changes(&applied.changes());
-        let kept = purges.room.log_limit(&at, lacking, config, usage);
+        let lacking = at.missing_changes(&applied.change_counts());
+        let kept = purges.room.retained_changes_max(&at, lacking, config, usage);
         // Ignore members that need a snapshot anyway, so that the log is kept for the slowest
         // member that can still catch up from it.
         let matched = metrics.replication.iter().flat_map(|all| all.values());
         let matched = matched.map(|id| id.map_or(0, |id| id.index));
         let oldest = matched.filter(|index| *index >= at.purged).min();
         at.awaited = purges.absence.retain_after(oldest, at.purged, config, usage);
-        // A voter that was down may need the log to verify this node's state.
+        // Keep the whole log while this node's state is unconfirmed or disputed, because a voter
+        // that was down may need the log to verify that state.
         let is_trusted = applied.is_trusted();
         let needed = match is_trusted {
-            true => log_needed_after(&at, config, kept, &applied.changes()),
+            true => log_retention_point(&at, config, kept, &applied.change_counts()),
             false => Some((0, LogPurgeBlocker::Untrusted)),
         };
         let wanted = self.cleaning.purge_target(needed);
         let wanted = wanted.filter(|wanted| at.purged < *wanted && *wanted <= at.applied);
 
         let due = {
-            let changes = applied.changes();
+            let changes = applied.change_counts();
             let average = || self.log.average_change_bytes(&changes);
             purges.turns.is_due(metrics, config, &changes, average)
         };
@@ -290,7 +293,7 @@ impl Maintenance {
             purges.snapshot_asked_at = Some(at.snapshot);
             drop(self.fatal.unless_failed(self.raft.trigger().snapshot()).await);
         }
-        let usual = purge_upto(&at, config, kept, &applied.changes());
+        let usual = log_purge_index(&at, config, kept, &applied.change_counts());
         let upto = usual.max(wanted.filter(|wanted| *wanted <= at.snapshot));
         if let Some(upto) = upto.filter(|_| is_trusted)
             && purges.purge_asked_at != Some(upto)
@@ -317,16 +320,16 @@ impl Maintenance {
         let recent = self
             .peers
             .applied
-            .changes()
-            .before_newest(self.config.log_entries_kept, applied);
+            .change_counts()
+            .index_before_newest(self.config.log_entries_kept, applied);
         let patience = Duration::from_millis(self.config.snapshot_install_ms_max);
         let replicated = |node| matched?.get(&node).map(|id| index(*id));
-        let mut catching_up = self.peers.deliveries.needed(replicated, recent, patience);
+        let mut catching_up = self.peers.deliveries.log_retention_points(replicated, recent, patience);
         let lately = Duration::from_millis(self.config.election_timeout_ms_max) * 4;
         if let Some(since) = Instant::now().checked_sub(lately).filter(|_| matched.is_some()) {
             // A member that needs entries which are already purged will get a snapshot, so no log
             // is kept for it.
-            let followers = heard_since(metrics, since)
+            let followers = members_heard_since(metrics, since)
                 .into_iter()
                 .map(|node| (node, index(matched_by(node))))
                 .filter(|(_, matched)| *matched >= purged);
@@ -343,14 +346,14 @@ impl Maintenance {
             furthest_behind: last.map_or(metrics.id, |(node, _)| *node),
             catching_up: catching_up.into_iter().min_by_key(|(_, index)| *index),
             awaited: None,
-            archived: self.log.archived(),
+            archived: self.log.archived_index(),
         }
     }
 
     /// Records when a quorum last confirmed this leader, for its heartbeats, health and metrics.
     fn note_quorum(&self, metrics: &RaftMetrics<TypeConfig>) {
         if let Some(acknowledged) = &metrics.last_quorum_acked {
-            self.peers.confirmed.note(acknowledged.0);
+            self.peers.confirmed.record(acknowledged.0);
         }
         let is_leader = metrics.current_leader == Some(metrics.id);
         let needs_others = metrics.membership_config.voter_ids().any(|id| id != metrics.id);
@@ -386,14 +389,14 @@ impl Maintenance {
         }
         let term = metrics.current_term;
         if let Some(committed) = metrics.cluster_committed {
-            self.peers.rollback_guard.committed(term, committed.index);
+            self.peers.rollback_guard.note_committed(term, committed.index);
         }
         let own = metrics
             .replication
             .as_ref()
             .and_then(|replication| replication.get(&metrics.id).copied().flatten());
         if let Some(own) = own {
-            self.peers.rollback_guard.matched(term, metrics.id, own.index);
+            self.peers.rollback_guard.note_matched(term, metrics.id, own.index);
         }
     }
 
@@ -414,7 +417,7 @@ impl Maintenance {
         // the new leader must have answered recently.
         let heard = Instant::now()
             .checked_sub(limit)
-            .map(|since| heard_since(metrics, since));
+            .map(|since| members_heard_since(metrics, since));
         let answers = |node: &NodeId| heard.as_ref().is_none_or(|heard| heard.contains(node));
         let Some(to) = best_successor(metrics, &[]).filter(answers) else {
             return;
@@ -450,7 +453,7 @@ impl Maintenance {
         };
         match since {
             Some((index, began)) if *index == id.index => {
-                if began.elapsed() < JOINT_TIMEOUT {
+                if began.elapsed() < JOINT_CONSENSUS_TIMEOUT {
                     return;
                 }
                 *began = Instant::now();
@@ -458,16 +461,16 @@ impl Maintenance {
                 tracing::info!("finishing a half-done membership change");
                 let (raft, fatal) = (self.raft.clone(), self.fatal.clone());
                 let after = membership.get_joint_config().last().cloned().unwrap_or_default();
-                // The half-done change is the precondition. If another request has ended it,
-                // openraft rejects this proposal.
+                // Propose only if the joint membership is still in force. If another request has
+                // ended it, openraft rejects this proposal.
                 let precondition = Precondition::LastMembershipLogId {
                     last_membership_log_id: Some(id),
                 };
                 tokio::spawn(async move {
-                    // The change cannot be reverted once the earlier voters no longer count, so a
-                    // majority of the new ones must answer first.
+                    // Leaving joint consensus cannot be reverted, so first check that a majority of
+                    // the new voters answers.
                     let enough = |holders: &BTreeSet<NodeId>| is_majority(&after, holders);
-                    if probe(&raft, &fatal, JOINT_TIMEOUT / 2, enough).await.is_err() {
+                    if probe(&raft, &fatal, JOINT_CONSENSUS_TIMEOUT / 2, enough).await.is_err() {
                         tracing::warn!(
                             voters = ?after,
                             "a half-done membership change cannot finish, because no majority of its new voters answers; \
@@ -520,22 +523,22 @@ impl LogPositions {
     fn missing_changes(&self, changes: &ChangeCount) -> u64 {
         let of_member = self.catching_up.map(|(_, index)| index);
         let has = of_member.into_iter().chain(self.archived).min();
-        let has = changes.up_to(has.unwrap_or(self.applied));
-        changes.up_to(self.applied).saturating_sub(has)
+        let has = changes.changes_up_to(has.unwrap_or(self.applied));
+        changes.changes_up_to(self.applied).saturating_sub(has)
     }
 }
 
-/// The index after which others need the log, and who needs it. Members that do not answer and are
-/// too far behind are ignored; they get a snapshot. For members that are catching up, up to `kept`
-/// changes are kept, so that a snapshot is not out of date when it is installed. The same limit
-/// holds for the archive.
-fn log_needed_after(
+/// The index after which other members or the log archive still need the log, and which of them
+/// needs it. Members that do not answer and are too far behind are ignored; they get a snapshot. At
+/// most `kept` changes are retained for the archive, and for members that are catching up, who need
+/// the log that follows their snapshot.
+fn log_retention_point(
     at: &LogPositions,
     config: &ConsensusConfig,
     kept: u64,
     changes: &ChangeCount,
 ) -> Option<(u64, LogPurgeBlocker)> {
-    let at_most = |count, index: u64| index.max(changes.before_newest(count, at.applied));
+    let at_most = |count, index: u64| index.max(changes.index_before_newest(count, at.applied));
     let for_last = LogPurgeBlocker::ForMember(at.furthest_behind);
     let needs = [
         at.archived
@@ -550,46 +553,47 @@ fn log_needed_after(
 }
 
 /// The index up to which the log may be purged now, if that removes enough changes to be worth a
-/// write. The log keeps what [others need](log_needed_after), plus a reserve for members after a
+/// write. The log keeps what [others need](log_retention_point), plus a reserve for members after a
 /// short absence.
-fn purge_upto(at: &LogPositions, config: &ConsensusConfig, kept: u64, changes: &ChangeCount) -> Option<u64> {
-    let before_newest = |count| changes.before_newest(count, at.applied);
+fn log_purge_index(at: &LogPositions, config: &ConsensusConfig, kept: u64, changes: &ChangeCount) -> Option<u64> {
+    let index_before_newest = |count| changes.index_before_newest(count, at.applied);
     if at
         .needed
-        .is_some_and(|needed| needed < before_newest(config.log_entries_kept_max))
+        .is_some_and(|needed| needed < index_before_newest(config.log_entries_kept_max))
     {
         reached!("log.purged-past-a-laggard");
     }
-    let needed = log_needed_after(at, config, kept, changes).map_or(u64::MAX, |(index, _)| index);
-    let upto = before_newest(config.log_entries_kept)
+    let needed = log_retention_point(at, config, kept, changes).map_or(u64::MAX, |(index, _)| index);
+    let upto = index_before_newest(config.log_entries_kept)
         .min(needed)
         .min(at.snapshot);
     // Purge only once a tenth of `log_entries_kept` can be removed, so that purges are rare.
-    let purged = changes.up_to(at.purged) + config.log_entries_kept / 10;
-    (changes.up_to(upto) > purged).then_some(upto)
+    let purged = changes.changes_up_to(at.purged) + config.log_entries_kept / 10;
+    (changes.changes_up_to(upto) > purged).then_some(upto)
 }
 
-/// Whether the disk has enough free space to keep more of the log than usual.
+/// A cached check of whether the disk has enough free space to keep more of the log than usual.
 #[derive(Default)]
-struct DiskSpace {
+struct CachedDiskSpaceCheck {
     looked_at: Option<Instant>,
     is_there: bool,
     told_at: Option<Instant>,
 }
 
-impl DiskSpace {
-    /// The number of changes that may be kept for members that are catching up and for the archive.
-    /// With enough disk space there is no limit. `lacking`: see [`LogPositions::missing_changes`].
-    /// `usage` is called at most once per [`SPACE_CHECK_INTERVAL`], and only if more than the
-    /// reserve is needed.
-    fn log_limit(
+impl CachedDiskSpaceCheck {
+    /// The number of changes that the log may retain for members that are catching up and for the
+    /// archive. With enough disk space there is no limit. `lacking`: see
+    /// [`LogPositions::missing_changes`]. `usage` is called at most once per
+    /// [`SPACE_CHECK_INTERVAL`], and only if `lacking` exceeds what is retained regardless of disk
+    /// space.
+    fn retained_changes_max(
         &mut self,
         at: &LogPositions,
         lacking: u64,
         config: &ConsensusConfig,
         usage: impl FnOnce() -> Usage,
     ) -> u64 {
-        let reserve = config.log_entries_kept_max.saturating_mul(CATCH_UP_FACTOR);
+        let reserve = config.log_entries_kept_max.saturating_mul(CATCH_UP_RETENTION_FACTOR);
         if lacking <= reserve {
             return reserve;
         }
@@ -643,7 +647,7 @@ mod tests {
                 needed,
                 ..LogPositions::default()
             };
-            purge_upto(&at, &config, 0, &ChangeCount::default())
+            log_purge_index(&at, &config, 0, &ChangeCount::default())
         };
         let awaited = LogPositions {
             snapshot: 1_000,
@@ -652,7 +656,7 @@ mod tests {
             ..LogPositions::default()
         };
         assert_eq!(
-            purge_upto(&awaited, &config, 400, &ChangeCount::default()),
+            log_purge_index(&awaited, &config, 400, &ChangeCount::default()),
             Some(300)
         );
         assert_eq!(purge(None, 1_000), Some(990), "a follower");
@@ -675,7 +679,7 @@ mod tests {
             needed: Some(5),
             ..LogPositions::default()
         };
-        let mut room = DiskSpace::default();
+        let mut room = CachedDiskSpaceCheck::default();
         let mut purge = |at: &LogPositions, free: Option<u64>| {
             room.looked_at = None;
             let usage = || Usage {
@@ -683,8 +687,8 @@ mod tests {
                 ..Usage::default()
             };
             let one_each = ChangeCount::default();
-            let kept = room.log_limit(at, at.missing_changes(&one_each), &config, usage);
-            purge_upto(at, &config, kept, &one_each)
+            let kept = room.retained_changes_max(at, at.missing_changes(&one_each), &config, usage);
+            log_purge_index(at, &config, kept, &one_each)
         };
         assert_eq!(purge(&at, None), Some(900), "past the hopeless");
         at.catching_up = Some((4, 700));
@@ -716,8 +720,8 @@ mod tests {
                 ..Usage::default()
             };
             let one_each = ChangeCount::default();
-            let kept = DiskSpace::default().log_limit(&at, at.missing_changes(&one_each), &config, usage);
-            purge_upto(&at, &config, kept, &one_each)
+            let kept = CachedDiskSpaceCheck::default().retained_changes_max(&at, at.missing_changes(&one_each), &config, usage);
+            log_purge_index(&at, &config, kept, &one_each)
         };
         let enough = config.log_disk_free_bytes_min;
         assert_eq!(purge(None, enough), Some(990), "there is no archive");

@@ -48,7 +48,7 @@ use crate::apply::applied::Applied;
 use crate::apply::recent_digests::StateDigest;
 use crate::apply::suspicion;
 use crate::config::{ConsensusConfig, Directory, PeerAddresses, PeerTls};
-use crate::disk::identity::Directories;
+use crate::disk::identity::DataDirectoryIds;
 use crate::error::{
     BarrierError, FlushError, InitializeError, MembershipError, ProposeError, StartError, Timeout,
 };
@@ -91,7 +91,7 @@ struct Inner {
     log: LogStore,
     applied: Arc<Applied>,
     peers: Arc<Peers>,
-    directories: Arc<Directories>,
+    directories: Arc<DataDirectoryIds>,
     cleaning: Arc<ErasureState>,
     /// Held while this node writes the initial membership.
     bootstrap: tokio::sync::Mutex<()>,
@@ -105,8 +105,8 @@ struct Inner {
 }
 
 impl Group {
-    /// Checks the directory's identity, completes what a crash interrupted, and starts this node's
-    /// part in the group. It does not wait for a leader.
+    /// Checks the directory's identity, completes an interrupted snapshot install, and starts this
+    /// node's part in the group. It does not wait for a leader.
     ///
     /// `writer` is the node's log writer. It must write to this `engine` and report failures to
     /// this `fatal`.
@@ -119,7 +119,7 @@ impl Group {
         let config = Arc::new(config);
         let stored = StoredGroup::open(&config, &engine, &writer, &fatal).await?;
         let cleaning = Arc::new(ErasureState::open(engine, config.shard)?);
-        let stands = !stored.applied.suspicion.is_raised() || planted!("suspect-stands-for-election");
+        let stands = !stored.applied.suspicion.is_disputed() || planted!("suspect-stands-for-election");
         let raft_config = start::raft_config(&config, stands)?;
         let (backoff_reset, members_back) = BackoffReset::new();
         let peers = Arc::new(Peers::new(
@@ -297,8 +297,8 @@ impl Group {
 
     fn proposal_outcome(&self, answer: ClientWriteResult<TypeConfig>) -> Result<Committed, ProposeError> {
         match answer {
-            // This node's state differs from another voter's, so the others may have skipped the
-            // entry.
+            // This node's state differs from another voter's, so an entry that took effect here may
+            // have had no effect on the other members.
             Ok(_) if self.is_suspect() => Err(unknown_outcome(&suspicion::SUSPECT_MESSAGE)),
             Ok(response) => match response.data {
                 ApplyReply::Command(reply) => Ok(Committed {
@@ -321,7 +321,7 @@ impl Group {
     /// Waits until a view taken afterwards includes every write acknowledged by any node before the
     /// call. Works on every member. Readers that wait at the same time share one round.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
-        let point = self.inner.barrier.pass(deadline).await?;
+        let point = self.inner.barrier.wait(deadline).await?;
         if self.is_suspect() {
             let why = suspicion::SUSPECT_MESSAGE.to_owned();
             return Err(BarrierError::NoLeader { why });
@@ -351,8 +351,8 @@ impl Group {
         recovered.wait_for(|recovered| *recovered).await.is_ok()
     }
 
-    /// The maximum age of the state in a view taken now. The view includes every write that was
-    /// acknowledged longer ago than this. `None` if no maximum has been known since the start.
+    /// An upper bound on the staleness of a view taken now: the view includes every write that was
+    /// acknowledged longer ago than this. `None` if no bound has been established since startup.
     pub fn staleness(&self) -> Option<Duration> {
         self.inner.barrier.staleness()
     }
@@ -372,21 +372,21 @@ impl Group {
     /// this is an estimate.
     pub fn index_before_newest(&self, changes: u64) -> u64 {
         let applied = self.applied_index();
-        self.inner.applied.events().before_newest(changes, applied)
+        self.inner.applied.event_counts().index_before_newest(changes, applied)
     }
 
     /// How many changes were applied after the entry at `index`. An entry may have many changes, so
     /// this is an estimate.
     pub fn changes_after(&self, index: u64) -> u64 {
         let applied = self.applied_index();
-        let changes = self.inner.applied.events();
-        changes.up_to(applied).saturating_sub(changes.up_to(index))
+        let changes = self.inner.applied.event_counts();
+        changes.changes_up_to(applied).saturating_sub(changes.changes_up_to(index))
     }
 
     /// The shard's state and the index of the last entry that it includes. Two replicas at the same
     /// index have the same digest.
     pub fn applied(&self) -> (u64, State) {
-        let (state, next_index) = self.inner.applied.position();
+        let (state, next_index) = self.inner.applied.state_and_next_index();
         (next_index.saturating_sub(1), state)
     }
 
@@ -428,7 +428,8 @@ impl Group {
         AppliedLog::new(self.inner.log.clone(), self.inner.applied.clone())
     }
 
-    /// The current leader, and whether this node may evaluate and propose.
+    /// Watches the current leader, and whether this node is a leader that is ready to propose
+    /// commands.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
@@ -447,15 +448,15 @@ impl Group {
         self.inner.log.voted_term()
     }
 
-    /// The name of this node's data directory.
+    /// The random ID of this node's data directory.
     pub fn directory(&self) -> Directory {
         self.inner.directories.own
     }
 
-    /// The name of another node's data directory, if it is known.
+    /// The random ID of another node's data directory, if it is known.
     pub fn directory_of(&self, node: NodeId) -> Option<Directory> {
         let joined_with = self.with_member(node, |member| member.directory).flatten();
-        joined_with.or_else(|| self.inner.directories.of(node))
+        joined_with.or_else(|| self.inner.directories.directory_of(node))
     }
 
     /// The addresses of the members.
@@ -507,7 +508,7 @@ impl Group {
             last_log: self.inner.log.last_log_id().as_ref().map(LogPosition::of),
             committed,
             applied: metrics.last_applied.as_ref().map(LogPosition::of),
-            snapshot: self.inner.applied.flushed().as_ref().map(LogPosition::of),
+            snapshot: self.inner.applied.last_flushed().as_ref().map(LogPosition::of),
             purged: metrics.purged.as_ref().map(LogPosition::of),
             quorum_age_ms: metrics
                 .last_quorum_acked
@@ -522,8 +523,8 @@ impl Group {
                 .map(|voters| voters.iter().copied().collect())
                 .collect(),
             sync_age_ms: self.inner.writer.sync_age().map(millis),
-            log_requests: self.inner.writer.waiting(),
-            readers: self.inner.barrier.readers(),
+            log_requests: self.inner.writer.pending_requests(),
+            readers: self.inner.barrier.waiting_reader_count(),
             recovered: *self.inner.recovered.borrow(),
             fatal: self.inner.fatal.reason(),
         }
@@ -537,7 +538,7 @@ impl Group {
         expected_membership_id: Option<String>,
         deadline: Instant,
     ) -> Result<String, MembershipError> {
-        self.change(expected_membership_id, deadline)?
+        self.begin_membership_change(expected_membership_id, deadline)?
             .add_learner(id, addresses, None)
             .await
     }
@@ -553,7 +554,7 @@ impl Group {
         expected_membership_id: Option<String>,
         deadline: Instant,
     ) -> Result<String, MembershipError> {
-        self.change(expected_membership_id, deadline)?
+        self.begin_membership_change(expected_membership_id, deadline)?
             .add_learner(id, addresses, Some(replaced))
             .await
     }
@@ -567,7 +568,7 @@ impl Group {
         expected_membership_id: Option<String>,
         deadline: Instant,
     ) -> Result<String, MembershipError> {
-        self.change(expected_membership_id, deadline)?
+        self.begin_membership_change(expected_membership_id, deadline)?
             .set_addresses(id, addresses)
             .await
     }
@@ -613,19 +614,19 @@ impl Group {
             .await
     }
 
-    /// Checks that a majority of the voters would answer if `leaves` were removed and `joins`
-    /// became a voter. Every change of the voters begins with this check. This call only checks,
-    /// and changes nothing. Works on the leader only.
+    /// Checks that a majority of the voters would answer if the node `leaves` were removed and the
+    /// node `joins` became a voter. Every change of the voters begins with this check. This call
+    /// only checks, and changes nothing. Works on the leader only.
     pub async fn check_quorum(
         &self,
         leaves: Option<NodeId>,
         joins: Option<NodeId>,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
-        self.change(None, deadline)?.check_quorum(leaves, joins).await
+        self.begin_membership_change(None, deadline)?.check_quorum(leaves, joins).await
     }
 
-    fn change(
+    fn begin_membership_change(
         &self,
         expected: Option<String>,
         deadline: Instant,
@@ -647,7 +648,7 @@ impl Group {
         if let Some(ended) = ended {
             return ended;
         }
-        let change = self.change(expected, deadline)?;
+        let change = self.begin_membership_change(expected, deadline)?;
         match ask {
             VoterEdit::Promote(id) => change.promote(id).await,
             VoterEdit::Replace { old, new } => change.replace(old, new).await,
@@ -665,7 +666,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<NodeId, MembershipError> {
         let attempt_ttl = Duration::from_millis(self.inner.config.election_timeout_ms_max) * 2;
-        *self.inner.peers.transferring.lock() = trace::current();
+        *self.inner.peers.transferring.lock() = trace::current_trace_parent();
         let (raft, peers) = (&self.inner.raft, &self.inner.peers);
         members::transfer_leadership(raft, peers, to, avoid, deadline, attempt_ttl).await
     }
@@ -685,7 +686,7 @@ impl Group {
                 reached!("snapshot.not-flushed-in-time");
                 Err(FlushError::Timeout {
                     wanted: wanted.unwrap_or(0),
-                    flushed: self.inner.applied.flushed().map_or(0, |id| id.index),
+                    flushed: self.inner.applied.last_flushed().map_or(0, |id| id.index),
                 })
             }
         }

@@ -21,11 +21,11 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::apply::Raft;
-use crate::apply::rehearsal::{Rehearsal, RehearsalError};
+use crate::apply::rehearsal::{DryRun, LocalDryRunError};
 use crate::apply::suspicion;
 use crate::config::Directory;
 use crate::disk::bootstrap::{BootstrapId, TwoClusters};
-use crate::disk::identity::{DirectoryMismatch, LearnError};
+use crate::disk::identity::{DirectoryMismatch, FounderListError};
 use crate::disk::rollback_guard::{missing_acknowledged_index, rollback_message};
 use crate::disk::{codec, entry};
 use crate::fatal::FatalSink;
@@ -79,7 +79,7 @@ impl PeerService {
     /// shard.
     fn check_header(&self, header: Option<wire::PeerHeader>, what: &'static str) -> Result<(), Status> {
         let config = &self.inner.peers.config;
-        unless_failed(&self.inner.fatal)?;
+        check_not_failed(&self.inner.fatal)?;
         let header = header.ok_or_else(|| Status::invalid_argument("the header is missing"))?;
         if header.cluster_id[..] != config.cluster_id.0.as_bytes()[..] {
             reached!("peer.stranger-refused");
@@ -126,12 +126,13 @@ impl PeerService {
     /// concern another cluster.
     fn check_bootstrap(&self, header: &wire::PeerHeader) -> Result<(), Status> {
         let (node, directories) = (Some(header.from_node), &self.inner.peers.directories);
-        let own = directories.bootstrap_id().filter(|_| self.inner.log.joined());
+        let own = directories.bootstrap_id().filter(|_| self.inner.log.has_joined_cluster());
         let Some(other) = BootstrapId::from_founders(&header.founders).filter(|other| Some(*other) != own)
         else {
             return Ok(());
         };
-        // Ignore a sender that has applied nothing, because its bootstrap may have been abandoned.
+        // Record the other cluster only if the sender has applied an entry. Otherwise its bootstrap
+        // may have been abandoned.
         if header.applied_next > 0 {
             directories
                 .other_clusters
@@ -164,8 +165,9 @@ impl PeerService {
             fatal.report(wiped(config.node_id));
             return Err(Status::failed_precondition(wiped(config.node_id)));
         }
-        // This node has no data. Either it is new, or it has lost everything, including its votes.
-        // Every legitimate sender knows the directory of a new node, so this sender is rejected.
+        // This node has no data: it is new, or it has lost everything, including its votes. A
+        // legitimate sender knows a new node's data directory ID. This sender does not, so it is
+        // rejected.
         if header.to_directory.is_empty() && self.inner.log.is_empty() {
             reached!("peer.unknown-without-data");
             return Err(Status::failed_precondition(format!(
@@ -177,10 +179,10 @@ impl PeerService {
             .map_err(|_| Status::invalid_argument("the sender's directory is missing"))?;
         // Learn the initial members' directories before checking the sender's directory. Otherwise
         // it might be compared with one left over from a bootstrap that never completed.
-        match directories.learn_founders(&header.founders, self.inner.log.joined()) {
+        match directories.learn_founders(&header.founders, self.inner.log.has_joined_cluster()) {
             Ok(()) => {}
-            Err(error @ LearnError::Unreadable) => return Err(Status::invalid_argument(error.to_string())),
-            Err(LearnError::Engine(error)) => {
+            Err(error @ FounderListError::Unreadable) => return Err(Status::invalid_argument(error.to_string())),
+            Err(FounderListError::Engine(error)) => {
                 fatal.report(format!("storing the founders' directories failed: {error}"));
                 return Err(Status::unavailable(error.to_string()));
             }
@@ -206,7 +208,7 @@ impl PeerService {
     /// applied less is in the later epoch, or if both have applied the same index and are in
     /// different epochs. Then the same log had two results, or there are two logs.
     fn check_epoch(&self, header: &wire::PeerHeader) -> Result<(), Status> {
-        let (state, next) = self.inner.peers.applied.position();
+        let (state, next) = self.inner.peers.applied.state_and_next_index();
         if epochs_contradict((header.applied_next, header.shard_epoch), (next, state.epoch.0)) {
             return Err(Status::failed_precondition(format!(
                 "node {} is in epoch {} of shard {} before log index {}, but this node {} is in epoch {} before {}: \
@@ -235,7 +237,7 @@ impl PeerService {
     }
 
     fn refuse_if_own_state_disputed(&self) -> Result<(), Status> {
-        if self.inner.peers.applied.suspicion.is_raised() {
+        if self.inner.peers.applied.suspicion.is_disputed() {
             return Err(Status::unavailable(suspicion::SUSPECT_MESSAGE));
         }
         Ok(())
@@ -243,13 +245,13 @@ impl PeerService {
 
     /// Returns the reply, unless the node has failed meanwhile.
     fn respond<T>(&self, reply: T) -> Result<Response<T>, Status> {
-        unless_failed(&self.inner.fatal)?;
+        check_not_failed(&self.inner.fatal)?;
         Ok(Response::new(reply))
     }
 
-    /// Detects that this node's directory was restored from an older copy. This comes before Raft
-    /// sees the message. Raft would answer that its log is shorter than the leader knows it to be.
-    /// A leader takes such an answer for a bug in openraft, and debug builds panic.
+    /// Detects that this node's directory was restored from an older copy. This must run before
+    /// Raft sees the message. Otherwise Raft would report a shorter log than it has already
+    /// acknowledged, which the leader treats as a bug in openraft; debug builds panic.
     fn check_not_rolled_back(&self, header: &wire::PeerHeader) -> Result<(), Status> {
         let Inner {
             peers, log, fatal, ..
@@ -326,7 +328,7 @@ impl PeerService {
                 ));
             }
         };
-        unless_failed(&self.inner.fatal)?;
+        check_not_failed(&self.inner.fatal)?;
         Ok(wire::ReadIndexReply { result: Some(result) })
     }
 
@@ -363,7 +365,7 @@ impl PeerService {
             .inspect_err(|status| {
                 let own = peers.config.node_id;
                 if status.code() == Code::ResourceExhausted
-                    && peers.refusal_log_throttle.due(own, Instant::now())
+                    && peers.refusal_log_throttle.should_log(own, Instant::now())
                 {
                     tracing::warn!("this node cannot receive a snapshot: {}", status.message());
                 }
@@ -371,8 +373,8 @@ impl PeerService {
     }
 }
 
-/// Whether two replicas cannot have the same log. Each is given as its next index to apply and its
-/// epoch.
+/// Whether two replicas' epochs prove that their logs differ. Each replica is given as its next
+/// index to apply and its epoch.
 fn epochs_contradict(one: (u64, u64), other: (u64, u64)) -> bool {
     let (less, more) = (one.min(other), one.max(other));
     less.1 > more.1 || (less.0 == more.0 && less.1 != more.1)
@@ -380,7 +382,7 @@ fn epochs_contradict(one: (u64, u64), other: (u64, u64)) -> bool {
 
 /// Returns an error if the node has failed. A failed node must tell its peers nothing, not even
 /// what was true before the failure.
-fn unless_failed(fatal: &FatalSink) -> Result<(), Status> {
+fn check_not_failed(fatal: &FatalSink) -> Result<(), Status> {
     match fatal.reason() {
         Some(reason) => Err(failed_status(Some(reason))),
         None => Ok(()),
@@ -397,10 +399,10 @@ async fn first_message<T>(requests: &mut Streaming<T>) -> Result<T, Status> {
     first.ok_or_else(|| Status::invalid_argument("the stream ended before it began"))
 }
 
-fn rehearsal_status(error: RehearsalError) -> Status {
+fn dry_run_status(error: LocalDryRunError) -> Status {
     match error {
-        RehearsalError::TooLong => Status::resource_exhausted(error.to_string()),
-        RehearsalError::Failed(why) => Status::aborted(why),
+        LocalDryRunError::TooLong => Status::resource_exhausted(error.to_string()),
+        LocalDryRunError::Failed(why) => Status::aborted(why),
     }
 }
 
@@ -447,7 +449,7 @@ impl peer_service_server::PeerService for PeerService {
         // Raft may have produced a reply before the node failed. The reply must not be sent after
         // the failure.
         let fatal = self.inner.fatal.clone();
-        let replies = futures::stream::poll_fn(move |context| match unless_failed(&fatal) {
+        let replies = futures::stream::poll_fn(move |context| match check_not_failed(&fatal) {
             Ok(()) => replies.poll_next_unpin(context),
             Err(failed) => Poll::Ready(Some(Err(failed))),
         });
@@ -482,7 +484,7 @@ impl peer_service_server::PeerService for PeerService {
         let replies = futures::stream::once(async { Ok(first) })
             .chain(requests)
             .map(move |request| {
-                unless_failed(&fatal)?;
+                check_not_failed(&fatal)?;
                 Ok(wire::ConfirmLeaderReply {
                     round: request?.round,
                     voted_term: log.voted_term(),
@@ -546,8 +548,8 @@ impl peer_service_server::PeerService for PeerService {
         let wire::SnapshotProgressRequest { header, offer } = request.into_inner();
         self.check_header(header, "snapshot_progress")?;
         let applied = &self.inner.peers.applied;
-        // `busy` is read first: if it is false, everything received has been applied by the time
-        // the index is read.
+        // Read `busy` before the applied index. Then, if `busy` is false, the index includes every
+        // snapshot received.
         let busy = applied.incoming.is_busy();
         let last_row = match offer.filter(|_| !busy) {
             Some(offer) => self.answer_offer(offer).await?,
@@ -576,9 +578,9 @@ impl peer_service_server::PeerService for PeerService {
             peers: self.inner.peers.clone(),
             log: self.inner.log.clone(),
         };
-        let replies = relay::send_for_leader(factory, &self.inner.raft, request).await?;
+        let replies = relay::relay_snapshot_for_leader(factory, &self.inner.raft, request).await?;
         let fatal = self.inner.fatal.clone();
-        let replies = replies.map(move |reply| unless_failed(&fatal).and(reply));
+        let replies = replies.map(move |reply| check_not_failed(&fatal).and(reply));
         self.respond(replies.take_until(stopped(self.inner.stopping.clone())).boxed())
     }
 
@@ -627,12 +629,12 @@ impl peer_service_server::PeerService for PeerService {
         let view = peers.applied.view_at();
         let (view, applied) = view.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut rehearsal =
-            Rehearsal::begin(&*view, applied, peers.config.shard).map_err(rehearsal_status)?;
+            DryRun::begin(&*view, applied, peers.config.shard).map_err(dry_run_status)?;
         let mut next = Some(first);
         while let Some(request) = next {
             for stored in &request.entries {
                 let entry = entry::decode(stored).map_err(|error| Status::data_loss(error.to_string()))?;
-                rehearsal.execute(&entry).map_err(rehearsal_status)?;
+                rehearsal.execute(&entry).map_err(dry_run_status)?;
             }
             tokio::task::yield_now().await;
             let message = timeout(SILENCE_MAX, requests.message()).await;

@@ -13,7 +13,7 @@ use crate::apply::Raft;
 use crate::apply::StateMachine;
 use crate::apply::applied::Applied;
 use crate::config::ConsensusConfig;
-use crate::disk::identity::{self, Directories};
+use crate::disk::identity::{self, DataDirectoryIds};
 use crate::disk::rollback_guard::RollbackGuard;
 use crate::error::StartError;
 use crate::fatal::FatalSink;
@@ -26,7 +26,7 @@ use crate::snapshot::{Progress, install};
 
 /// The stored log, state and metadata of a node's group.
 pub(crate) struct StoredGroup {
-    pub(crate) directories: Arc<Directories>,
+    pub(crate) directories: Arc<DataDirectoryIds>,
     pub(crate) rollback_guard: Arc<RollbackGuard>,
     pub(crate) log: LogStore,
     /// The last index that the log had when it was opened.
@@ -36,8 +36,8 @@ pub(crate) struct StoredGroup {
 }
 
 impl StoredGroup {
-    /// Checks the directory's identity, completes what a crash interrupted, and reads the log and
-    /// the state.
+    /// Checks the data directory's identity, completes a snapshot install that a crash interrupted,
+    /// and reads the log and the state.
     pub(crate) async fn open(
         config: &ConsensusConfig,
         engine: &Arc<dyn Engine>,
@@ -55,7 +55,7 @@ impl StoredGroup {
         // this node tells its peers that it has stored the data.
         engine.sync().await?;
 
-        let directories = Arc::new(Directories::open(directory, engine.clone())?);
+        let directories = Arc::new(DataDirectoryIds::open(directory, engine.clone())?);
         let mut log = LogStore::open(
             engine.clone(),
             writer.clone(),

@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::Group;
 use crate::apply::recent_digests::StateDigest;
-use crate::apply::rehearsal::{Rehearsal, RehearsalError};
+use crate::apply::rehearsal::{DryRun, LocalDryRunError};
 use crate::apply::suspicion::Disputes;
 use crate::disk::entry;
 use crate::error::Timeout;
@@ -22,7 +22,7 @@ use crate::runtime::{timeout, timeout_at};
 /// Number of bytes of entries that are read at a time.
 const READ_BYTES: usize = 1 << 20;
 /// How long a voter may take for a dry run of log entries. A dead connection ends it much earlier.
-const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(300);
+const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Why a voter has not made the requested dry run of log entries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -33,14 +33,15 @@ pub enum DryRunError {
     /// This node no longer has the entries that the voter lacks.
     #[error("it lacks entries that are no longer in this node's log")]
     Purged,
-    /// Another attempt may succeed.
+    /// The dry run failed for another reason, and a retry may succeed.
     #[error("{0}")]
     Failed(String),
 }
 
 impl Group {
     /// Triggers a comparison of this member's state with the others' now, instead of at the next
-    /// interval. Call it if the replica may differ, or if something waits for their answers.
+    /// interval. Call it if this replica may have diverged, or if a request waits for its state to
+    /// be confirmed.
     pub fn request_state_comparison(&self) {
         self.inner.applied.doubts.compare.notify_one();
     }
@@ -73,14 +74,14 @@ impl Group {
             return Ok(());
         }
         reached!("doubts.waited-for");
-        let settled = self.inner.applied.doubts.settled();
+        let settled = self.inner.applied.doubts.wait_confirmed();
         timeout_at(deadline, settled).await.map_err(|_| Timeout)
     }
 
     /// Whether this node is a *suspect*: its state differs from that of another voter, and no
     /// majority has decided yet which is correct.
     pub fn is_suspect(&self) -> bool {
-        self.inner.applied.suspicion.is_raised()
+        self.inner.applied.suspicion.is_disputed()
     }
 
     /// The voters whose state differs from this node's, each with the log index of the mismatch.
@@ -89,8 +90,8 @@ impl Group {
     }
 
     /// Replaces the list of voters whose state differs from this node's. If it is empty, the node
-    /// is no longer a suspect. They take effect at once, and are durable when this returns, unless
-    /// the node has failed.
+    /// is no longer a suspect. The new list takes effect at once, and is durable when this returns,
+    /// unless the node has failed.
     pub async fn set_disputes(&self, disputes: Disputes) {
         let suspicion = &self.inner.applied.suspicion;
         if !suspicion.replace(disputes) {
@@ -115,13 +116,13 @@ impl Group {
     /// that this node has applied. Returns the member's state digest after them.
     pub async fn request_dry_run(&self, node: NodeId, applied: u64) -> Result<StateDigest, DryRunError> {
         let (log, peers) = (self.inner.log.clone(), &self.inner.peers);
-        if log.purged().is_some_and(|purged| purged.index > applied) {
+        if log.last_purged().is_some_and(|purged| purged.index > applied) {
             return Err(DryRunError::Purged);
         }
         let failed = |why: &dyn std::fmt::Display| DryRunError::Failed(why.to_string());
         let member = self.with_member(node, Clone::clone);
         let member = member.ok_or_else(|| failed(&"it is no longer a member"))?;
-        let mut header = Some(peers.header(node, member.directory, REHEARSAL_TIMEOUT));
+        let mut header = Some(peers.header(node, member.directory, DRY_RUN_TIMEOUT));
         let (mut next, end) = (applied + 1, self.inner.applied.next_index());
         // If the log cannot be read, the node stops, and the stream ends early.
         let requests = std::iter::from_fn(move || {
@@ -135,7 +136,7 @@ impl Group {
         let client = peers.client(&member.peer, ChannelKind::Common);
         let mut client = client.map_err(|status| failed(&status))?;
         let reply = match timeout(
-            REHEARSAL_TIMEOUT,
+            DRY_RUN_TIMEOUT,
             client.rehearse(futures::stream::iter(requests)),
         )
         .await
@@ -155,14 +156,14 @@ impl Group {
     /// Whether applying this node's own log yields the digest that another member reports. `false`
     /// does not prove a difference, because the end of the log may be uncommitted.
     pub async fn own_log_yields_digest(&self, theirs: StateDigest) -> bool {
-        let reached = self.rehearse_own_log(theirs.index).await;
+        let reached = self.dry_run_own_log(theirs.index).await;
         reached.is_ok_and(|own| own == theirs)
     }
 
-    async fn rehearse_own_log(&self, last: u64) -> Result<StateDigest, RehearsalError> {
-        let failed = |why: &dyn std::fmt::Display| RehearsalError::Failed(why.to_string());
+    async fn dry_run_own_log(&self, last: u64) -> Result<StateDigest, LocalDryRunError> {
+        let failed = |why: &dyn std::fmt::Display| LocalDryRunError::Failed(why.to_string());
         let (view, applied) = self.view_at().map_err(|error| failed(&error))?;
-        let mut rehearsal = Rehearsal::begin(&*view, applied, self.inner.config.shard)?;
+        let mut rehearsal = DryRun::begin(&*view, applied, self.inner.config.shard)?;
         while rehearsal.digest().index < last {
             let entries = self
                 .inner

@@ -7,7 +7,8 @@
 //! little more than it should.
 //!
 //! The state machine counts only changes with an event. Logins and expiries have none, but they
-//! fill the log too. So log retention uses a [`LogCount`], which also counts the rows written.
+//! fill the log too. So log retention uses a [`RetentionChangeCount`], which also counts the rows
+//! written.
 //!
 //! [`State::extra_changes`]: holdfast_machine::State::extra_changes
 
@@ -18,7 +19,8 @@ const SAMPLE_STRIDE: u64 = 256;
 /// Maximum number of samples. They cover four million changes.
 const SAMPLES_MAX: usize = 16_384;
 
-/// The log's indexes, and the number of changes up to each.
+/// Maps a log index to the number of data changes up to it, and back. One entry may hold many
+/// changes.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeCount {
     /// The samples, oldest first. The newest is that of the last applied entry.
@@ -34,7 +36,8 @@ struct Sample {
 impl ChangeCount {
     /// Notes the number of changes up to the last applied entry.
     pub(crate) fn advance(&mut self, index: u64, changes: u64) {
-        // Both numbers only grow. This loop is a safeguard that keeps the samples sorted.
+        // Log indexes and change counts only grow, so this loop is only a safeguard that keeps the
+        // samples sorted.
         while let Some(last) = self.marks.back()
             && (last.index >= index || last.changes >= changes)
         {
@@ -51,17 +54,17 @@ impl ChangeCount {
     }
 
     /// The number of changes up to a log index.
-    pub(crate) fn up_to(&self, index: u64) -> u64 {
+    pub(crate) fn changes_up_to(&self, index: u64) -> u64 {
         self.interpolate(index, |mark| (mark.index, mark.changes))
     }
 
     /// The log index just before the newest `changes` changes, counting back from `applied`.
-    pub(crate) fn before_newest(&self, changes: u64, applied: u64) -> u64 {
-        self.index_of(self.up_to(applied).saturating_sub(changes))
+    pub(crate) fn index_before_newest(&self, changes: u64, applied: u64) -> u64 {
+        self.index_at_count(self.changes_up_to(applied).saturating_sub(changes))
     }
 
     /// The log index up to which there are this many changes.
-    fn index_of(&self, changes: u64) -> u64 {
+    fn index_at_count(&self, changes: u64) -> u64 {
         self.interpolate(changes, |mark| (mark.changes, mark.index))
     }
 
@@ -88,11 +91,11 @@ impl ChangeCount {
 /// event rarely writes more.
 const ROWS_PER_CHANGE: u64 = 8;
 
-/// The number of changes in the log, including an estimate of those without an event. The estimate
-/// starts at zero with the process, so members that started at different times differ by a
-/// constant.
+/// Counts changes for log retention. It adds an estimate of the changes that have no change log
+/// event, such as logins. The estimate starts at zero in each process, so the counts of different
+/// members differ by a constant.
 #[derive(Debug, Default)]
-pub(crate) struct LogCount {
+pub(crate) struct RetentionChangeCount {
     pub(crate) count: ChangeCount,
     /// The state machine's change count at the last applied entry.
     counted: u64,
@@ -103,7 +106,7 @@ pub(crate) struct LogCount {
     rows: u64,
 }
 
-impl LogCount {
+impl RetentionChangeCount {
     pub(crate) fn add_rows(&mut self, rows: u64) {
         self.rows += rows;
     }
@@ -123,12 +126,12 @@ mod tests {
     #[test]
     fn a_log_with_one_change_per_entry_is_counted_exactly() {
         let mut count = ChangeCount::default();
-        assert_eq!((count.up_to(5), count.index_of(5)), (5, 5));
+        assert_eq!((count.changes_up_to(5), count.index_at_count(5)), (5, 5));
         for index in 100..5_000 {
             count.advance(index, index);
         }
         for index in [0, 99, 100, 777, 4_999, 6_000] {
-            assert_eq!((count.up_to(index), count.index_of(index)), (index, index));
+            assert_eq!((count.changes_up_to(index), count.index_at_count(index)), (index, index));
         }
         assert!(count.marks.len() < 30, "{}", count.marks.len());
     }
@@ -140,23 +143,23 @@ mod tests {
         for entries in 0..500 {
             count.advance(1_000 + entries, 1_000 + entries * 100);
         }
-        assert_eq!(count.up_to(1_499), 1_000 + 49_900);
-        let kept = 1_499 - count.before_newest(10_000, 1_499);
+        assert_eq!(count.changes_up_to(1_499), 1_000 + 49_900);
+        let kept = 1_499 - count.index_before_newest(10_000, 1_499);
         assert!((99..=101).contains(&kept), "{kept}");
         // Each entry that was applied before the node started counts as one change.
-        assert_eq!(count.up_to(900), 900);
-        assert_eq!(count.index_of(900), 900);
+        assert_eq!(count.changes_up_to(900), 900);
+        assert_eq!(count.index_at_count(900), 900);
     }
 
     #[test]
     fn the_log_counts_changes_without_an_event_by_their_rows() {
         let kept = |events_per_entry: u64| {
-            let mut log = LogCount::default();
+            let mut log = RetentionChangeCount::default();
             for index in 1..=2_000 {
                 log.add_rows(50 * ROWS_PER_CHANGE);
                 log.advance(index, index * events_per_entry.max(1));
             }
-            2_000 - log.count.before_newest(10_000, 2_000)
+            2_000 - log.count.index_before_newest(10_000, 2_000)
         };
         assert_eq!([0, 50, 100].map(kept), [200, 200, 100]);
     }
@@ -169,7 +172,7 @@ mod tests {
         }
         assert_eq!(count.marks.len(), SAMPLES_MAX);
         count.advance(10, 2_000);
-        assert_eq!(count.up_to(10), 2_000);
+        assert_eq!(count.changes_up_to(10), 2_000);
         assert_eq!(count.marks.len(), 1);
     }
 }

@@ -33,8 +33,8 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of entries that apply reads ahead.
 const APPLY_ENTRIES_MAX: u64 = 256;
 /// The average size of a change is computed only from at least this many changes or bytes.
-const SAMPLE_CHANGES: u64 = 1_000;
-const SAMPLE_BYTES: usize = 8 << 20;
+const SAMPLE_CHANGES_MIN: u64 = 1_000;
+const SAMPLE_BYTES_MIN: usize = 8 << 20;
 
 /// The log of one shard. Clones share it.
 #[derive(Clone)]
@@ -50,7 +50,8 @@ struct Inner {
     log: Mutex<Log>,
 }
 
-/// The state that the log will have once everything in the log writer's queue is written.
+/// The log's state in memory. It already includes the writes that still wait in the log writer's
+/// queue.
 #[derive(Default)]
 struct Log {
     vote: Option<Vote>,
@@ -97,7 +98,7 @@ impl LogStore {
                 .map(|bytes| codec::decode::<Vote>(&bytes))
                 .transpose()
                 .map_err(io::Error::other)?;
-            let purged = read(keys::purged(shard))?
+            let purged = read(keys::last_purged_key(shard))?
                 .map(|bytes| codec::decode::<LogId>(&bytes))
                 .transpose()
                 .map_err(io::Error::other)?;
@@ -163,12 +164,12 @@ impl LogStore {
         };
         match ticket {
             Some(ticket) => {
-                if ticket > self.inner.writer.written() {
+                if ticket > self.inner.writer.last_written_ticket() {
                     reached!("apply.waited-for-log");
                 }
                 self.inner.writer.wait_written(ticket).await
             }
-            // Entries are removed from memory only after they are written.
+            // The entry is no longer cached in memory, so it has already been written.
             None => Ok(()),
         }
     }
@@ -186,8 +187,8 @@ impl LogStore {
         let log = self.lock();
         let (first, last) = (log.tail.front()?, log.tail.back()?);
         let before = first.entry.log_id.index.saturating_sub(1);
-        let number = changes.up_to(last.entry.log_id.index) - changes.up_to(before);
-        let enough = number >= SAMPLE_CHANGES || log.tail_bytes >= SAMPLE_BYTES;
+        let number = changes.changes_up_to(last.entry.log_id.index) - changes.changes_up_to(before);
+        let enough = number >= SAMPLE_CHANGES_MIN || log.tail_bytes >= SAMPLE_BYTES_MIN;
         enough.then(|| log.tail_bytes as u64 / number.max(1))
     }
 
@@ -201,7 +202,7 @@ impl LogStore {
         self.lock().last.is_none()
     }
 
-    /// Whether the log is empty, or was purged up to this index.
+    /// Whether the log is empty, or all entries up to and including `index` were purged.
     pub(crate) fn begins_after(&self, index: u64) -> bool {
         let log = self.lock();
         log.last.is_none() || index < log.first
@@ -209,7 +210,7 @@ impl LogStore {
 
     /// Whether the log has an entry of an elected leader. The initial membership does not count,
     /// because each initial member writes it for itself.
-    pub(crate) fn joined(&self) -> bool {
+    pub(crate) fn has_joined_cluster(&self) -> bool {
         self.lock().last.is_some_and(|last| last.leader_id.term > 0)
     }
 
@@ -230,12 +231,12 @@ impl LogStore {
 
     /// The number of membership entries appended since the log was opened. It rises before any
     /// other member can read the new membership from this log.
-    pub(crate) fn memberships(&self) -> u64 {
+    pub(crate) fn membership_entry_count(&self) -> u64 {
         self.lock().memberships
     }
 
     /// The last entry that was purged.
-    pub(crate) fn purged(&self) -> Option<LogId> {
+    pub(crate) fn last_purged(&self) -> Option<LogId> {
         self.lock().purged
     }
 
@@ -245,7 +246,7 @@ impl LogStore {
     }
 
     /// How far the log is archived. `None`: there is no archive.
-    pub(crate) fn archived(&self) -> Option<u64> {
+    pub(crate) fn archived_index(&self) -> Option<u64> {
         self.lock().archived
     }
 
@@ -582,7 +583,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             log.tail.push_back(new);
         }
         log.highest_index = log.highest_index.max(log.last.map(|id| id.index));
-        log.evict(inner.writer.written(), inner.tail_bytes_max);
+        log.evict(inner.writer.last_written_ticket(), inner.tail_bytes_max);
         Ok(())
     }
 
@@ -636,7 +637,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let first = log.purged.map_or(0, |id| id.index + 1);
         let ops = vec![
-            Op::Put(Family::RaftMeta, keys::purged(inner.shard), value),
+            Op::Put(Family::RaftMeta, keys::last_purged_key(inner.shard), value),
             Op::DeleteRange(
                 Family::RaftLog,
                 keys::log(inner.shard, first),
@@ -677,7 +678,7 @@ mod tests {
     fn open(disk: &FaultyDisk, tail_bytes_max: usize) -> (LogStore, FatalSink) {
         let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
         let fatal = FatalSink::new();
-        let writer = LogWriter::with_sync_bytes(engine.clone(), fatal.clone(), 1_000);
+        let writer = LogWriter::start_with_sync_limit(engine.clone(), fatal.clone(), 1_000);
         (
             LogStore::open(engine, writer, ShardId(0), tail_bytes_max).unwrap(),
             fatal,

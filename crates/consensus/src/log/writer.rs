@@ -106,11 +106,11 @@ pub struct LogWriter {
 impl LogWriter {
     /// Starts the writer of the logs on `engine`.
     pub fn start(engine: Arc<dyn Engine>, fatal: FatalSink) -> Self {
-        Self::with_sync_bytes(engine, fatal, SYNC_BYTES_MAX)
+        Self::start_with_sync_limit(engine, fatal, SYNC_BYTES_MAX)
     }
 
     /// Like [`start`](Self::start), with another maximum of bytes in one sync.
-    pub(crate) fn with_sync_bytes(engine: Arc<dyn Engine>, fatal: FatalSink, sync_bytes_max: usize) -> Self {
+    pub(crate) fn start_with_sync_limit(engine: Arc<dyn Engine>, fatal: FatalSink, sync_bytes_max: usize) -> Self {
         let (queue, requests) = mpsc::unbounded_channel();
         let (progress_sender, progress) = watch::channel(Progress {
             written: 0,
@@ -201,22 +201,23 @@ impl LogWriter {
         }
     }
 
-    /// The ticket of the last request that is in the engine, synced or not.
-    pub(crate) fn written(&self) -> u64 {
+    /// The ticket (queue sequence number) of the last request written to the engine, synced or not.
+    pub(crate) fn last_written_ticket(&self) -> u64 {
         self.progress.borrow().written
     }
 
     /// Number of requests that are not written yet.
-    pub(crate) fn waiting(&self) -> u64 {
-        self.last_ticket().saturating_sub(self.written())
+    pub(crate) fn pending_requests(&self) -> u64 {
+        self.last_ticket().saturating_sub(self.last_written_ticket())
     }
 
-    /// The ticket of the last request in the queue.
+    /// The ticket (queue sequence number) of the last request that was enqueued.
     pub(crate) fn last_ticket(&self) -> u64 {
         *self.next_ticket.lock() - 1
     }
 
-    /// Waits until the request with this ticket is in the engine, synced or not.
+    /// Waits until the request with this ticket (queue sequence number) is written to the engine,
+    /// synced or not.
     pub(crate) async fn wait_written(&self, ticket: u64) -> io::Result<()> {
         let mut progress = self.progress.clone();
         loop {
@@ -240,16 +241,16 @@ impl LogWriter {
 }
 
 /// A guard that marks the disk as busy until it is dropped.
-struct BusyGuard<'a>(&'a Mutex<Option<Instant>>);
+struct DiskBusyGuard<'a>(&'a Mutex<Option<Instant>>);
 
-impl<'a> BusyGuard<'a> {
+impl<'a> DiskBusyGuard<'a> {
     fn begin(since: &'a Mutex<Option<Instant>>) -> Self {
         *since.lock() = Some(Instant::now());
-        BusyGuard(since)
+        DiskBusyGuard(since)
     }
 }
 
-impl Drop for BusyGuard<'_> {
+impl Drop for DiskBusyGuard<'_> {
     fn drop(&mut self) {
         *self.0.lock() = None;
     }
@@ -309,7 +310,7 @@ impl Writer {
             reached!("log.silent-after-failure");
             return Err(reason);
         }
-        let _busy = BusyGuard::begin(&self.busy_since);
+        let _busy = DiskBusyGuard::begin(&self.busy_since);
         wait_for_stall_end(&*self.engine).await;
         let (progress, ticket) = (self.progress.clone(), group.last().map_or(0, |last| last.ticket));
         let awaited = group

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use crate::apply::Raft;
 use crate::error::MembershipError;
-use crate::members::quorum::{format_nodes, heard_since, is_majority};
+use crate::members::quorum::{format_nodes, members_heard_since, is_majority};
 use crate::network::peers::Peers;
 use crate::network::stand_ins::LostMemberStandIn;
 use crate::runtime::{timeout, timeout_at};
@@ -154,7 +154,7 @@ async fn responsive_voters(raft: &Raft, peers: &Peers, goal: &BTreeSet<NodeId>) 
     let began = Instant::now();
     let mut receiver = raft.metrics();
     let majority = async {
-        while !is_majority(goal, &heard_since(&receiver.borrow_and_update(), began)) {
+        while !is_majority(goal, &members_heard_since(&receiver.borrow_and_update(), began)) {
             if receiver.changed().await.is_err() {
                 return;
             }
@@ -164,7 +164,7 @@ async fn responsive_voters(raft: &Raft, peers: &Peers, goal: &BTreeSet<NodeId>) 
         // Gives the other voters time to answer too.
         tokio::time::sleep(election / 2).await;
     }
-    heard_since(&raft.metrics().borrow_watched(), began)
+    members_heard_since(&raft.metrics().borrow_watched(), began)
 }
 
 /// Proposes the membership that remains after the change.

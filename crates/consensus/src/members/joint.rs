@@ -18,8 +18,8 @@ use crate::type_config::{Membership, Payload, StoredMembership, TypeConfig};
 
 type MembershipEdit = ChangeMembers<NodeId, PeerAddresses>;
 
-/// Commits a change, unless another one has come after `before`. `retain`: whether voters that
-/// leave stay learners.
+/// Commits a membership change, unless the membership is no longer `before`. `retain`: whether
+/// removed voters stay as learners.
 pub(super) async fn commit_change(
     raft: &Raft,
     before: &StoredMembership,

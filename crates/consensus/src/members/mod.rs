@@ -35,7 +35,7 @@ use crate::status::{SnapshotStep, format_id};
 use crate::type_config::{LogId, TypeConfig, log_id};
 
 /// How many entries a learner may be behind when it becomes a voter.
-const CAUGHT_UP_ENTRIES: u64 = 1_000;
+const CAUGHT_UP_LAG_MAX: u64 = 1_000;
 
 fn parse_membership_id(text: &str) -> Result<Option<LogId>, MembershipError> {
     if text.is_empty() {
@@ -82,7 +82,7 @@ pub(crate) async fn resolve_stuck_joint_consensus(
         if !leads || metrics.membership_config.get_joint_config().len() < 2 {
             return None;
         }
-        check_expected(&metrics, expected)
+        check_expected_membership(&metrics, expected)
     };
     if let Err(changed) = checked {
         return Some(Err(changed));
@@ -151,8 +151,8 @@ impl MembershipChange {
                 format_nodes(&self.voters())
             )));
         }
-        // The new voter counts as answering here. Later the change waits until it has caught up,
-        // and checks again.
+        // Assume for now that the joining node answers. The change later waits until that node has
+        // caught up, and then checks the quorum again.
         self.probe_quorum(&after, |holders| {
             let holders: BTreeSet<_> = holders.iter().copied().chain(joins).collect();
             is_majority(&after, &holders)
@@ -160,8 +160,8 @@ impl MembershipChange {
         .await
     }
 
-    /// Checks that a majority of the voters, and `enough` of those after the change, store an entry
-    /// written now.
+    /// Checks that a new empty entry is stored by a majority of the current voters, and by a set of
+    /// members that satisfies the predicate `enough`. `after` is the voter set after the change.
     async fn probe_quorum(
         &self,
         after: &BTreeSet<NodeId>,
@@ -175,7 +175,7 @@ impl MembershipChange {
             Ok(()) => Ok(()),
             Err(QuorumError::NotLeader(leader)) => Err(MembershipError::NotLeader { leader }),
             Err(QuorumError::Missing(missing)) => {
-                Err(quorum_at_risk(after, missing.among(&(&before | after))))
+                Err(quorum_at_risk(after, missing.restrict_to(&(&before | after))))
             }
         }
     }
@@ -264,7 +264,7 @@ impl MembershipChange {
             )));
         }
         self.check_quorum(None, Some(id)).await?;
-        self.caught_up(id).await?;
+        self.wait_caught_up(id).await?;
         let after = self.voters().into_iter().chain([id]).collect();
         self.check_quorum_with_new_voter(&after, id).await?;
         self.commit(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)
@@ -298,7 +298,7 @@ impl MembershipChange {
             )));
         }
         self.check_quorum(Some(old), Some(new)).await?;
-        self.caught_up(new).await?;
+        self.wait_caught_up(new).await?;
         let stay = self.voters().into_iter().filter(|voter| *voter != old);
         let voters: BTreeSet<_> = stay.chain([new]).collect();
         self.check_quorum_with_new_voter(&voters, new).await?;
@@ -307,15 +307,15 @@ impl MembershipChange {
 
     /// Waits until a learner is close to the end of the log. Gives up if the learner stops
     /// answering.
-    async fn caught_up(&self, id: NodeId) -> Result<(), MembershipError> {
+    async fn wait_caught_up(&self, id: NodeId) -> Result<(), MembershipError> {
         let began = Instant::now();
         let caught_up = async {
             loop {
                 let behind = self.lag_entries(id)?;
-                if behind <= CAUGHT_UP_ENTRIES {
+                if behind <= CAUGHT_UP_LAG_MAX {
                     return Ok(());
                 }
-                if let Some(why) = self.peers.deliveries.refusal(id) {
+                if let Some(why) = self.peers.deliveries.recent_refusal(id) {
                     return Err(MembershipError::Refused(format!(
                         "node {id} cannot catch up: {why}"
                     )));
@@ -340,7 +340,7 @@ impl MembershipChange {
                             SnapshotStep::Installing => format!("has installed {percent} % of the state"),
                         }
                     }
-                    // For a node that has never accepted an entry, the distance is unknown.
+                    // If the node has never accepted an entry, it is unknown how far it lags.
                     (None, u64::MAX) => "has not accepted any log entry from this leader yet".to_owned(),
                     (None, behind) => format!("is still {behind} log entries behind"),
                 };
@@ -363,7 +363,7 @@ impl MembershipChange {
             return Ok(());
         };
         let receiver = self.raft.metrics();
-        let heard = quorum::heard_since(&receiver.borrow_watched(), silent_since);
+        let heard = quorum::members_heard_since(&receiver.borrow_watched(), silent_since);
         if heard.contains(&id) || self.peers.deliveries.status(id).is_some() {
             return Ok(());
         }
@@ -460,8 +460,8 @@ impl MembershipChange {
                 expected: self.expected.unwrap_or_else(|| format_id(before.as_ref())),
                 found: format_id(actual.as_ref()),
             }),
-            // Either the second of the two entries failed, or another change came first. The caller
-            // must look at the membership.
+            // The membership has changed: either this change failed after its first (joint) entry,
+            // or another change came first. The caller must read the membership to find out.
             error if first_step_done => Err(unknown(error.to_string())),
             RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
                 Err(MembershipError::NotLeader {
@@ -527,7 +527,7 @@ fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Resu
         reached!("membership.leader-is-no-member");
         return Err(MembershipError::NotLeader { leader: None });
     }
-    check_expected(metrics, expected)?;
+    check_expected_membership(metrics, expected)?;
     // openraft would accept another change during joint consensus. But then
     // `MembershipChange::voters` would include voters that are about to leave, and the leader may
     // be one of them. So the caller must wait. The leader soon completes the half-done change, even
@@ -540,10 +540,10 @@ fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Resu
 }
 
 /// Checks that the membership is the `expected` one, if the caller named one.
-fn check_expected(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
+fn check_expected_membership(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
     let Some(expected) = expected else { return Ok(()) };
     let found = format_id(metrics.membership_config.log_id().as_ref());
-    // Parsed first, so that "03-1" and "3-1" are equal.
+    // Parse and reformat the ID before comparing, so that "03-1" equals "3-1".
     if format_id(parse_membership_id(expected)?.as_ref()) == found {
         return Ok(());
     }
@@ -562,9 +562,9 @@ pub(crate) fn caught_up(metrics: &RaftMetrics<TypeConfig>, within: Duration) -> 
     };
     let is_close = |node: &NodeId| {
         let matched = replication.get(node).copied().flatten();
-        matched.is_some_and(|id| Some(id.index + CAUGHT_UP_ENTRIES) >= metrics.last_log_index)
+        matched.is_some_and(|id| Some(id.index + CAUGHT_UP_LAG_MAX) >= metrics.last_log_index)
     };
-    let heard = quorum::heard_since(metrics, since).into_iter();
+    let heard = quorum::members_heard_since(metrics, since).into_iter();
     heard
         .filter(|node| *node != metrics.id)
         .filter(is_close)
@@ -587,10 +587,10 @@ pub(crate) fn best_successor(metrics: &RaftMetrics<TypeConfig>, avoid: &[NodeId]
         .map(|(_, _, std::cmp::Reverse(id))| id)
 }
 
-/// A voter that can become the leader now, because it has stored an entry written after the call.
-/// This is `to` if given. Otherwise it is the voter with the longest log; one in `avoid` is chosen
-/// only if there is no other. At least half of the time until the deadline is left for the transfer
-/// itself, or to report that there is no such voter.
+/// Chooses the next leader among the voters that prove responsive by storing a new entry. This is
+/// `to` if given. Otherwise it is the voter with the longest log; one in `avoid` is chosen only if
+/// there is no other. Uses at most half of the time until the deadline, to leave time for the
+/// transfer.
 async fn choose_successor(
     raft: &Raft,
     peers: &Peers,
@@ -627,8 +627,8 @@ async fn choose_successor(
         Some(to) if ready(&to) => Ok(to),
         None => best_successor(&metrics, avoid)
             .filter(|best| ready(best))
-            .ok_or(missing.among(&others)),
-        Some(_) => Err(missing.among(&wanted)),
+            .ok_or(missing.restrict_to(&others)),
+        Some(_) => Err(missing.restrict_to(&wanted)),
     }
     .map_err(|missing| {
         reached!("leadership.no-successor-answers");
@@ -636,8 +636,9 @@ async fn choose_successor(
     })
 }
 
-/// Transfers leadership and waits until another node leads. The new leader must answer now, because
-/// the other members stop following this node whether or not the new leader is available.
+/// Transfers leadership and waits until another node leads. The successor must first prove that it
+/// is responsive, because the other members stop following this node whether or not the new leader
+/// is available.
 pub(crate) async fn transfer_leadership(
     raft: &Raft,
     peers: &Peers,

@@ -40,13 +40,13 @@ pub(crate) enum QuorumError {
 pub(crate) struct MissingMembers {
     /// Members that did not answer at all.
     pub(crate) silent: BTreeSet<NodeId>,
-    /// Members that answer, and how many entries they are behind.
+    /// Members that answer but lag, each with the number of entries that it lacks.
     pub(crate) behind: Vec<(NodeId, u64)>,
 }
 
 impl MissingMembers {
     /// Keeps only members in `nodes`.
-    pub(crate) fn among(mut self, nodes: &BTreeSet<NodeId>) -> Self {
+    pub(crate) fn restrict_to(mut self, nodes: &BTreeSet<NodeId>) -> Self {
         self.silent.retain(|node| nodes.contains(node));
         self.behind.retain(|(node, _)| nodes.contains(node));
         self
@@ -84,8 +84,9 @@ pub(crate) fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
     }
 }
 
-/// Writes an empty entry to the log and waits until `enough` accepts the set of members that have
-/// stored it. The set includes this node once it has stored the entry. Works on the leader only.
+/// Writes an empty entry to the log and waits until the predicate `enough` is true for the set of
+/// members that have stored it. The set includes this node once it has stored the entry. Works on
+/// the leader only.
 pub(crate) async fn probe(
     raft: &Raft,
     fatal: &FatalSink,
@@ -105,7 +106,7 @@ pub(crate) async fn probe(
             if metrics.current_leader != Some(metrics.id) {
                 return Err(QuorumError::NotLeader(metrics.current_leader));
             }
-            if enough(&members_storing(&metrics, before)) {
+            if enough(&members_with_entry_after(&metrics, before)) {
                 return Ok(());
             }
         }
@@ -122,7 +123,7 @@ pub(crate) async fn probe(
 }
 
 /// The members that have stored an entry after `before`.
-fn members_storing(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>) -> BTreeSet<NodeId> {
+fn members_with_entry_after(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>) -> BTreeSet<NodeId> {
     let replication = metrics.replication.iter().flatten();
     let matched = replication.map(|(node, matched)| (*node, matched.map(|id| id.index)));
     matched
@@ -132,8 +133,8 @@ fn members_storing(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>) -> BT
 }
 
 fn missing_members(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>, began: Instant) -> MissingMembers {
-    let holders = members_storing(metrics, before);
-    let heard = heard_since(metrics, began);
+    let holders = members_with_entry_after(metrics, before);
+    let heard = members_heard_since(metrics, began);
     let mut missing = MissingMembers::default();
     let members = metrics.membership_config.nodes().map(|(node, _)| *node);
     for node in members.filter(|node| !holders.contains(node)) {
@@ -151,7 +152,7 @@ fn missing_members(metrics: &RaftMetrics<TypeConfig>, before: Option<u64>, began
 }
 
 /// This node, and the members that answered a message sent after `since`.
-pub(crate) fn heard_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTreeSet<NodeId> {
+pub(crate) fn members_heard_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTreeSet<NodeId> {
     let heartbeats = metrics.heartbeat.iter().flatten();
     let heard = heartbeats.filter(|(_, sent)| sent.as_ref().is_some_and(|sent| sent.0 > since));
     heard.map(|(node, _)| *node).chain([metrics.id]).collect()
@@ -178,7 +179,7 @@ mod tests {
         let told = "node 3 does not answer, node 5 is 1200 log entries behind, node 6 is 1 log entry behind";
         assert_eq!(missing.to_string(), told);
         missing.silent.extend([1, 2]);
-        let some = missing.among(&[1, 2, 3, 4].into());
+        let some = missing.restrict_to(&[1, 2, 3, 4].into());
         assert_eq!(some.to_string(), "nodes 1, 2 and 3 do not answer");
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::apply::Raft;
 
-/// The members that did not receive entries and have not answered a heartbeat since.
+/// The members to which sending log entries failed, and which have not answered a heartbeat since.
 pub(crate) struct BackoffReset {
     failed: Mutex<BTreeSet<NodeId>>,
     back: mpsc::UnboundedSender<NodeId>,
@@ -29,12 +29,12 @@ impl BackoffReset {
     }
 
     /// Notes that entries for `node` did not arrive.
-    pub(crate) fn failed(&self, node: NodeId) {
+    pub(crate) fn note_failure(&self, node: NodeId) {
         self.lock().insert(node);
     }
 
     /// Notes that `node` answered a heartbeat.
-    pub(crate) fn answered(&self, node: NodeId) {
+    pub(crate) fn note_answer(&self, node: NodeId) {
         if self.lock().remove(&node) {
             reached!("backoff.member-is-back");
             // Sending fails only while the group is stopping, when it does not matter.
@@ -63,14 +63,14 @@ mod tests {
     #[test]
     fn only_the_first_answer_after_a_failure_ends_a_pause() {
         let (reset, mut back) = BackoffReset::new();
-        reset.answered(2);
+        reset.note_answer(2);
         assert!(back.try_recv().is_err(), "it never failed");
-        reset.failed(2);
-        reset.failed(2);
-        reset.answered(3);
+        reset.note_failure(2);
+        reset.note_failure(2);
+        reset.note_answer(3);
         assert!(back.try_recv().is_err(), "another answered");
-        reset.answered(2);
-        reset.answered(2);
+        reset.note_answer(2);
+        reset.note_answer(2);
         assert_eq!(back.try_recv(), Ok(2));
         assert!(back.try_recv().is_err(), "once");
     }

@@ -15,7 +15,7 @@ const COMPRESS_BYTES_MIN: usize = 256;
 
 /// A message with a field for its own compressed form.
 pub(crate) trait Compressible: Message + Default {
-    fn frame(&mut self) -> &mut Bytes;
+    fn compressed_field(&mut self) -> &mut Bytes;
 
     /// Compresses the message, unless that would not make it smaller.
     fn compress(self) -> Self {
@@ -23,7 +23,8 @@ pub(crate) trait Compressible: Message + Default {
             return self;
         }
         let plain = self.encode_to_vec();
-        // zstd fails if the result does not fit.
+        // The buffer is only as large as the input, so zstd fails if compression would enlarge the
+        // message.
         let mut frame = vec![0; plain.len()];
         let Ok(length) = zstd_safe::compress(&mut frame[..], &plain, ZSTD_LEVEL) else {
             return self;
@@ -31,13 +32,13 @@ pub(crate) trait Compressible: Message + Default {
         reached!("network.compressed");
         frame.truncate(length);
         let mut compressed = Self::default();
-        *compressed.frame() = frame.into();
+        *compressed.compressed_field() = frame.into();
         compressed
     }
 
     /// The message as it was before [`compress`](Self::compress).
     fn decompress(mut self) -> Result<Self, Status> {
-        let frame = std::mem::take(self.frame());
+        let frame = std::mem::take(self.compressed_field());
         if frame.is_empty() {
             return Ok(self);
         }
@@ -51,13 +52,13 @@ pub(crate) trait Compressible: Message + Default {
 }
 
 impl Compressible for wire::AppendRequest {
-    fn frame(&mut self) -> &mut Bytes {
+    fn compressed_field(&mut self) -> &mut Bytes {
         &mut self.compressed
     }
 }
 
 impl Compressible for wire::SnapshotChunk {
-    fn frame(&mut self) -> &mut Bytes {
+    fn compressed_field(&mut self) -> &mut Bytes {
         &mut self.compressed
     }
 }

@@ -70,7 +70,8 @@ pub(crate) fn append_reply_to_wire(result: AppendAnswer) -> wire::AppendReply {
         Ok(matched) => Kind::Matched(wire::Matched {
             log_id: matched.as_ref().map(log_id_to_wire),
         }),
-        // The protocol has no hints, so the leader searches for the end of the common log.
+        // The peer protocol carries no conflict hint, so the leader searches for the last entry
+        // that both logs share.
         Err(AppendError::Conflict { log_id: id, hint: _ }) => Kind::Conflict(log_id_to_wire(&id)),
         Err(AppendError::HigherVote(vote)) => Kind::HigherVote(vote_to_wire(&vote)),
     };
@@ -105,8 +106,8 @@ pub(crate) fn vote_request_to_wire(
     }
 }
 
-/// `own` is the receiver's vote. The request does not name the leader that transferred leadership,
-/// so it is taken to be the leader of the term before the candidate's.
+/// Decodes a vote request. `own` is the receiver's vote. After a leadership transfer, the request
+/// does not name the old leader, so this assumes the leader of the term before the candidate's.
 pub(crate) fn vote_request_from_wire(
     request: wire::VoteRequest,
     own: Option<Vote>,

@@ -13,8 +13,9 @@ use tokio::time::Instant;
 
 use crate::config::ConsensusConfig;
 
-/// The pause is at most two to the power of this many election timeouts.
-const DOUBLINGS_MAX: u32 = 3;
+/// The pause before an election doubles at most this many times, starting from one election
+/// timeout.
+const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 /// A term is short if it ends within this many election timeouts after its pause.
 const SHORT_TERM_ELECTION_TIMEOUTS: u32 = 4;
 
@@ -46,7 +47,7 @@ impl ElectionBackoff {
         let streak = match *newest {
             Some(last) if last.number >= number => return,
             Some(last) if now < last.pause_end + self.timeout * SHORT_TERM_ELECTION_TIMEOUTS => {
-                (last.streak + 1).min(DOUBLINGS_MAX)
+                (last.streak + 1).min(BACKOFF_DOUBLINGS_MAX)
             }
             _ => 0,
         };

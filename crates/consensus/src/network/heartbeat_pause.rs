@@ -14,8 +14,8 @@ use crate::config::ConsensusConfig;
 
 /// A leader pauses its heartbeats after this many lease periods without a quorum.
 const LEASES_BEFORE_PAUSE: u64 = 2;
-/// Without a quorum, the leader alternates between silence and heartbeats, each for this many lease
-/// periods. The followers' election timeouts expire within two.
+/// Without a quorum, the leader alternates between pausing and sending heartbeats, each for this
+/// many leader lease periods. The followers' election timeouts expire within two such periods.
 const LEASES_PER_PAUSE: u64 = 3;
 
 /// The term in which this node leads, and when a quorum has last answered it.
@@ -38,8 +38,8 @@ impl HeartbeatPause {
         }
     }
 
-    /// Notes that a heartbeat interval has passed. `standing` is `None` if this node does not lead
-    /// other voters.
+    /// Notes that a heartbeat interval has passed. `standing` is `None` unless this node is the
+    /// leader and there are other voters.
     pub(crate) fn tick(&self, standing: Option<QuorumContact>) {
         let mut unchanged = self.unchanged.lock();
         let intervals = if unchanged.0 == standing {

@@ -72,11 +72,11 @@ impl Network {
         self.heartbeats.0.lock().unanswered = Some(sent);
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
-            let result = network.append_within(request, network.stream_timeout()).await;
+            let result = network.append_with_timeout(request, network.stream_timeout()).await;
             let mut beats = network.heartbeats.0.lock();
             beats.unanswered.take_if(|newest| *newest == sent);
-            // A log conflict in the answer applies only to this heartbeat's log position, so it
-            // cannot answer a later heartbeat.
+            // Keep a late answer for a later heartbeat, unless it is a log conflict, which applies
+            // only to this heartbeat's log position.
             if let Err(Ok(late)) = answer.send(result)
                 && !matches!(late, Err(AppendError::Conflict { .. }))
             {

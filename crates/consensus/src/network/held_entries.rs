@@ -23,8 +23,9 @@ impl Network {
         request: &mut AppendEntriesRequest<TypeConfig>,
     ) -> Result<Option<AppendAnswer>, RpcError> {
         let bytes: usize = request.entries.iter().map(|one| entry::encode(one).len()).sum();
-        let stands_in = self.peers.stand_ins.of(self.target).is_some();
-        // Simulations also probe for some small requests, because most simulated entries are tiny.
+        let stands_in = self.peers.stand_ins.for_node(self.target).is_some();
+        // Simulations also treat some small requests as large, because most simulated entries are
+        // too small to reach the code below.
         let is_large = bytes >= LARGE_REQUEST_BYTES
             || (bytes >= LARGE_REQUEST_BYTES / 8 && unlucky!("network.small-request-probed"));
         if !is_large || stands_in || planted!("append-times-out-on-slow-link") {
@@ -45,7 +46,7 @@ impl Network {
                 leader_commit: request.leader_commit,
                 entries: Vec::new(),
             };
-            match self.append_within(question, self.stream_timeout()).await? {
+            match self.append_with_timeout(question, self.stream_timeout()).await? {
                 Ok(_) if guess < all => low = guess + 1,
                 Err(AppendError::Conflict { .. }) if guess > 0 => high = guess,
                 answer => {

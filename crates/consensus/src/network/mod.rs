@@ -161,7 +161,7 @@ impl Network {
                 reached!("network.refused-by-peer");
                 // A rejection is not transient, so it is logged at once. Raft soon sends the next
                 // message, so later rejections are logged only once a minute.
-                if self.peers.refusal_log_throttle.due(self.target, Instant::now()) {
+                if self.peers.refusal_log_throttle.should_log(self.target, Instant::now()) {
                     tracing::warn!(why = message, "a peer rejects this node");
                 }
                 RPCError::Unreachable(Unreachable::from_string(message))
@@ -180,7 +180,7 @@ impl Network {
         if let Some(matched) = matched {
             self.peers
                 .rollback_guard
-                .matched(term, self.target, matched.index);
+                .note_matched(term, self.target, matched.index);
         }
     }
 
@@ -203,7 +203,7 @@ impl Network {
     }
 
     /// Sends one request outside the stream.
-    async fn append_within(&self, rpc: AppendEntriesRequest<TypeConfig>, ttl: Duration) -> AppendResult {
+    async fn append_with_timeout(&self, rpc: AppendEntriesRequest<TypeConfig>, ttl: Duration) -> AppendResult {
         let term = rpc.vote.leader_id.term;
         note_commit_index(&self.peers, &rpc);
         let request = convert::append_to_wire(rpc, Some(self.header(ttl)));
@@ -211,7 +211,7 @@ impl Network {
         let reply = self
             .call(RPCTypes::AppendEntries, ttl, client.append(request))
             .await?;
-        self.peers.backoff_reset.answered(self.target);
+        self.peers.backoff_reset.note_answer(self.target);
         let result = convert::append_reply_from_wire(reply).map_err(|status| self.error(&status))?;
         if let Ok(matched) = &result {
             self.note_matched(term, matched.as_ref());
@@ -263,8 +263,8 @@ impl Network {
         let trace_parent = trace::entries_trace_parent(&first.entries);
         let input = self.peers.commit_notices.delay(&first, input);
         let input = futures::stream::iter([first]).chain(input);
-        if let Some(stand_in) = self.peers.stand_ins.of(self.target) {
-            return Ok(stand_in_replies::replies(self.peers.clone(), stand_in, input).boxed());
+        if let Some(stand_in) = self.peers.stand_ins.for_node(self.target) {
+            return Ok(stand_in_replies::lost_member_replies(self.peers.clone(), stand_in, input).boxed());
         }
         let unanswered = PendingRequests::new(self.stream_timeout(), self.slowness.clone());
         let unanswered = Arc::new(Mutex::new(unanswered));
@@ -278,7 +278,7 @@ impl Network {
             let request = convert::append_to_wire(request, header.take());
             let compresses = request.header.is_none() && peers.compresses_for(target);
             let request = if compresses { request.compress() } else { request };
-            sent.lock().sent(request.encoded_len());
+            sent.lock().note_sent(request.encoded_len());
             request
         });
         let answers = self.open_stream(requests, &unanswered).await?;
@@ -301,12 +301,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> AppendResult {
-        if self.peers.stand_ins.of(self.target).is_some() {
+        if self.peers.stand_ins.for_node(self.target).is_some() {
             return Ok(Ok(rpc.prev_log_id));
         }
         match self.purpose {
             ChannelKind::Heartbeat => self.heartbeat(rpc).await,
-            _ => self.append_within(rpc, self.stream_timeout()).await,
+            _ => self.append_with_timeout(rpc, self.stream_timeout()).await,
         }
     }
 
@@ -322,7 +322,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             return stream_append_sequential(self, input, option);
         }
         if !std::mem::replace(&mut self.has_replicated, true) {
-            // The connection of an earlier term may have died unnoticed.
+            // Reconnect, because a connection left from an earlier term may have died unnoticed.
             self.peers.disconnect(&self.address(), ChannelKind::Replication);
         }
         Box::pin(async move {
@@ -331,13 +331,13 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 Ok(replies) => {
                     let noted = replies.inspect(move |reply| {
                         if reply.is_err() {
-                            peers.backoff_reset.failed(target);
+                            peers.backoff_reset.note_failure(target);
                         }
                     });
                     Ok(noted.boxed())
                 }
                 Err(error) => {
-                    peers.backoff_reset.failed(target);
+                    peers.backoff_reset.note_failure(target);
                     Err(error)
                 }
             }
@@ -422,14 +422,15 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 }
 
-/// Records this leader's commit index before the request announces it. The rollback guard learns
-/// that a quorum holds these entries. Reads must include them, because the member may serve them.
+/// Records this leader's commit index before `request` announces it to a member. The rollback guard
+/// needs to know that a quorum holds these entries. Later reads on the leader must include them,
+/// because the member may already serve them.
 fn note_commit_index(peers: &Peers, request: &AppendEntriesRequest<TypeConfig>) {
     if let Some(committed) = request.leader_commit {
         peers.announced.fetch_max(committed.index, Ordering::SeqCst);
         peers
             .rollback_guard
-            .committed(request.vote.leader_id.term, committed.index);
+            .note_committed(request.vote.leader_id.term, committed.index);
     }
 }
 
@@ -456,7 +457,7 @@ impl ReplicationReplies {
                 return Some((Err(late), None));
             }
         };
-        self.unanswered.lock().answered();
+        self.unanswered.lock().note_answer();
         match answer.and_then(|answer| answer.map(convert::append_reply_from_wire).transpose()) {
             Ok(Some(Ok(matched))) => {
                 self.network.note_matched(self.term, matched.as_ref());

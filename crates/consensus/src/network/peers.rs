@@ -21,12 +21,12 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::apply::applied::Applied;
 use crate::config::{ConsensusConfig, PeerAddresses, PeerTls};
-use crate::disk::identity::Directories;
+use crate::disk::identity::DataDirectoryIds;
 use crate::disk::rollback_guard::RollbackGuard;
 use crate::fatal::FatalSink;
 use crate::network::backoff_reset::BackoffReset;
 use crate::network::commit_notices::CommitNotices;
-use crate::network::confirmed::LastQuorum;
+use crate::network::confirmed::LastQuorumContact;
 use crate::network::election_backoff::ElectionBackoff;
 use crate::network::heartbeat_pause::HeartbeatPause;
 use crate::network::stand_ins::ActiveStandIn;
@@ -51,7 +51,7 @@ pub(crate) struct LogThrottle {
 }
 
 impl LogThrottle {
-    fn every(every: Duration) -> Self {
+    fn with_interval(every: Duration) -> Self {
         LogThrottle {
             every,
             at: Mutex::default(),
@@ -60,7 +60,7 @@ impl LogThrottle {
 
     /// Whether to log a failure of `node` now: the first one, and then one per interval, because
     /// Raft retries all the time.
-    pub(crate) fn due(&self, node: NodeId, now: Instant) -> bool {
+    pub(crate) fn should_log(&self, node: NodeId, now: Instant) -> bool {
         let mut told = self.at.lock();
         let due = told
             .get(&node)
@@ -89,7 +89,7 @@ pub(crate) enum ChannelKind {
 pub(crate) struct Peers {
     pub(crate) config: Arc<ConsensusConfig>,
     pub(crate) applied: Arc<Applied>,
-    pub(crate) directories: Arc<Directories>,
+    pub(crate) directories: Arc<DataDirectoryIds>,
     pub(crate) rollback_guard: Arc<RollbackGuard>,
     pub(crate) backoff_reset: BackoffReset,
     /// Receives the failures that must stop this node.
@@ -97,7 +97,7 @@ pub(crate) struct Peers {
     /// The W3C trace parent of the request that asked for the current transfer of leadership.
     pub(crate) transferring: Mutex<String>,
     /// When a quorum last confirmed a leader.
-    pub(crate) confirmed: LastQuorum,
+    pub(crate) confirmed: LastQuorumContact,
     pub(crate) quiet: HeartbeatPause,
     pub(crate) restraint: ElectionBackoff,
     /// The messages that only tell members of a commit.
@@ -111,7 +111,7 @@ pub(crate) struct Peers {
     pub(crate) stand_ins: ActiveStandIn,
     /// The peer addresses in the newest membership.
     addresses: Mutex<BTreeMap<NodeId, String>>,
-    /// The locations of the nodes, as set by the owner of the group.
+    /// The locations of the nodes, as passed to `Group::set_locations`.
     pub(crate) locations: Mutex<BTreeMap<NodeId, Location>>,
     /// The members that respond and are nearly caught up, while this node leads.
     pub(crate) caught_up: Mutex<Vec<NodeId>>,
@@ -132,13 +132,13 @@ impl Peers {
     pub(crate) fn new(
         config: Arc<ConsensusConfig>,
         applied: Arc<Applied>,
-        directories: Arc<Directories>,
+        directories: Arc<DataDirectoryIds>,
         rollback_guard: Arc<RollbackGuard>,
         backoff_reset: BackoffReset,
         fatal: FatalSink,
     ) -> Self {
         Peers {
-            confirmed: LastQuorum::new(&config),
+            confirmed: LastQuorumContact::new(&config),
             quiet: HeartbeatPause::new(&config),
             restraint: ElectionBackoff::new(&config),
             tls: Mutex::new(config.tls.clone()),
@@ -158,8 +158,8 @@ impl Peers {
             caught_up: Mutex::default(),
             relays_failed: Mutex::default(),
             channels: Mutex::new(BTreeMap::new()),
-            refusal_log_throttle: LogThrottle::every(REFUSAL_LOG_INTERVAL),
-            snapshot_log_throttle: LogThrottle::every(SNAPSHOT_LOG_INTERVAL),
+            refusal_log_throttle: LogThrottle::with_interval(REFUSAL_LOG_INTERVAL),
+            snapshot_log_throttle: LogThrottle::with_interval(SNAPSHOT_LOG_INTERVAL),
         }
     }
 
@@ -171,7 +171,7 @@ impl Peers {
         membership: Option<crate::config::Directory>,
         deadline: Duration,
     ) -> wire::PeerHeader {
-        let (state, applied_next) = self.applied.position();
+        let (state, applied_next) = self.applied.state_and_next_index();
         let mut header = wire::PeerHeader {
             cluster_id: Bytes::copy_from_slice(self.config.cluster_id.0.as_bytes()),
             from_node: self.config.node_id,
@@ -183,7 +183,7 @@ impl Peers {
             applied_next,
             from_directory: Bytes::copy_from_slice(&self.directories.own),
             to_directory: membership
-                .or_else(|| self.directories.of(to))
+                .or_else(|| self.directories.directory_of(to))
                 .map_or_else(Bytes::new, |directory| Bytes::copy_from_slice(&directory)),
             held: Vec::new(),
             acknowledged: None,
@@ -194,7 +194,7 @@ impl Peers {
     }
 
     /// Keeps the peer addresses of the members in the newest membership.
-    pub(crate) fn keep_addresses<'a>(&self, members: impl Iterator<Item = (&'a NodeId, &'a PeerAddresses)>) {
+    pub(crate) fn set_member_addresses<'a>(&self, members: impl Iterator<Item = (&'a NodeId, &'a PeerAddresses)>) {
         let addresses = members.map(|(node, member)| (*node, member.peer.clone()));
         *self.addresses.lock() = addresses.collect();
     }
@@ -261,11 +261,13 @@ impl Peers {
         let pong = match purpose {
             ChannelKind::Common | ChannelKind::Heartbeat => alive * 2,
             ChannelKind::Snapshot if planted!("snapshot-pings-impatient") => alive * 2,
-            // Pings queue behind the snapshot chunks, and a ping timeout would abort the transfer.
+            // Keepalive pings queue behind the snapshot chunks, and a ping timeout would abort the
+            // transfer.
             ChannelKind::Snapshot => {
                 Duration::from_millis(self.config.snapshot_silence_ms_max).max(alive * 2)
             }
-            // Pings queue behind the entries. The stream's own timeout detects a dead connection.
+            // Keepalive pings queue behind log entries, so they get a long timeout. The replication
+            // stream's own timeout detects a dead connection.
             ChannelKind::Replication => PING_TIMEOUT,
         };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
@@ -293,13 +295,13 @@ mod tests {
 
     #[test]
     fn a_refusal_is_told_at_once_and_then_once_a_minute() {
-        let told = LogThrottle::every(REFUSAL_LOG_INTERVAL);
+        let told = LogThrottle::with_interval(REFUSAL_LOG_INTERVAL);
         let began = Instant::now();
-        assert!(told.due(2, began));
-        assert!(told.due(3, began), "each member's for itself");
+        assert!(told.should_log(2, began));
+        assert!(told.should_log(3, began), "each member's for itself");
         let later = (1..=1_800).map(|n| began + Duration::from_millis(100) * n);
         assert_eq!(
-            later.filter(|now| told.due(2, *now)).count(),
+            later.filter(|now| told.should_log(2, *now)).count(),
             3,
             "in three minutes"
         );

@@ -26,7 +26,7 @@ use crate::type_config::Vote;
 
 /// How often the sender reports its progress to the leader.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the sender may take to apply the entries of the leader's snapshot.
+/// How long a member that relays a snapshot may take to apply the log up to the leader's snapshot.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Network {
@@ -79,7 +79,7 @@ impl Network {
                 deliveries.note_heard(self.target);
                 deliveries.note_installing(self.target, report.share);
             } else if report.sent_bytes > sent_bytes {
-                deliveries.sent(self.target, report.sent_bytes - sent_bytes, report.share);
+                deliveries.note_sent(self.target, report.sent_bytes - sent_bytes, report.share);
                 sent_bytes = report.sent_bytes;
             }
         }
@@ -88,7 +88,7 @@ impl Network {
 
 /// Runs on the member that sends the snapshot for the leader. The transfer ends when the leader
 /// stops reading the replies.
-pub(crate) async fn send_for_leader(
+pub(crate) async fn relay_snapshot_for_leader(
     factory: NetworkFactory,
     raft: &Raft,
     request: wire::RelaySnapshotRequest,
@@ -119,16 +119,16 @@ pub(crate) async fn send_for_leader(
     let replies = futures::stream::unfold(state, move |state| async move {
         let (mut transfer, relaying) = state?;
         match timeout(REPORT_INTERVAL, &mut transfer).await {
-            Ok(ended) => Some((ended.map(|reply| installed_reply(reply, &vote)), None)),
+            Ok(ended) => Some((ended.map(|reply| final_relay_reply(reply, &vote)), None)),
             Err(_) => Some((Ok(relaying.progress()), Some((transfer, relaying)))),
         }
     });
     Ok(replies.boxed())
 }
 
-/// The final reply to the leader. If the receiver's answer was lost, the receiver must have
-/// accepted the leader's vote.
-fn installed_reply(reply: Option<wire::SnapshotReply>, vote: &Vote) -> wire::RelaySnapshotReply {
+/// The final reply to the leader after a successful install. If the receiver's answer was lost, it
+/// reports the leader's own vote, which the receiver must have accepted to install the snapshot.
+fn final_relay_reply(reply: Option<wire::SnapshotReply>, vote: &Vote) -> wire::RelaySnapshotReply {
     let vote = Some(convert::vote_to_wire(vote));
     wire::RelaySnapshotReply {
         installed: reply.or(Some(wire::SnapshotReply { vote })),
@@ -153,6 +153,6 @@ impl RelayGuard {
 
 impl Drop for RelayGuard {
     fn drop(&mut self) {
-        self.0.deliveries.failed(self.1);
+        self.0.deliveries.note_failure(self.1);
     }
 }

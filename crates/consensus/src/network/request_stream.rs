@@ -17,15 +17,15 @@ use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
 /// Maximum number of requests that wait to be sent.
-const QUEUED_MAX: usize = 64;
+const QUEUED_REQUESTS_MAX: usize = 64;
 
 /// A stream of requests `Q` and answers `A`. Any error ends it.
 pub(crate) struct RequestStream<Q, A> {
     questions: mpsc::Sender<Q>,
     answers: Responses<A>,
-    /// When the unanswered requests were sent. The users of a stream keep this list short: they ask
-    /// again only after an answer, or close the stream once it has been
-    /// [silent](Self::silent_for) for too long.
+    /// The send times of the unanswered requests. Callers keep this list short: they send again
+    /// only after an answer, or close the stream once it has been [silent](Self::silent_for) for
+    /// too long.
     owed: VecDeque<Instant>,
 }
 
@@ -51,7 +51,7 @@ impl<Q: Send + 'static, A> RequestStream<Q, A> {
     where
         F: Future<Output = Result<Response<Streaming<A>>, Status>> + Send + 'static,
     {
-        let (questions, asked) = mpsc::channel(QUEUED_MAX);
+        let (questions, asked) = mpsc::channel(QUEUED_REQUESTS_MAX);
         RequestStream {
             questions,
             answers: Responses::Opening(Box::pin(call(Requests(asked)))),
@@ -93,7 +93,7 @@ impl<Q: Send + 'static, A> RequestStream<Q, A> {
     }
 
     /// Waits for the next answer.
-    pub(crate) async fn answer(&mut self) -> Result<A, Status> {
+    pub(crate) async fn next_answer(&mut self) -> Result<A, Status> {
         poll_fn(|context| self.poll_answer(context)).await
     }
 }

@@ -28,8 +28,8 @@ use crate::network::convert;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
-use crate::snapshot::outgoing::{Outgoing, SendAttempt};
-use crate::snapshot::stream::bytes_of;
+use crate::snapshot::outgoing::{OutgoingSnapshot, SendAttempt};
+use crate::snapshot::stream::chunk_bytes;
 use crate::type_config::{Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 /// How often the progress of a snapshot is checked.
@@ -52,19 +52,20 @@ impl Network {
             biased;
             closed = cancel => {
                 reached!("snapshot.send-cancelled");
-                self.peers.deliveries.failed(self.target);
+                self.peers.deliveries.note_failure(self.target);
                 return Err(closed.into());
             }
             reply = Box::pin(self.deliver_from_nearest(&vote, &snapshot.meta, view)) => reply,
         };
         let reply = reply.map_err(|status| {
             let error = self.error(&status);
-            // The start of each transfer is logged, so its failure is always logged too.
-            let had_begun = self.peers.deliveries.failed(self.target);
+            // If the transfer had begun, its start was logged, so its failure is logged regardless
+            // of the throttle.
+            let had_begun = self.peers.deliveries.note_failure(self.target);
             if status.code() == Code::ResourceExhausted {
                 reached!("snapshot.no-room");
                 self.peers.deliveries.note_refusal(self.target, status.message());
-            } else if self.peers.snapshot_log_throttle.due(self.target, Instant::now()) || had_begun {
+            } else if self.peers.snapshot_log_throttle.should_log(self.target, Instant::now()) || had_begun {
                 tracing::info!(node = self.target, %error, "sending a snapshot to a member failed");
             }
             error
@@ -74,8 +75,8 @@ impl Network {
         self.peers.relays_failed.lock().remove(&self.target);
         let vote = match reply {
             Some(reply) => convert::vote_from_wire(reply.vote).map_err(|status| self.error(&status))?,
-            // If the member had voted in a later term, it would not have accepted the snapshot from
-            // this leader.
+            // The answer was lost, so assume this leader's vote. If the member had voted in a later
+            // term, it would not have installed this leader's snapshot.
             None => vote,
         };
         Ok(SnapshotResponse::new(vote))
@@ -108,8 +109,8 @@ impl Network {
         self.deliver(vote, meta, view).await
     }
 
-    /// Sends a snapshot with retries, until the member has installed it or starting over is better.
-    /// `None`: the member has installed it, but its answer was lost.
+    /// Sends a snapshot, and resumes it after failures until the member has installed it or only a
+    /// new snapshot can succeed. `None`: the member has installed it, but its answer was lost.
     pub(super) async fn deliver(
         &self,
         vote: &Vote,
@@ -117,7 +118,7 @@ impl Network {
         view: Box<dyn View>,
     ) -> Result<Option<wire::SnapshotReply>, Status> {
         let sizes = self.peers.applied.usage().families;
-        let outgoing = Outgoing::new(view, self.peers.config.shard, sizes);
+        let outgoing = OutgoingSnapshot::new(view, self.peers.config.shard, sizes);
         let last = meta.last_log_id.map_or(0, |id| id.index);
         let offer = wire::SnapshotOffer {
             term: vote.leader_id.term,
@@ -133,7 +134,7 @@ impl Network {
                 Ok(answer) if answer.applied_next > last && rows_sent > 0 => return Ok(None),
                 Ok(answer) => {
                     let start = start_chunk(self.header(Duration::ZERO), vote, meta, answer.last_row);
-                    let failure = match Box::pin(self.send_attempt(outgoing.attempt(start), last)).await {
+                    let failure = match Box::pin(self.send_attempt(outgoing.begin_attempt(start), last)).await {
                         Ok(reply) => return Ok(reply),
                         Err(failure) => failure,
                     };
@@ -164,16 +165,16 @@ impl Network {
             Code::FailedPrecondition | Code::DataLoss | Code::ResourceExhausted
         );
         // The log after the snapshot may have been purged because the disk filled up.
-        let has_log = self.log.purged().is_none_or(|purged| purged.index <= last);
-        has_log && !is_final && !self.peers.fatal.has_failed() && !self.peers.applied.suspicion.is_raised()
+        let has_log = self.log.last_purged().is_none_or(|purged| purged.index <= last);
+        has_log && !is_final && !self.peers.fatal.has_failed() && !self.peers.applied.suspicion.is_disputed()
     }
 
-    /// Offers a snapshot. Fails unless the member can receive it now: openraft keeps trying to send
-    /// a snapshot even to a member that is down.
+    /// Offers a snapshot to the member, and fails if it cannot receive one now. The check is needed
+    /// because openraft keeps trying to send snapshots even to a member that is down.
     async fn offer(&self, offer: Option<wire::SnapshotOffer>) -> Result<wire::SnapshotProgressReply, Status> {
         // A node whose state differs from another voter's sends no snapshot: a member with a copy
         // of that state would count as confirming it.
-        if self.peers.applied.suspicion.is_raised() {
+        if self.peers.applied.suspicion.is_disputed() {
             return Err(Status::unavailable(suspicion::SUSPECT_MESSAGE));
         }
         match self.ask_for_progress(offer).await {
@@ -195,13 +196,13 @@ impl Network {
             at: Instant::now(),
             ended: false,
         }));
-        let sending = SendingSnapshot {
+        let sending = SnapshotSendStream {
             messages,
             peers: self.peers.clone(),
             target: self.target,
             progress: progress.clone(),
         };
-        let chunks = futures::stream::unfold(sending, SendingSnapshot::next);
+        let chunks = futures::stream::unfold(sending, SnapshotSendStream::next);
         let mut client = self.peers.client(&self.address(), self.purpose)?;
         self.await_install(&progress, last, client.install_snapshot(chunks))
             .await
@@ -248,7 +249,8 @@ impl Network {
                     return Ok(None);
                 }
                 Ok(reply) => {
-                    // The member is no longer installing the snapshot, and the error says why.
+                    // If the transfer failed and the member is not busy installing the snapshot,
+                    // return the transfer's error.
                     if let Some(error) = broken.take_if(|_| !reply.busy) {
                         return Err(error);
                     }
@@ -338,26 +340,26 @@ fn no_progress_error(limit: Duration) -> Status {
 
 /// The progress of sending a snapshot.
 struct SnapshotProgress {
-    /// When the last chunk was sent.
+    /// When the most recent chunk was sent.
     at: Instant,
-    /// Whether the last chunk of the snapshot has been sent.
+    /// Whether the snapshot's final chunk has been sent.
     ended: bool,
 }
 
 /// A snapshot on its way to a member.
-struct SendingSnapshot {
+struct SnapshotSendStream {
     messages: SendAttempt,
     peers: Arc<Peers>,
     target: NodeId,
     progress: Arc<Mutex<SnapshotProgress>>,
 }
 
-impl SendingSnapshot {
+impl SnapshotSendStream {
     /// The next message. If reading fails or this node finds that its state differs from another
     /// voter's, the stream stops without its end message, so the receiver knows that the snapshot
     /// is incomplete.
     async fn next(mut self) -> Option<(wire::SnapshotChunk, Self)> {
-        if self.peers.applied.suspicion.is_raised() {
+        if self.peers.applied.suspicion.is_disputed() {
             return None;
         }
         let part = match self.messages.next().await {
@@ -371,7 +373,7 @@ impl SendingSnapshot {
             crash_point!("snapshot.sending").await;
         }
         let bytes = match &part {
-            Part::Rows(rows) => bytes_of(rows),
+            Part::Rows(rows) => chunk_bytes(rows),
             Part::Start(_) | Part::End(_) => 0,
         };
         {
@@ -379,8 +381,8 @@ impl SendingSnapshot {
             progress.at = Instant::now();
             progress.ended = matches!(part, Part::End(_));
         }
-        if let Some(share) = self.messages.share() {
-            self.peers.deliveries.sent(self.target, bytes, share);
+        if let Some(share) = self.messages.fraction_done() {
+            self.peers.deliveries.note_sent(self.target, bytes, share);
         }
         let chunk = wire::SnapshotChunk {
             part: Some(part),

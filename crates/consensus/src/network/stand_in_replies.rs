@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The answers that openraft gets in place of a lost member's. They say that the member has stored
 /// an entry, but only once a majority of the remaining voters has really stored it.
-pub(super) fn replies<S>(
+pub(super) fn lost_member_replies<S>(
     peers: Arc<Peers>,
     stand_in: Arc<LostMemberStandIn>,
     requests: S,
@@ -38,7 +38,7 @@ where
                     let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
                     if let Some(last) = last {
                         let is_stored =
-                            || peers.rollback_guard.is_matched_by(stand_in.term, &stand_in.goal, last.index);
+                            || peers.rollback_guard.majority_has_matched(stand_in.term, &stand_in.goal, last.index);
                         while !is_stored() {
                             tokio::time::sleep(POLL_INTERVAL).await;
                         }

@@ -1,5 +1,6 @@
-//! The lost members in whose place the leader answers openraft while it ends a half-done change of
-//! the voters ([`half_done`](crate::members::half_done)).
+//! Tracks the unreachable members on whose behalf the leader answers openraft, so that it can
+//! complete or revert a voter change that is stuck in joint consensus
+//! ([`half_done`](crate::members::half_done)).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ impl ActiveStandIn {
     }
 
     /// The active [`LostMemberStandIn`], if `node` is one of the lost members that it answers for.
-    pub(crate) fn of(&self, node: NodeId) -> Option<Arc<LostMemberStandIn>> {
+    pub(crate) fn for_node(&self, node: NodeId) -> Option<Arc<LostMemberStandIn>> {
         let stand_in = self.0.borrow();
         stand_in.clone().filter(|stand_in| stand_in.lost.contains(&node))
     }

@@ -13,10 +13,12 @@ use holdfast_markers::planted;
 use tokio::time::Instant;
 
 /// The assumed link speed. On a slower link, the first attempt may time out.
-const BYTES_PER_SECOND: u32 = 50_000;
-/// The maximum multiplier of the transfer time. Heartbeats alone would saturate a slower link.
+const LINK_BYTES_PER_SECOND: u32 = 50_000;
+/// The maximum factor by which timeouts can raise the allowed transfer time. A link that needs more
+/// would be saturated by heartbeats alone.
 const MULTIPLIER_MAX: u32 = 16;
-/// Smaller requests say nothing about the speed of a link.
+/// Only requests of at least this size adjust the timeout, because smaller ones say nothing about
+/// the speed of a link.
 const SAMPLE_BYTES_MIN: usize = 16 << 10;
 
 /// The multiplier of the transfer time for one member. It is kept across streams.
@@ -33,7 +35,8 @@ impl Default for TimeoutMultiplier {
 pub(super) struct PendingRequests {
     /// The sizes of the requests, oldest first.
     bytes: VecDeque<usize>,
-    /// When the oldest request was sent, or when the previous one was answered, whichever is later.
+    /// When the current wait began: when the oldest pending request was sent, or when the last
+    /// answer arrived, whichever is later.
     since: Instant,
     /// The base timeout, without transfer time.
     ttl: Duration,
@@ -50,14 +53,14 @@ impl PendingRequests {
         }
     }
 
-    pub(super) fn sent(&mut self, bytes: usize) {
+    pub(super) fn note_sent(&mut self, bytes: usize) {
         if self.bytes.is_empty() {
             self.since = Instant::now();
         }
         self.bytes.push_back(bytes);
     }
 
-    pub(super) fn answered(&mut self) {
+    pub(super) fn note_answer(&mut self) {
         let bytes = self.bytes.pop_front().unwrap_or(0);
         if bytes >= SAMPLE_BYTES_MIN && self.since.elapsed() < transfer_time(bytes) {
             self.slowness.0.store(1, Ordering::Relaxed);
@@ -69,8 +72,8 @@ impl PendingRequests {
         self.bytes.is_empty()
     }
 
-    /// If the stream has timed out, returns the exceeded timeout, and raises the multiplier if a
-    /// large request was pending.
+    /// If the stream has timed out, returns the timeout that was exceeded. If a large request was
+    /// pending, this also allows more transfer time for later requests.
     pub(super) fn expired_timeout(&self) -> Option<Duration> {
         let bytes = self.bytes.iter().copied().max().unwrap_or(0);
         let slowness = self.slowness.0.load(Ordering::Relaxed);
@@ -91,7 +94,7 @@ fn transfer_time(bytes: usize) -> Duration {
     if bytes < SAMPLE_BYTES_MIN || planted!("append-times-out-on-slow-link") {
         return Duration::ZERO;
     }
-    Duration::from_secs(bytes as u64) / BYTES_PER_SECOND
+    Duration::from_secs(bytes as u64) / LINK_BYTES_PER_SECOND
 }
 
 #[cfg(all(test, not(madsim)))]
@@ -114,11 +117,11 @@ mod tests {
         ];
         for (bytes, takes_s, limit_s) in table {
             let mut stream = PendingRequests::new(Duration::from_secs(1), slowness.clone());
-            stream.sent(bytes);
+            stream.note_sent(bytes);
             tokio::time::sleep(Duration::from_secs(takes_s)).await;
             assert_eq!(stream.expired_timeout(), limit_s.map(Duration::from_secs));
             if limit_s.is_none() {
-                stream.answered();
+                stream.note_answer();
             }
         }
     }

@@ -53,9 +53,9 @@ use crate::trace;
 
 /// The pause before a failed ReadIndex round is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// An attempt may take the remaining time divided by this number, which leaves time for further
-/// attempts.
-const TIMEOUT_DIVISOR: u32 = 4;
+/// An attempt to get a read index may take the remaining time divided by this number, which leaves
+/// time for retries.
+const ATTEMPT_TIMEOUT_DIVISOR: u32 = 4;
 /// Maximum number of remembered ReadIndex rounds whose index is not applied yet.
 const ROUNDS_KEPT_MAX: usize = 64;
 
@@ -67,9 +67,9 @@ struct Reader {
 }
 
 /// The waiting reads that share one quorum round.
-struct Readers(Vec<Reader>);
+struct WaitingReaders(Vec<Reader>);
 
-impl Readers {
+impl WaitingReaders {
     /// Removes readers that gave up. Returns the latest deadline of the remaining readers, if any.
     fn latest_deadline(&mut self) -> Option<Instant> {
         self.0.retain(|reader| !reader.reply.is_closed());
@@ -91,11 +91,12 @@ impl Readers {
 struct RoundHistory(VecDeque<(Instant, u64)>);
 
 impl RoundHistory {
-    /// Adds a round. Removes earlier ones with the same or a higher index, because the new round
-    /// proves that the state is more recent. If too many rounds wait for their index to be applied,
-    /// the second oldest is removed. The oldest is kept, because its index will be applied first.
-    fn note(&mut self, began: Instant, index: u64, next_index: u64) {
-        self.forget_before_applied(next_index);
+    /// Records a ReadIndex round. Removes earlier rounds with the same or a higher read index,
+    /// because the new round gives a tighter bound on staleness. If too many rounds wait for their
+    /// index to be applied, the second oldest is removed. The oldest is kept, because its index
+    /// will be applied first.
+    fn record(&mut self, began: Instant, index: u64, next_index: u64) {
+        self.drop_superseded_rounds(next_index);
         while self.0.back().is_some_and(|(_, last)| *last >= index) {
             self.0.pop_back();
         }
@@ -105,15 +106,15 @@ impl RoundHistory {
         self.0.push_back((began, index));
     }
 
-    /// Start time of the newest round whose index is applied.
-    fn newest_applied(&mut self, next_index: u64) -> Option<Instant> {
-        self.forget_before_applied(next_index);
+    /// The start time of the newest ReadIndex round whose read index is applied here.
+    fn newest_applied_round_start(&mut self, next_index: u64) -> Option<Instant> {
+        self.drop_superseded_rounds(next_index);
         let (began, index) = self.0.front()?;
         (*index < next_index).then_some(*began)
     }
 
-    /// Removes the rounds before the newest one whose index is applied.
-    fn forget_before_applied(&mut self, next_index: u64) {
+    /// Finds the newest ReadIndex round whose read index is applied, and removes all older rounds.
+    fn drop_superseded_rounds(&mut self, next_index: u64) {
         if let Some(newest) = self.0.iter().rposition(|(_, index)| *index < next_index) {
             self.0.drain(..newest);
         }
@@ -126,7 +127,7 @@ pub(crate) struct Barrier {
     queue: mpsc::UnboundedSender<Reader>,
     applied: Arc<Applied>,
     points: Arc<Mutex<RoundHistory>>,
-    /// How long a reader waits for its index to be applied before it asks for another round.
+    /// How long a reader waits for its read index to be applied before it requests a new one.
     ask_again: Duration,
     /// Number of waiting readers.
     readers: Arc<AtomicU64>,
@@ -163,14 +164,14 @@ impl Barrier {
     }
 
     /// Waits for a read barrier; see [`Group::read_barrier`](crate::Group::read_barrier).
-    pub(crate) async fn pass(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
-        let _counted = ReaderGuard::begin(&self.readers);
-        timeout_at(deadline, self.pass_inner(deadline))
+    pub(crate) async fn wait(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
+        let _counted = ReaderCountGuard::begin(&self.readers);
+        timeout_at(deadline, self.wait_inner(deadline))
             .await
             .unwrap_or(Err(BarrierError::Timeout))
     }
 
-    async fn pass_inner(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
+    async fn wait_inner(&self, deadline: Instant) -> Result<ReadPoint, BarrierError> {
         let mut point = self.join_next_round(deadline).await?;
         loop {
             if point.index < self.applied.next_index() {
@@ -207,7 +208,7 @@ impl Barrier {
         self.queue
             .send(Reader {
                 deadline,
-                trace_parent: trace::current(),
+                trace_parent: trace::current_trace_parent(),
                 reply,
             })
             .map_err(|_| BarrierError::Stopped)?;
@@ -215,28 +216,29 @@ impl Barrier {
     }
 
     /// Number of waiting readers.
-    pub(crate) fn readers(&self) -> u64 {
+    pub(crate) fn waiting_reader_count(&self) -> u64 {
         self.readers.load(Ordering::Relaxed)
     }
 
-    /// Time since the start of the newest round whose index is applied here.
+    /// An upper bound on the age of this node's state: the time since the start of the newest
+    /// ReadIndex round whose read index is applied here.
     pub(crate) fn staleness(&self) -> Option<Duration> {
-        let newest = self.points.lock().newest_applied(self.applied.next_index());
+        let newest = self.points.lock().newest_applied_round_start(self.applied.next_index());
         newest.map(|began| began.elapsed())
     }
 }
 
 /// Counts a waiting reader until it is dropped.
-struct ReaderGuard<'a>(&'a AtomicU64);
+struct ReaderCountGuard<'a>(&'a AtomicU64);
 
-impl<'a> ReaderGuard<'a> {
+impl<'a> ReaderCountGuard<'a> {
     fn begin(count: &'a AtomicU64) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
-        ReaderGuard(count)
+        ReaderCountGuard(count)
     }
 }
 
-impl Drop for ReaderGuard<'_> {
+impl Drop for ReaderCountGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -270,7 +272,7 @@ impl ReadRoundRunner {
         loop {
             let pace = *self.pace.lock();
             let next = async move {
-                if let Some(spacing) = pace.spacing() {
+                if let Some(spacing) = pace.round_interval() {
                     tokio::time::sleep_until(began + spacing).await;
                 }
             };
@@ -281,7 +283,7 @@ impl ReadRoundRunner {
             tokio::select! {
                 biased;
                 Some(()) = running.next() => {}
-                readers = readers, if running.len() < pace.rounds() => {
+                readers = readers, if running.len() < pace.concurrent_rounds_max() => {
                     let Some(mut readers) = readers else { return };
                     // On a busy node, yield so that more readers can join the round. A lone reader
                     // does not wait.
@@ -291,14 +293,15 @@ impl ReadRoundRunner {
                     }
                     was_shared = readers.len() > 1;
                     began = Instant::now();
-                    running.push(self.serve(Readers(readers)));
+                    running.push(self.serve(WaitingReaders(readers)));
                 }
             }
         }
     }
 
-    async fn serve(&self, mut readers: Readers) {
-        // Without a leader, a stopping node would retry until its readers give up.
+    async fn serve(&self, mut readers: WaitingReaders) {
+        // Also end the round when the node stops. Otherwise, with no leader, it would retry until
+        // its readers give up.
         let result = tokio::select! {
             biased;
             () = stopped(self.stopping.clone()) => {
@@ -315,14 +318,14 @@ impl ReadRoundRunner {
 
     /// Runs one round, and retries it until it succeeds or the last of its readers has given up.
     /// Every attempt begins after all its readers have arrived, so the first success serves all.
-    async fn run_quorum_round(&self, readers: &mut Readers) -> Result<ReadPoint, BarrierError> {
+    async fn run_quorum_round(&self, readers: &mut WaitingReaders) -> Result<ReadPoint, BarrierError> {
         let mut why = String::from("the time for the read was over before a round could begin");
         let Some(deadline) = readers.latest_deadline() else {
             return Err(BarrierError::NoLeader { why });
         };
         let count = readers.0.len() as f64;
         // `BARRIER_BATCH_READERS` consists of quantiles, which cannot be aggregated across nodes.
-        // It is kept beside its successor for compatibility.
+        // `BARRIER_ROUND_READERS` replaces it, but it is kept for existing dashboards.
         handle!(histogram BARRIER_BATCH_READERS).record(count);
         handle!(histogram BARRIER_ROUND_READERS).record(count);
         if !*self.recovered.borrow() {
@@ -349,18 +352,18 @@ impl ReadRoundRunner {
                 Ok(point) => {
                     handle!(histogram BARRIER_SECONDS).record(began.elapsed().as_secs_f64());
                     let is_remote = point.term.is_none();
-                    self.pace.lock().note(began.elapsed() * u32::from(is_remote));
-                    self.peers.confirmed.note(began);
+                    self.pace.lock().record(began.elapsed() * u32::from(is_remote));
+                    self.peers.confirmed.record(began);
                     let next_index = self.peers.applied.next_index();
-                    self.points.lock().note(began, point.index, next_index);
+                    self.points.lock().record(began, point.index, next_index);
                     return Ok(point);
                 }
                 Err(error) => why = error,
             }
             reached!("barrier.tried-again");
             tokio::time::sleep(RETRY_PAUSE).await;
-            // Add the newly arrived readers to this round. While attempts fail, all rounds may be
-            // retrying here, and no new round would start for them.
+            // Add the newly arrived readers to this round's next attempt. During an outage, every
+            // permitted round may be busy retrying, so no new round would start for them.
             let more = self.waiting.take_waiting();
             if !more.is_empty() {
                 reached!("barrier.joined-by-more");
@@ -457,7 +460,7 @@ impl ReadRoundRunner {
         if !stream.requests.send_request(request) {
             return Err(format!("the stream to the leader, node {leader}, has ended"));
         }
-        match timeout(ttl, stream.requests.answer()).await {
+        match timeout(ttl, stream.requests.next_answer()).await {
             Ok(Ok(reply)) => {
                 self.streams.lock().push(stream);
                 match reply.result {
@@ -476,7 +479,7 @@ impl ReadRoundRunner {
                 }
             }
             Ok(Err(status)) => {
-                // The other streams to this leader are broken too.
+                // Drop the idle streams to this leader, because they are probably broken too.
                 self.streams.lock().clear();
                 Err(format!("the leader, node {leader}, did not answer: {status}"))
             }
@@ -497,7 +500,7 @@ async fn wait_leader_change(raft: Raft, leader: NodeId) {
             return;
         }
         if receiver.changed().await.is_err() {
-            // Raft has stopped. The deadline ends the wait.
+            // Raft has stopped, so no leader will change. The caller's deadline ends this wait.
             std::future::pending::<()>().await;
         }
     }
@@ -508,7 +511,7 @@ async fn wait_leader_change(raft: Raft, leader: NodeId) {
 fn attempt_timeout(remaining: Duration, config: &ConsensusConfig) -> Duration {
     let least = Duration::from_millis(config.heartbeat_interval_ms * 2);
     let most = Duration::from_millis(config.election_timeout_ms_max);
-    (remaining / TIMEOUT_DIVISOR).max(least).min(most).min(remaining)
+    (remaining / ATTEMPT_TIMEOUT_DIVISOR).max(least).min(most).min(remaining)
 }
 
 #[cfg(test)]
@@ -561,13 +564,13 @@ mod tests {
     async fn an_index_that_is_never_committed_is_not_waited_for() {
         let (barrier, applied, _stop) = barrier_with_indexes(vec![301, 202]);
         applied.advance_to(202);
-        assert_eq!(barrier.pass(in_a_minute()).await, Ok(read_point(202)));
+        assert_eq!(barrier.wait(in_a_minute()).await, Ok(read_point(202)));
     }
 
     #[tokio::test]
     async fn a_follower_that_asks_again_waits_only_for_the_first_answer() {
         let (barrier, _, _stop) = barrier_with_indexes(vec![7, 20, 30]);
-        assert_eq!(barrier.pass(in_a_minute()).await, Ok(read_point(7)));
+        assert_eq!(barrier.wait(in_a_minute()).await, Ok(read_point(7)));
     }
 
     #[test]
@@ -584,7 +587,7 @@ mod tests {
         };
         let (patient, gives_up) = reader(60);
         let (other, _waits) = reader(2);
-        let mut readers = Readers(vec![patient, other]);
+        let mut readers = WaitingReaders(vec![patient, other]);
         assert_eq!(readers.latest_deadline(), Some(now + Duration::from_secs(60)));
         drop(gives_up);
         assert_eq!(readers.latest_deadline(), Some(now + Duration::from_secs(2)));
@@ -596,31 +599,31 @@ mod tests {
         let began = |number: u64| Instant::now() + Duration::from_secs(number);
         let first = began(0);
         let mut points = RoundHistory::default();
-        points.note(first, 5, 0);
-        assert_eq!(points.newest_applied(5), None, "it is not applied");
+        points.record(first, 5, 0);
+        assert_eq!(points.newest_applied_round_start(5), None, "it is not applied");
         for number in 1..=1_000 {
-            points.note(began(number), 5 + number, 6);
-            assert_eq!(points.newest_applied(6), Some(first), "round {number}");
+            points.record(began(number), 5 + number, 6);
+            assert_eq!(points.newest_applied_round_start(6), Some(first), "round {number}");
         }
         assert_eq!(points.0.len(), ROUNDS_KEPT_MAX);
-        let newest = points.newest_applied(1_006).unwrap();
+        let newest = points.newest_applied_round_start(1_006).unwrap();
         assert!(newest > began(900), "what is applied is forgotten");
         assert_eq!(points.0.len(), 1);
 
         // An index that is never committed does not block later ones.
         let mut points = RoundHistory::default();
-        points.note(first, 301, 202);
+        points.record(first, 301, 202);
         for number in 1..=100 {
-            points.note(began(number), 202, 202);
+            points.record(began(number), 202, 202);
         }
-        assert!(points.newest_applied(203).unwrap() > began(90));
+        assert!(points.newest_applied_round_start(203).unwrap() > began(90));
 
         // Nothing is applied for a long time. The first index will be the first to be applied.
         let mut points = RoundHistory::default();
         for number in 0..1_000 {
-            points.note(if number == 0 { first } else { began(number) }, number, 0);
+            points.record(if number == 0 { first } else { began(number) }, number, 0);
         }
-        assert_eq!(points.newest_applied(1), Some(first));
+        assert_eq!(points.newest_applied_round_start(1), Some(first));
     }
 
     #[test]

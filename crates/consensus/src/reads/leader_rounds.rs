@@ -34,25 +34,26 @@ use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
 use crate::runtime::{SharedQueue, stopped, timeout};
 use crate::type_config::{LogId, StoredMembership};
 
-/// Number of ReadIndex rounds that run at once. With one, all readers would wait for the same
-/// answer, be served together and ask again together, so either the node or its clients would be
-/// idle. With two, some readers are served while others wait. More rounds bring no further gain.
-pub(crate) const ROUNDS_AT_ONCE: usize = 2;
+/// Number of ReadIndex rounds that run at once. With only one, all readers would be served together
+/// and ask again together, so the node and its clients would take turns being idle. With two, some
+/// readers are served while others wait. More rounds bring no further gain.
+pub(crate) const CONCURRENT_READ_ROUNDS: usize = 2;
 
 /// How long the leader waits for the voters it asked first before it asks the others too.
 const HEDGE_DELAY: Duration = Duration::from_millis(10);
 
 type LeaderReply = oneshot::Sender<Result<LogId, LeaderError>>;
 
-/// The term of the vote of a follower that asks for a read index. The follower looks up this term
-/// after its reads have begun. So it had not voted in a later term when they began.
+/// The term in which a follower last voted, sent with its read index request. The follower looks it
+/// up after its reads have begun, which proves that it had not voted in a later term when they
+/// began.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FollowerVote {
     pub(crate) node: NodeId,
     pub(crate) term: u64,
 }
 
-/// The leader's quorum rounds for the readers of other members.
+/// Runs the leader's quorum rounds for read index requests from other members.
 #[derive(Clone)]
 pub(crate) struct FollowerReadRounds {
     queue: mpsc::UnboundedSender<LeaderReply>,
@@ -65,7 +66,7 @@ impl FollowerReadRounds {
         let peers = &parts.peers;
         let core = RaftAccess::of(parts);
         let waiting = SharedQueue::new(waiting);
-        for _ in 0..ROUNDS_AT_ONCE {
+        for _ in 0..CONCURRENT_READ_ROUNDS {
             let rounds = QuorumRounds::new(core.clone(), peers.clone());
             let serves = rounds.serve(waiting.clone(), parts.stopping.clone());
             tokio::spawn(peers.fatal.clone().guard("the leader's rounds", serves));
@@ -81,8 +82,8 @@ impl FollowerReadRounds {
         receiver.await.map_err(|_| stopped())?
     }
 
-    /// Like [`join`](Self::join), for a follower that sends the term of its vote. If this vote
-    /// confirms the leader, and the two nodes are a quorum, no other voter is asked.
+    /// Like [`join`](Self::join), for a follower that sends the term of its last vote. If that term
+    /// is not later than the leader's, and the two nodes are a quorum, no other voter is asked.
     pub(crate) async fn join_with_vote(&self, vouched: FollowerVote) -> Result<LogId, LeaderError> {
         let standing = self.core.leader_state().await?;
         if standing.is_confirmed_by(vouched.term) && standing.is_quorum(&[self.core.node, vouched.node]) {
@@ -194,7 +195,7 @@ impl QuorumRounds {
                         "a voter has voted in a later term"
                     );
                     voted_later.push(self.voters[voter].id);
-                    if !standing.can_be_confirmed_without(&voted_later) {
+                    if !standing.has_quorum_without(&voted_later) {
                         reached!("barrier.a-quorum-voted-later");
                         return Err(LeaderError::Failed(
                             "a quorum may have voted for a later leader".into(),
@@ -314,7 +315,7 @@ impl Voter {
     }
 }
 
-/// The next answer in this round, and the position of the voter that gave it.
+/// Waits for the next voter's answer in this round. Also returns that voter's index in `voters`.
 async fn next_answer(voters: &mut [Voter], round: u64) -> (usize, Result<u64, Status>) {
     poll_fn(|context| {
         for (at, voter) in voters.iter_mut().enumerate() {

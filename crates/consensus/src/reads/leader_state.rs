@@ -49,7 +49,8 @@ impl RaftAccess {
     /// This node's leader state as of some time after this call began. Fails if it does not lead.
     pub(super) async fn leader_state(&self) -> Result<LeaderState, LeaderError> {
         let node = self.node;
-        // openraft's `with_raft_state` logs an error for each caller that has given up.
+        // This avoids openraft's `with_raft_state`, which logs an error for each caller that has
+        // given up.
         let (answer, answered) = oneshot::channel();
         let asked = async {
             let ask = move |state: &RaftState<TypeConfig>| drop(answer.send(LeaderState::of(state, node)));
@@ -76,10 +77,10 @@ impl RaftAccess {
 #[derive(Clone)]
 pub(super) struct LeaderState {
     pub(super) term: u64,
-    /// When the state was read, no node had applied or acknowledged an entry after this one. So a
-    /// state that includes this entry is up to date.
+    /// The read index. When this state was captured, no node had applied or acknowledged a later
+    /// entry. So a replica that has applied this entry is up to date.
     pub(super) read: LogId,
-    /// Whether `read` is committed, and of this term.
+    /// Whether the entry `read` is committed and belongs to this leader's term.
     pub(super) is_settled: bool,
     pub(super) membership: Arc<StoredMembership>,
 }
@@ -107,8 +108,8 @@ impl LeaderState {
         })
     }
 
-    /// Whether a voter whose vote has this term confirms the leader, because it has not helped to
-    /// elect a later one.
+    /// Whether a voter that last voted in `voted_term` confirms this leader. It does unless it has
+    /// voted in a later term, and so may have helped to elect a successor.
     pub(super) fn is_confirmed_by(&self, voted_term: u64) -> bool {
         voted_term <= self.term || planted!("later-vote-overlooked")
     }
@@ -118,7 +119,7 @@ impl LeaderState {
     }
 
     /// Whether the voters other than `nodes` are enough for a quorum.
-    pub(super) fn can_be_confirmed_without(&self, nodes: &[NodeId]) -> bool {
+    pub(super) fn has_quorum_without(&self, nodes: &[NodeId]) -> bool {
         self.is_quorum_of(|id| !nodes.contains(id))
     }
 
@@ -174,11 +175,11 @@ mod tests {
     #[test]
     fn when_a_quorum_has_voted_later_the_others_cannot_confirm() {
         let three = state_as_leader(2, &[&[1, 2, 3]]);
-        assert!(three.can_be_confirmed_without(&[2]), "it may have been cut off");
-        assert!(!three.can_be_confirmed_without(&[2, 3]));
+        assert!(three.has_quorum_without(&[2]), "it may have been cut off");
+        assert!(!three.has_quorum_without(&[2, 3]));
         let joint = state_as_leader(2, &[&[1, 2, 3], &[3, 4, 5]]);
-        assert!(joint.can_be_confirmed_without(&[3]));
-        assert!(!joint.can_be_confirmed_without(&[4, 5]));
+        assert!(joint.has_quorum_without(&[3]));
+        assert!(!joint.has_quorum_without(&[4, 5]));
     }
 
     #[test]

@@ -20,20 +20,20 @@ use tokio::time::Instant;
 use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::network::peers::Peers;
-use crate::reads::leader_rounds::{QuorumRounds, ROUNDS_AT_ONCE};
+use crate::reads::leader_rounds::{QuorumRounds, CONCURRENT_READ_ROUNDS};
 use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
 use crate::status::ReadPoint;
 
-/// Raft's task is asked again after this long, so that a node whose Raft has stopped does not seem
-/// to lead. No read relies on this time.
+/// The cached leader state is refreshed from Raft's task after this long, so that a node whose Raft
+/// has stopped does not seem to lead. The correctness of reads does not depend on this time.
 const STATE_CACHE_TTL: Duration = Duration::from_millis(50);
 
 pub(super) struct LocalReadRounds {
     core: RaftAccess,
     log: LogStore,
     peers: Arc<Peers>,
-    /// The idle round runners. If a round is cancelled, its runner is dropped too, so no later
-    /// round receives its answers.
+    /// The idle quorum round runners. A cancelled round drops its runner, so that a later round
+    /// cannot mistake late answers for its own.
     idle: Mutex<Vec<QuorumRounds>>,
     last: Mutex<Option<CachedState>>,
 }
@@ -41,8 +41,8 @@ pub(super) struct LocalReadRounds {
 /// The leader's Raft state as last read from Raft's task, cached between ReadIndex rounds.
 struct CachedState {
     standing: LeaderState,
-    /// The number of membership entries in the log ([`LogStore::memberships`]) before this state
-    /// was read. A different number invalidates the cache.
+    /// The number of membership entries in the log ([`LogStore::membership_entry_count`]) before
+    /// this state was read. A different number invalidates the cache.
     memberships: u64,
     asked: Instant,
 }
@@ -58,8 +58,8 @@ impl LocalReadRounds {
         }
     }
 
-    /// Runs one round. Returns the point that local reads which began before this call must wait
-    /// for.
+    /// Runs one quorum round. Local reads that began before this call may proceed once the returned
+    /// read point is applied.
     pub(super) async fn run(&self) -> Result<ReadPoint, LeaderError> {
         let standing = self.leader_state().await?;
         let announced = match planted!("announced-commit-overlooked") {
@@ -71,7 +71,7 @@ impl LocalReadRounds {
         let mut rounds = idle.unwrap_or_else(|| QuorumRounds::new(self.core.clone(), self.peers.clone()));
         let confirmed = rounds.confirm(&standing).await;
         let mut idle = self.idle.lock();
-        idle.truncate(ROUNDS_AT_ONCE - 1);
+        idle.truncate(CONCURRENT_READ_ROUNDS - 1);
         idle.push(rounds);
         confirmed.map(|()| ReadPoint {
             index: standing.read.index.max(announced).max(applied),
@@ -79,10 +79,10 @@ impl LocalReadRounds {
         })
     }
 
-    /// The term and the voters as of some time after this call began. The commit index may be
-    /// older.
+    /// This leader's Raft state. Its term and voters were current at some time during this call,
+    /// but its commit index may be older.
     async fn leader_state(&self) -> Result<LeaderState, LeaderError> {
-        let (term, memberships, asked) = (self.log.voted_term(), self.log.memberships(), Instant::now());
+        let (term, memberships, asked) = (self.log.voted_term(), self.log.membership_entry_count(), Instant::now());
         let holds = |known: &&CachedState| {
             known.standing.is_settled
                 && (known.standing.term, known.memberships) == (term, memberships)

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use crate::reads::leader_rounds::ROUNDS_AT_ONCE;
+use crate::reads::leader_rounds::CONCURRENT_READ_ROUNDS;
 
-/// The interval between the rounds of a member that is far from the leader.
+/// The interval between two ReadIndex rounds on a member that is far from the leader.
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of rounds in progress. It is enough for any distance on Earth.
 const ROUNDS_MAX: usize = 48;
@@ -22,8 +22,8 @@ pub(super) struct RoundPacer {
 }
 
 impl RoundPacer {
-    /// Notes how long a round took. Zero: this node leads.
-    pub(super) fn note(&mut self, round_trip: Duration) {
+    /// Records the round-trip time of a ReadIndex round. It is zero if this node is the leader.
+    pub(super) fn record(&mut self, round_trip: Duration) {
         self.round_trips.rotate_right(1);
         self.round_trips[0] = round_trip;
     }
@@ -34,17 +34,17 @@ impl RoundPacer {
         self.round_trips.into_iter().min().unwrap_or_default()
     }
 
-    /// Maximum number of rounds in progress.
-    pub(super) fn rounds(&self) -> usize {
-        match self.spacing() {
+    /// The maximum number of ReadIndex rounds that may be in flight now.
+    pub(super) fn concurrent_rounds_max(&self) -> usize {
+        match self.round_interval() {
             Some(spacing) => (self.round_trip().div_duration_f64(spacing) as usize + 2).min(ROUNDS_MAX),
-            None => ROUNDS_AT_ONCE,
+            None => CONCURRENT_READ_ROUNDS,
         }
     }
 
     /// The minimum interval between the starts of two rounds. `None`: the leader is near.
-    pub(super) fn spacing(&self) -> Option<Duration> {
-        (self.round_trip() > ROUND_INTERVAL * ROUNDS_AT_ONCE as u32).then_some(ROUND_INTERVAL)
+    pub(super) fn round_interval(&self) -> Option<Duration> {
+        (self.round_trip() > ROUND_INTERVAL * CONCURRENT_READ_ROUNDS as u32).then_some(ROUND_INTERVAL)
     }
 }
 
@@ -59,8 +59,8 @@ mod tests {
             round_trips_ms
                 .map(Duration::from_millis)
                 .into_iter()
-                .for_each(|took| pace.note(took));
-            (pace.rounds(), pace.spacing())
+                .for_each(|took| pace.record(took));
+            (pace.concurrent_rounds_max(), pace.round_interval())
         };
         assert_eq!(after([1, 900, 900]), (2, None));
         assert_eq!(after([155, 170, 400]), (17, Some(ROUND_INTERVAL)));

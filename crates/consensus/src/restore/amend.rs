@@ -23,7 +23,7 @@ use crate::type_config::{EncodedCommand, LogEntry, Payload, log_id};
 /// Memory for recently read rows. There are no readers, so a little is enough.
 const HOT_ROWS_BYTES: usize = 1 << 20;
 /// Number of entries of a surviving node's log that are applied together.
-const ENTRIES_AT_ONCE: usize = 64;
+const APPLY_BATCH_ENTRIES: usize = 64;
 
 /// Opens a state machine on an engine that no node uses. If `position` is given, it is stored as
 /// the last applied entry.
@@ -35,7 +35,7 @@ pub(super) fn open_machine(
     if let Some(position) = position {
         let mut batch = Batch::default();
         let last = log_id(position.term, position.index);
-        batch.put(Family::Meta, keys::applied(shard), codec::encode(&last));
+        batch.put(Family::Meta, keys::last_applied_key(shard), codec::encode(&last));
         engine.write(batch).map_err(io::Error::other)?;
     }
     // No log writer is needed, because applying these entries appends nothing to the log.
@@ -70,7 +70,7 @@ impl AmendableState {
             let decode = |row: Result<(_, _), _>| {
                 entry::decode(&row.map_err(io::Error::other)?.1).map_err(io::Error::other)
             };
-            let entries: Vec<LogEntry> = rows.take(ENTRIES_AT_ONCE).map(decode).collect::<Result<_, _>>()?;
+            let entries: Vec<LogEntry> = rows.take(APPLY_BATCH_ENTRIES).map(decode).collect::<Result<_, _>>()?;
             if entries.is_empty() {
                 return Ok(amending);
             }

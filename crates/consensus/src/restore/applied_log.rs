@@ -40,8 +40,8 @@ impl AppliedLog {
 
     /// Reads applied entries from the index `from` on: all of them, or at least `bytes_max` bytes.
     /// If the entry at `from` has been purged, the result begins with the oldest one that is left.
-    /// `None`: there are no later entries yet, or the state may be damaged. An archive stores the
-    /// digest of the state with the entries, and a wrong one would make it useless.
+    /// `None`: there are no such entries yet, or this node's state may be damaged. The archive
+    /// stores the state's digest with the entries, and a wrong digest would make them useless.
     ///
     /// # Errors
     /// If the log cannot be read. The node then stops.
@@ -50,7 +50,7 @@ impl AppliedLog {
         if !self.applied.is_trusted() || !self.applied.doubts.is_start_confirmed() {
             return Ok(None);
         }
-        let purged = self.log.purged();
+        let purged = self.log.last_purged();
         let mut entries: Vec<LogEntry> = Vec::new();
         let mut bytes = 0;
         // The entry before the first one is read as well, for its term.
@@ -80,8 +80,8 @@ impl AppliedLog {
         } else {
             match purged.filter(|purged| purged.index + 1 == first.index) {
                 Some(purged) => purged.leader_id.term,
-                // The entry before the first one was just purged. The next call gets its term from
-                // `purged`.
+                // The entry before `from`, whose term is needed, was just purged. The next call
+                // finds that term in the last purged log ID.
                 None => return Ok(None),
             }
         };
@@ -126,7 +126,8 @@ impl LogPart {
         })
     }
 
-    /// The index of the first entry that corrects the log clock (the replicated time).
+    /// The index of the first entry that corrects the log clock (the replicated time), if there is
+    /// one.
     pub fn clock_setting(&self) -> Option<u64> {
         let sets_clock = |entry: &&LogEntry| match &entry.payload {
             Payload::Normal(encoded) => {

@@ -23,8 +23,9 @@ pub struct RowsSummary {
     pub digest: [u8; 32],
 }
 
-/// A position in the rows of a state, and the digest of the rows before it. It contains parts of
-/// the last rows, so it is as secret as they are. Its stored form is a protobuf message.
+/// A position in the rows of a state, and the digest of the rows before it. It contains raw bytes
+/// of the last rows hashed, so it is as confidential as the rows. Its stored form is a protobuf
+/// message.
 #[derive(Clone, Message)]
 #[prost(skip_debug)]
 pub struct Bookmark {
@@ -60,7 +61,7 @@ impl Bookmark {
         }
         self.rows += rows.len() as u64;
         if let Some((key, _)) = rows.last() {
-            self.last_row = row_name(family, key);
+            self.last_row = full_row_key(family, key);
         }
     }
 
@@ -76,8 +77,8 @@ impl Bookmark {
         self.bytes
     }
 
-    /// The name of the last row: its family's number and its key. Names sort like the rows of a
-    /// state. It is empty before the first row.
+    /// The full key of the last row: its family's number, followed by its key. Full keys sort in
+    /// the order in which rows are scanned. It is empty before the first row.
     pub fn last_row(&self) -> &Bytes {
         &self.last_row
     }
@@ -94,13 +95,14 @@ impl Bookmark {
     }
 }
 
-/// See [`Bookmark::last_row`].
-pub(super) fn row_name(family: Family, key: &[u8]) -> Bytes {
+/// Encodes a row's family and key as one sortable byte string; see [`Bookmark::last_row`].
+pub(super) fn full_row_key(family: Family, key: &[u8]) -> Bytes {
     [&[family as u8], key].concat().into()
 }
 
-/// The family and the key in a [name](row_name). `None` if it names no row of a state.
-pub(super) fn parse_row_name(name: &Bytes) -> Option<(Family, Bytes)> {
+/// Splits a [full key](full_row_key) into family and key. `None` if the family is not part of the
+/// replicated state.
+pub(super) fn parse_full_row_key(name: &Bytes) -> Option<(Family, Bytes)> {
     let family = Family::from_u8(*name.first()?)?;
     Family::STATE.contains(&family).then(|| (family, name.slice(1..)))
 }
@@ -109,7 +111,7 @@ pub(super) fn parse_row_name(name: &Bytes) -> Option<(Family, Bytes)> {
 #[derive(Clone, Message)]
 #[prost(skip_debug)]
 pub(super) struct ResumableHash {
-    /// The number of blocks that are hashed.
+    /// The number of complete blocks hashed so far.
     #[prost(uint64, tag = "1")]
     blocks: u64,
     /// The roots of the hashed blocks' subtrees, largest first: one for each set bit of `blocks`.

@@ -34,18 +34,18 @@ use crate::disk::codec::{self, Identity};
 use crate::disk::identity::FORMAT_UNFINISHED;
 use crate::disk::keys;
 use crate::restore::amend::{self, AmendableState};
-use crate::restore::bookmark::{Bookmark, RowsSummary, parse_row_name, row_name};
+use crate::restore::bookmark::{Bookmark, RowsSummary, parse_full_row_key, full_row_key};
 use crate::restore::new_cluster::NewCluster;
-use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_of};
+use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_from_wire};
 use crate::snapshot::staging::{self, NoRoom, Stager};
 use crate::snapshot::stream::ChunkVerifier;
 use crate::snapshot::{ChunkedRowScan, Progress};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
 
-/// Progress is stored whenever the verified bytes have grown by the fraction `1 /
-/// CHECKPOINT_DIVISOR`.
-const CHECKPOINT_DIVISOR: u64 = 100;
+/// Verification stores its progress whenever the verified bytes have grown by `1 /
+/// PROGRESS_INTERVAL_DIVISOR` of their total.
+const PROGRESS_INTERVAL_DIVISOR: u64 = 100;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it
 /// belongs to a node.
@@ -54,7 +54,7 @@ pub enum RestoreError {
     /// The directory has the data of a node, which is unchanged.
     #[error("the directory already belongs to node {node} of cluster {cluster}; use an empty one")]
     InUse {
-        /// The node.
+        /// The node that owns the directory.
         node: NodeId,
         /// That node's cluster.
         cluster: ClusterId,
@@ -99,20 +99,20 @@ pub enum RestoreError {
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(super) struct RestoreProgressRow {
-    /// Names the backup.
+    /// Identifies the backup that is being restored.
     #[prost(string, tag = "1")]
     source: String,
     /// The row count from the end message of the backup's stream.
     #[prost(uint64, tag = "2")]
     rows: u64,
-    /// The stored [`Bookmark`] of the rows that were read back.
+    /// The encoded [`Bookmark`] up to which the restored rows have been read back for verification.
     #[prost(bytes = "vec", tag = "3")]
     read_back: Vec<u8>,
     /// Whether the rows were verified to equal the backup. From then on, a replay may change them.
     #[prost(bool, tag = "4")]
     is_equal: bool,
-    /// The progress of an unfinished [load](super::from_tables). If it is set, all other fields are
-    /// empty.
+    /// The progress of an unfinished [bulk load](super::from_tables). If it is set, all other
+    /// fields are empty.
     #[prost(bytes = "vec", tag = "5")]
     pub(super) load: Vec<u8>,
 }
@@ -156,12 +156,12 @@ impl RestoreProgressRow {
 /// Which chunks of a backup a restore still needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Needed {
-    /// All chunks.
+    /// All chunks are needed.
     All,
-    /// The chunks with rows after the row of this [name](Bookmark::last_row), and the end chunk.
-    /// Earlier chunks may be passed too.
+    /// The chunks with rows after this [full key](Bookmark::last_row), and the end chunk. Earlier
+    /// chunks may be passed too.
     After(Bytes),
-    /// No chunks.
+    /// No chunks are needed, because all rows are already loaded.
     Nothing,
 }
 
@@ -170,7 +170,7 @@ pub struct BackupRestore {
     engine: Arc<dyn Engine>,
     shard: ShardId,
     mark: RestoreProgressRow,
-    /// `None`: an earlier attempt has loaded all rows.
+    /// Loads the backup's rows. `None`: an earlier attempt has already loaded all of them.
     loading: Option<Box<RowLoader>>,
 }
 
@@ -195,7 +195,7 @@ impl BackupRestore {
         source: &str,
         disk_bytes: u64,
     ) -> Result<Self, RestoreError> {
-        check_unused(&*engine)?;
+        check_directory_unused(&*engine)?;
         let mark = RestoreProgressRow::read(&*engine, shard)?;
         if mark.as_ref().is_some_and(|mark| !mark.load.is_empty()) {
             return Err(RestoreError::Unfinished("load"));
@@ -222,11 +222,11 @@ impl BackupRestore {
         })
     }
 
-    /// The chunks to add.
+    /// Which chunks of the backup the caller must still add.
     pub fn needed(&self) -> Needed {
         match self.loading.as_ref().map(|loading| &loading.after) {
             Some(None) => Needed::All,
-            Some(Some((family, key))) => Needed::After(row_name(*family, key)),
+            Some(Some((family, key))) => Needed::After(full_row_key(*family, key)),
             None => Needed::Nothing,
         }
     }
@@ -242,15 +242,15 @@ impl BackupRestore {
         match ChunkContent::of(chunk)? {
             ChunkContent::Rows(chunk) => {
                 let family = loading.checks.rows(&chunk).map_err(DamagedChunk::from)?;
-                let mut rows = rows_of(chunk);
+                let mut rows = rows_from_wire(chunk);
                 if let Some((last_family, last_key)) = &loading.after {
                     rows.retain(|(key, _)| (family, key) > (*last_family, last_key));
                 }
                 loading.stager.add(family, rows).await?;
             }
             ChunkContent::End(end) => {
-                // The end message has a digest of all chunks. If some were skipped, only the row
-                // count can be compared, which `finish` does.
+                // The end message has a digest of all chunks. A resumed restore skips some chunks,
+                // so it can compare only the row count, which `finish` does.
                 if loading.after.is_none() {
                     loading.checks.end(&end).map_err(DamagedChunk::from)?;
                 }
@@ -305,14 +305,14 @@ impl BackupRestore {
     /// The summary of all rows that are stored.
     async fn summarize_stored_rows(&mut self) -> Result<RowsSummary, EngineError> {
         let mut bookmark = Bookmark::from_stored(&self.mark.read_back).unwrap_or_default();
-        let mut walk = match parse_row_name(bookmark.last_row()) {
-            Some((family, key)) => ChunkedRowScan::after(self.engine.view(), self.shard, family, key),
+        let mut walk = match parse_full_row_key(bookmark.last_row()) {
+            Some((family, key)) => ChunkedRowScan::resume_after(self.engine.view(), self.shard, family, key),
             None => ChunkedRowScan::new(self.engine.view(), self.shard),
         };
         let mut marked_bytes = bookmark.bytes();
         while let Some((family, rows)) = walk.next_chunk()? {
             bookmark.add(family, &rows);
-            if bookmark.bytes() - marked_bytes > marked_bytes / CHECKPOINT_DIVISOR {
+            if bookmark.bytes() - marked_bytes > marked_bytes / PROGRESS_INTERVAL_DIVISOR {
                 marked_bytes = bookmark.bytes();
                 self.mark.read_back = bookmark.stored();
                 self.mark.store(&*self.engine, self.shard)?;
@@ -349,7 +349,8 @@ impl RowLoader {
     }
 }
 
-/// A restored state that equals the backup, or follows from it. No node can start with it yet.
+/// A state restored from a backup, possibly with archived log entries replayed on it. No node can
+/// start with it yet.
 pub struct Restored {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) shard: ShardId,
@@ -363,8 +364,8 @@ impl Restored {
         &self.state
     }
 
-    /// The last archived entry that an earlier attempt has applied. `None`: the state is that of
-    /// the backup.
+    /// The last archived log entry that an earlier restore attempt has replayed. `None`: the state
+    /// is still that of the backup.
     pub fn replayed(&self) -> Option<LogPosition> {
         self.replayed
     }
@@ -374,8 +375,8 @@ impl Restored {
         Ok(RestoreProgressRow::remove(&*self.engine, self.shard).await?)
     }
 
-    /// Allows further changes to the state, whose last entry is at `position`. A retry then starts
-    /// over, because it may need different changes.
+    /// Allows further changes to the state, whose last entry is at `position`. If the restore is
+    /// interrupted after this call, a retry starts over, because it may need different changes.
     pub async fn amend(&self, position: LogPosition) -> Result<AmendableState, RestoreError> {
         RestoreProgressRow::remove(&*self.engine, self.shard).await?;
         let machine = amend::open_machine(self.engine.clone(), self.shard, Some(position));
@@ -398,18 +399,19 @@ impl Restored {
         let mut batch = Batch::default();
         cluster.assign_directory(&mut batch, self.shard, position.term + 1);
         batch.delete(Family::RaftMeta, RestoreProgressRow::key(self.shard));
-        // The old cluster's node IDs may be reused in the new cluster.
+        // Delete the rows about the old cluster's node IDs, so that the new cluster may reuse those
+        // IDs.
         let (from, to) = member::range();
         batch.delete_range(Family::Meta, from, to);
-        // The new cluster has no backup yet.
+        // Delete the old cluster's backup record, because the new cluster has no backup yet.
         batch.delete(Family::Meta, backup::key());
-        batch.put(Family::Meta, keys::applied(self.shard), codec::encode(&last));
+        batch.put(Family::Meta, keys::last_applied_key(self.shard), codec::encode(&last));
         batch.put(
             Family::Meta,
             keys::membership(self.shard),
             codec::encode(&membership),
         );
-        batch.put(Family::RaftMeta, keys::purged(self.shard), codec::encode(&last));
+        batch.put(Family::RaftMeta, keys::last_purged_key(self.shard), codec::encode(&last));
         self.engine.write(batch)?;
         self.engine.sync().await.map(drop)
     }
@@ -429,7 +431,7 @@ pub(super) fn mark_unfinished_batch() -> Batch {
 }
 
 /// Returns an error if the directory belongs to a node.
-pub(super) fn check_unused(engine: &dyn Engine) -> Result<(), RestoreError> {
+pub(super) fn check_directory_unused(engine: &dyn Engine) -> Result<(), RestoreError> {
     let Some(stored) = engine.view().get(Family::RaftMeta, &keys::identity())? else {
         return Ok(());
     };

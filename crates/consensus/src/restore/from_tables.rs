@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::disk::keys;
 use crate::restore::from_backup::{
-    RestoreError, RestoreProgressRow, Restored, check_unused, mark_unfinished_batch,
+    RestoreError, RestoreProgressRow, Restored, check_directory_unused, mark_unfinished_batch,
 };
 use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
@@ -21,7 +21,7 @@ const LOADED_POSITION: LogPosition = LogPosition {
     index: bootstrap::LOADED_INDEX,
 };
 
-/// A directory that belongs to no cluster yet.
+/// The data directory that a bulk load fills. It belongs to no cluster yet.
 pub struct LoadTarget {
     engine: Arc<dyn Engine>,
     shard: ShardId,
@@ -34,7 +34,7 @@ impl LoadTarget {
     /// # Errors
     /// If the directory belongs to a node, or has an unfinished restore.
     pub fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<(Self, Option<Vec<u8>>), RestoreError> {
-        check_unused(&*engine)?;
+        check_directory_unused(&*engine)?;
         let noted = RestoreProgressRow::read(&*engine, shard)?
             .map(|mark| mark.load)
             .filter(|load| !load.is_empty());
@@ -59,8 +59,8 @@ impl LoadTarget {
 
     /// Bootstraps a new single-member cluster in this directory.
     pub async fn bootstrap(&self, mut state: State, cluster: &NewCluster) -> Result<(), EngineError> {
-        // Loaded rows have no change events. So the change log must start after them, or consumers
-        // would take it to be complete.
+        // Bulk-loaded rows have no change events. So the change log must start after them, or a
+        // consumer would assume that it covers every account.
         state.change_floor = LOADED_POSITION.index + 1;
         let mut batch = Batch::default();
         batch.put(Family::Meta, layout::state_key(self.shard), state.encode());

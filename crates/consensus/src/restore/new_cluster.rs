@@ -1,6 +1,6 @@
 //! Turns a data directory with the state of one cluster into the first member of a new one.
 //!
-//! The new cluster has its own id, and its member has a new directory name. So the nodes, the
+//! The new cluster has its own id, and its member has a new data directory ID. So the nodes, the
 //! consistency tokens and the cursors of the old cluster are refused, even if they come back.
 //! Restoring a backup and recovering from one node both end with this step.
 
@@ -23,7 +23,8 @@ pub struct NewCluster {
     pub cluster_id: ClusterId,
     /// The new cluster's only member.
     pub node_id: NodeId,
-    /// The member's addresses. The directory's name is ignored, because the member gets a new one.
+    /// The member's addresses. Their `directory` field is ignored, because the data directory gets
+    /// a new ID.
     pub addresses: PeerAddresses,
 }
 
@@ -39,9 +40,9 @@ impl NewCluster {
             directory: *Uuid::now_v7().as_bytes(),
             format: FORMAT,
         };
-        let founder = keys::founder(self.node_id);
+        let founder = keys::founder_key(self.node_id);
         batch.put(Family::RaftMeta, founder, identity.directory.to_vec());
-        // The new cluster runs its own erasure compactions.
+        // Delete the record of the last erasure compaction, because the new cluster runs its own.
         batch.delete(Family::RaftMeta, RowKind::Cleaned.prefix(shard).to_vec());
         let vote = Vote::new(term, self.node_id);
         batch.put(Family::RaftMeta, keys::vote(shard), codec::encode(&vote));

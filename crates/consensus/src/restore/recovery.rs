@@ -39,7 +39,7 @@ use crate::type_config::{EncodedCommand, LogEntry, LogId, Membership, Payload, V
 /// Another member of the old cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FormerMember {
-    /// The node.
+    /// The member's node ID.
     pub id: NodeId,
     /// The member's addresses.
     pub addresses: PeerAddresses,
@@ -52,7 +52,7 @@ pub struct FormerMember {
 pub struct Survivor {
     /// The old cluster.
     pub cluster_id: ClusterId,
-    /// The node.
+    /// The ID of the surviving node.
     pub node_id: NodeId,
     /// The last entry of the node's log.
     pub last_log: LogPosition,
@@ -62,7 +62,7 @@ pub struct Survivor {
     pub applied_index: u64,
     /// The other members.
     pub others: Vec<FormerMember>,
-    /// The voters. During a change of members, these are the old and the new ones.
+    /// The sets of voters: one, or the old and the new set during joint consensus.
     pub voter_sets: Vec<Vec<NodeId>>,
 }
 
@@ -124,12 +124,12 @@ pub async fn bootstrap_from_survivor(
     shard: ShardId,
     cluster: &NewCluster,
 ) -> io::Result<()> {
-    let batch = takeover_batch(&*engine.view(), shard, cluster)?;
+    let batch = new_cluster_batch(&*engine.view(), shard, cluster)?;
     engine.write(batch).map_err(io::Error::other)?;
     engine.sync().await.map(drop).map_err(io::Error::other)
 }
 
-fn takeover_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::Result<Batch> {
+fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::Result<Batch> {
     let log = LogTail::read(view, shard)?;
     let vote = view
         .get(Family::RaftMeta, &keys::vote(shard))
@@ -143,11 +143,11 @@ fn takeover_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::
     let appended = [Payload::Normal(forget), Payload::Membership(cluster.membership())];
 
     let mut batch = Batch::default();
-    // What the node knew about the members of the old cluster is deleted.
+    // Delete the rows that describe the old cluster's members.
     let of_members = [
         (keys::peer_directory(0), keys::peer_directory(NodeId::MAX)),
-        (keys::founder(0), keys::founder(NodeId::MAX)),
-        (keys::held_index(shard, 0), keys::held_index(shard, NodeId::MAX)),
+        (keys::founder_key(0), keys::founder_key(NodeId::MAX)),
+        (keys::held_index_key(shard, 0), keys::held_index_key(shard, NodeId::MAX)),
         keys::dispute_range(shard),
     ];
     for (from, to) in of_members {
@@ -155,7 +155,7 @@ fn takeover_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::
     }
     let (first, unapplied) = (keys::log(shard, 0), keys::log(shard, log.applied.index + 1));
     batch.delete_range(Family::RaftLog, first, unapplied);
-    batch.put(Family::RaftMeta, keys::purged(shard), codec::encode(&log.applied));
+    batch.put(Family::RaftMeta, keys::last_purged_key(shard), codec::encode(&log.applied));
     for (index, payload) in (log.last.index + 1..).zip(appended) {
         let entry = LogEntry::new(log_id(term, index), payload);
         batch.put(Family::RaftLog, keys::log(shard, index), entry::encode(&entry));

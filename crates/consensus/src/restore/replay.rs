@@ -47,19 +47,19 @@ pub enum ReplayError {
     /// An entry is damaged or missing.
     #[error("the archived log is damaged: {0}")]
     Damaged(String),
-    /// The cluster's data directories were restored from older copies. Then the cluster wrote other
-    /// entries under the same indexes.
+    /// The archived log diverges: the cluster's data directories were restored from older copies,
+    /// and the cluster then wrote different entries at the same indexes.
     #[error(
         "after log entry {index}, the archived log has entries of another history; only points in time until then can be restored"
     )]
     OtherHistory {
-        /// The last entry before those of the other history.
+        /// The last entry before the archived log diverges.
         index: u64,
     },
     /// The state machine refused an entry.
     #[error("the archived log cannot be applied: {0}")]
     NotApplied(io::Error),
-    /// The state is not the one that the cluster had.
+    /// The replayed state's digest differs from the one in the archive.
     #[error("after log entry {index}, the restored state differs from the state that the cluster had")]
     Differs {
         /// The log index after which the digests differ.
@@ -82,7 +82,7 @@ pub struct Replay {
     /// Entries after the target, which are executed only to compare the next digest.
     afterwards: Vec<LogEntry>,
     afterwards_bytes: usize,
-    /// The last entry after which the digests were equal.
+    /// The index of the last entry at which the replayed state's digest matched the archive's.
     compared: u64,
 }
 
@@ -130,7 +130,7 @@ impl Replay {
     ) -> Result<(), ReplayError> {
         let end = stored.last().and_then(|last| entry::decode(last).ok());
         let mut entries = self.decode_next(previous_term, stored)?;
-        // Ignore the digest of a file that ends before the current state.
+        // Ignore the digest of an archive file that ends before the entries replayed so far.
         let is_new = |index| index == self.last.index && index > self.compared;
         let digest = digest.filter(|_| end.is_some_and(|end| is_new(end.log_id.index)));
         if self.reached.is_none() {
@@ -181,7 +181,8 @@ impl Replay {
         last.map_or(self.last, |last| LogPosition::of(&last))
     }
 
-    /// Whether a digest matched at or after the state's last entry.
+    /// Whether the state is verified: the archive's digest matched at or after the state's last
+    /// entry.
     fn is_proven(&self) -> bool {
         let reached = self.reached.as_ref().map(|(_, position)| *position);
         self.compared >= reached.unwrap_or(self.last_applied()).index
@@ -264,7 +265,7 @@ impl Replay {
         applied.map_err(ReplayError::NotApplied)
     }
 
-    /// Compares the digest of the state after the last entry.
+    /// Compares the archive's `digest` with that of the replayed state after the last entry read.
     fn compare_digest(&mut self, digest: [u8; 16]) -> Result<(), ReplayError> {
         let found = if self.afterwards.is_empty() {
             self.machine.state().digest

@@ -22,7 +22,7 @@ use tonic::Status;
 
 use crate::apply::applied::StoredState;
 use crate::disk::keys;
-use crate::restore::bookmark::{Bookmark, RowsSummary, parse_row_name, row_name};
+use crate::restore::bookmark::{Bookmark, RowsSummary, parse_full_row_key, full_row_key};
 use crate::snapshot::ChunkedRowScan;
 use crate::snapshot::stream::{ChunkVerifier, Chunks};
 use crate::status::LogPosition;
@@ -57,13 +57,13 @@ impl StateExport {
         }))
     }
 
-    /// Restarts the export after the row with this [name](Bookmark::last_row). `None` if the name
-    /// is invalid.
+    /// Restarts the export after the row with this [full key](Bookmark::last_row). `None` if the
+    /// key is invalid.
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
-            let (family, key) = parse_row_name(last_row)?;
+            let (family, key) = parse_full_row_key(last_row)?;
             self.chunks =
-                Chunks::without_start(ChunkedRowScan::after(self.view.clone(), self.shard, family, key));
+                Chunks::without_start(ChunkedRowScan::resume_after(self.view.clone(), self.shard, family, key));
         }
         Some(self)
     }
@@ -78,7 +78,8 @@ impl StateExport {
         &self.state
     }
 
-    /// Names the root key that the state's secrets need. Empty: they are not sealed.
+    /// Identifies the root key that the state's secrets are encrypted with. Empty if they are not
+    /// encrypted.
     pub fn root_key(&self) -> &str {
         &self.root_key
     }
@@ -123,9 +124,9 @@ impl ChunkContent {
     }
 }
 
-/// The [name](Bookmark::last_row) of the first row in a chunk. `None`: this is the end chunk.
+/// The [full key](Bookmark::last_row) of the first row in a chunk. `None`: this is the end chunk.
 pub fn first_row(chunk: Bytes) -> Result<Option<Bytes>, DamagedChunk> {
-    Ok(chunk_rows(chunk)?.and_then(|(family, rows)| Some(row_name(family, &rows.first()?.0))))
+    Ok(chunk_rows(chunk)?.and_then(|(family, rows)| Some(full_row_key(family, &rows.first()?.0))))
 }
 
 /// The rows of a chunk, in order. `None`: this is the end chunk.
@@ -134,14 +135,14 @@ pub fn chunk_rows(chunk: Bytes) -> Result<Option<(Family, Vec<Row>)>, DamagedChu
         return Ok(None);
     };
     let family = ChunkVerifier::default().rows(&chunk)?;
-    Ok(Some((family, rows_of(chunk))))
+    Ok(Some((family, rows_from_wire(chunk))))
 }
 
-pub(super) fn rows_of(chunk: wire::SnapshotRows) -> Vec<Row> {
+pub(super) fn rows_from_wire(chunk: wire::SnapshotRows) -> Vec<Row> {
     chunk.rows.into_iter().map(|row| (row.key, row.value)).collect()
 }
 
-/// A chunk is not the one that follows in the stream, or was damaged.
+/// A chunk is damaged or out of order.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the copy of the state is damaged: {0}")]
 pub struct DamagedChunk(String);
@@ -165,17 +166,17 @@ impl From<Status> for DamagedChunk {
 /// Checks the chunks of an export, in order.
 #[derive(Default)]
 pub struct ExportVerifier {
-    /// Boxed, because the checks are large and would inflate the futures that hold them.
+    /// Boxed, because the verifier is large and would inflate the futures that hold it.
     checks: Box<ChunkVerifier>,
     bookmark: Bookmark,
     has_ended: bool,
 }
 
 impl ExportVerifier {
-    /// The checks for an export that resumes [after](StateExport::after) this bookmark.
+    /// Creates a verifier for an export that [resumes](StateExport::after) after this bookmark.
     pub fn after(bookmark: Bookmark) -> Self {
         ExportVerifier {
-            checks: Box::new(ChunkVerifier::after(0, parse_row_name(bookmark.last_row()))),
+            checks: Box::new(ChunkVerifier::resume_after(0, parse_full_row_key(bookmark.last_row()))),
             bookmark,
             has_ended: false,
         }
@@ -194,7 +195,7 @@ impl ExportVerifier {
             ChunkContent::Rows(chunk) => {
                 let family = self.checks.rows(&chunk)?;
                 self.bookmark.of_checksums.add(&chunk.checksum.to_be_bytes());
-                self.bookmark.add(family, &rows_of(chunk));
+                self.bookmark.add(family, &rows_from_wire(chunk));
                 Ok(Some(&self.bookmark))
             }
             ChunkContent::End(end) => {
@@ -237,7 +238,7 @@ mod tests {
     fn export() -> StateExport {
         let engine = FaultyDisk::new(1).open().unwrap();
         let mut batch = Batch::default();
-        batch.put(Family::Meta, keys::applied(SHARD), codec::encode(&log_id(3, 40)));
+        batch.put(Family::Meta, keys::last_applied_key(SHARD), codec::encode(&log_id(3, 40)));
         for n in 0..5_u8 {
             batch.put(Family::Account, vec![n], vec![n; 300_000]);
         }
@@ -287,7 +288,7 @@ mod tests {
             }
             assert_eq!(checks.finish().unwrap(), expected);
         }
-        let of_the_log = row_name(Family::RaftLog, b"");
+        let of_the_log = full_row_key(Family::RaftLog, b"");
         assert!(export().after(&of_the_log).is_none());
     }
 

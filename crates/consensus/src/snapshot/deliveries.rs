@@ -18,7 +18,7 @@ use crate::metric_definitions::{RAFT_SNAPSHOT_RATIO, RAFT_SNAPSHOT_SENT_BYTES, R
 use crate::status::{SnapshotStatus, SnapshotStep};
 
 /// The remaining time of a step is estimated only once the step has lasted this long.
-const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
+const DURATION_BEFORE_ESTIMATE: Duration = Duration::from_secs(2);
 /// If a member has been silent for this long, its status shows no snapshot. The transfer may still
 /// succeed, because the member may be restarting.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -36,7 +36,8 @@ pub(crate) struct SnapshotTransfers {
 }
 
 struct SnapshotTransfer {
-    /// The index after which the member needs the log. Initially, the snapshot's last index.
+    /// The member needs the log entries after this index. Initially, it is the snapshot's last
+    /// index.
     last: u64,
     /// The member has installed the snapshot but has not caught up with the log yet.
     installed: bool,
@@ -69,7 +70,7 @@ impl SnapshotTransfers {
 
     /// Records that `bytes` more were sent. `share` is the fraction of the snapshot sent so far,
     /// from 0 to 1.
-    pub(crate) fn sent(&self, node: NodeId, bytes: u64, share: f64) {
+    pub(crate) fn note_sent(&self, node: NodeId, bytes: u64, share: f64) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             delivery.heard_at = Instant::now();
             delivery.step = SnapshotStep::Sending;
@@ -116,13 +117,13 @@ impl SnapshotTransfers {
     }
 
     /// Notes that the transfer failed. Returns whether it had begun.
-    pub(crate) fn failed(&self, node: NodeId) -> bool {
+    pub(crate) fn note_failure(&self, node: NodeId) -> bool {
         self.lock().remove(&node).is_some()
     }
 
     /// Notes that the member's disk is too small for the snapshot.
     pub(crate) fn note_refusal(&self, node: NodeId, why: &str) {
-        if self.refusal(node).is_none() {
+        if self.recent_refusal(node).is_none() {
             tracing::warn!(node, "a member cannot receive a snapshot: {why}");
         }
         self.refusals
@@ -130,16 +131,17 @@ impl SnapshotTransfers {
             .insert(node, (why.to_owned(), Instant::now()));
     }
 
-    /// Why the member's disk is too small for a snapshot, if it has just said so.
-    pub(crate) fn refusal(&self, node: NodeId) -> Option<String> {
+    /// The member's error message, if it has recently refused a snapshot for lack of disk space.
+    pub(crate) fn recent_refusal(&self, node: NodeId) -> Option<String> {
         let (why, at) = self.refusals.lock().get(&node).cloned()?;
         (at.elapsed() < REFUSAL_AGE_MAX).then_some(why)
     }
 
-    /// The index after which each member needs the log. `matched` returns the index up to which a
-    /// member is known to have the log, or `None` if this node does not replicate to it. After the
-    /// install, a delivery ends once that index is `recent`, or has not risen for `patience`.
-    pub(crate) fn needed(
+    /// For each member that is sent a snapshot, the index after which it needs the log. `matched`
+    /// returns a member's matched index, or `None` if this node does not replicate to it. A member
+    /// that has installed its snapshot is dropped from the list once its matched index reaches
+    /// `recent`, or has not risen for `patience`.
+    pub(crate) fn log_retention_points(
         &self,
         matched: impl Fn(NodeId) -> Option<u64>,
         recent: u64,
@@ -197,7 +199,7 @@ fn publish_gauges(node: NodeId, delivery: &SnapshotTransfer) {
 
 /// The remaining time of a step, from its duration so far and the fraction that is done.
 fn time_left(took: Duration, share: f64) -> Option<Duration> {
-    if took < ESTIMATE_AFTER || share < 0.01 {
+    if took < DURATION_BEFORE_ESTIMATE || share < 0.01 {
         return None;
     }
     let share = share.min(1.0);
@@ -214,7 +216,7 @@ mod tests {
     fn the_log_behind_a_snapshot_is_needed_until_the_member_has_caught_up() {
         let deliveries = SnapshotTransfers::default();
         deliveries.note_start(4, 700);
-        let needed = |matched| deliveries.needed(|_| matched, 5_000, IDLE_TIMEOUT);
+        let needed = |matched| deliveries.log_retention_points(|_| matched, 5_000, IDLE_TIMEOUT);
         assert_eq!(needed(None), BTreeMap::from([(4, 700)]));
         deliveries.note_installed(4);
         assert_eq!(
@@ -229,13 +231,13 @@ mod tests {
         for (matched, patience) in [(None, IDLE_TIMEOUT), (Some(800), Duration::ZERO)] {
             deliveries.note_start(4, 700);
             deliveries.note_installed(4);
-            let needed = deliveries.needed(|_| matched, 5_000, patience);
+            let needed = deliveries.log_retention_points(|_| matched, 5_000, patience);
             assert_eq!(needed, BTreeMap::new(), "it was removed, or is stuck");
         }
 
         deliveries.note_start(4, 900);
-        assert!(deliveries.failed(4));
-        assert!(!deliveries.failed(4), "no other transfer has begun");
+        assert!(deliveries.note_failure(4));
+        assert!(!deliveries.note_failure(4), "no other transfer has begun");
         assert_eq!(needed(None), BTreeMap::new());
     }
 
@@ -253,8 +255,8 @@ mod tests {
         let deliveries = SnapshotTransfers::default();
         assert_eq!(deliveries.status(4), None);
         deliveries.note_start(4, 700);
-        deliveries.sent(4, 1_000, 0.25);
-        deliveries.sent(4, 1_000, 0.5);
+        deliveries.note_sent(4, 1_000, 0.25);
+        deliveries.note_sent(4, 1_000, 0.5);
         let status = deliveries.status(4).unwrap();
         assert_eq!(
             (status.step, status.sent_bytes, status.share),
@@ -274,11 +276,11 @@ mod tests {
     fn a_member_that_falls_silent_is_not_receiving_a_snapshot() {
         let deliveries = SnapshotTransfers::default();
         deliveries.note_start(4, 700);
-        deliveries.sent(4, 1_000, 1.0);
+        deliveries.note_sent(4, 1_000, 1.0);
         let later = Instant::now() + SILENCE_MAX;
         assert_eq!(deliveries.status_at(4, later), None);
         assert_eq!(
-            deliveries.needed(|_| None, 0, IDLE_TIMEOUT),
+            deliveries.log_retention_points(|_| None, 0, IDLE_TIMEOUT),
             BTreeMap::from([(4, 700)]),
             "it may complete the installation after a restart"
         );

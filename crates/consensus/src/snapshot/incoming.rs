@@ -22,18 +22,18 @@ use tonic::Status;
 use crate::disk::codec::{self, StagedTableMetadata};
 use crate::runtime::timeout;
 use crate::snapshot::staging::{Stager, check_room};
-use crate::snapshot::stream::{ChunkVerifier, bytes_of, row_key_to_wire};
+use crate::snapshot::stream::{ChunkVerifier, chunk_bytes, row_key_to_wire};
 use crate::snapshot::{Progress, SnapshotData};
 
-/// If the sender of a snapshot or of entries to rehearse sends nothing for this long, the receiver
-/// gives up.
+/// A node stops receiving a snapshot, or log entries for a dry run, if the sender is silent for
+/// this long.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The lock on the staged tables. It holds the stager that writes them, if there is one.
 pub(crate) type StagerGuard = OwnedMutexGuard<Option<Stager>>;
 
 /// The snapshot that this node is receiving or installing.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     engine: Arc<dyn Engine>,
     pub(crate) progress: Progress,
     /// Locked while a snapshot is received and installed, so that there is only one at a time.
@@ -42,9 +42,9 @@ pub(crate) struct Incoming {
     may_have_tables: Arc<AtomicBool>,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
-        Incoming {
+        IncomingSnapshot {
             engine,
             progress: Progress::default(),
             stager: Arc::default(),
@@ -97,12 +97,13 @@ impl Incoming {
             match begin {
                 StagingStart::Offered(disk_bytes) => {
                     if let Err(no_room) = check_room(&*engine, disk_bytes).await.map_err(staging_status)? {
-                        // An earlier attempt must not keep the disk full.
+                        // Delete the tables staged by an earlier attempt, so that they do not keep
+                        // the disk full.
                         engine.staging().discard(0).await.map_err(staging_status)?;
                         return Err(Status::resource_exhausted(no_room.to_string()));
                     }
                 }
-                StagingStart::Anew => engine.staging().discard(0).await.map_err(staging_status)?,
+                StagingStart::FromScratch => engine.staging().discard(0).await.map_err(staging_status)?,
             }
             *turn = Some(Stager::resume(engine, &source).await.map_err(staging_status)?);
             Ok(turn)
@@ -126,21 +127,21 @@ impl Incoming {
         self.progress.begin();
         if start.after.is_none() && !turn.as_ref().is_some_and(fits) {
             turn = self
-                .prepare_stager(turn, source.clone(), StagingStart::Anew)
+                .prepare_stager(turn, source.clone(), StagingStart::FromScratch)
                 .await?;
         }
         let Some(stager) = turn.as_mut().filter(|stager| fits(stager)) else {
             return Err(Status::aborted("the snapshot does not continue where it stopped"));
         };
-        let mut checks = ChunkVerifier::after(stager.rows(), stager.last_row());
+        let mut checks = ChunkVerifier::resume_after(stager.rows(), stager.last_row());
         loop {
             match next_part(&mut chunks).await? {
                 Some(Part::Rows(chunk)) => {
                     let family = checks.rows(&chunk)?;
-                    let bytes = bytes_of(&chunk);
+                    let bytes = chunk_bytes(&chunk);
                     let rows = chunk.rows.into_iter().map(|row| (row.key, row.value));
                     stager.add(family, rows.collect()).await.map_err(staging_status)?;
-                    self.progress.received(bytes);
+                    self.progress.add_received_bytes(bytes);
                     crash_point!("snapshot.chunk-staged").await;
                 }
                 Some(Part::End(end)) => {
@@ -165,14 +166,14 @@ impl Incoming {
         if !self.may_have_tables.load(Ordering::Relaxed) {
             return;
         }
-        let is_needed = move |source: &str| last_index_of(source).is_some_and(|last| last >= applied_next);
+        let is_needed = move |source: &str| parse_source_index(source).is_some_and(|last| last >= applied_next);
         let turn = self.stager.clone().try_lock_owned().ok();
         let Some(mut turn) = turn.filter(|turn| !turn.as_ref().is_some_and(|load| is_needed(load.source())))
         else {
             return;
         };
         let (engine, may_have_tables) = (self.engine.clone(), self.may_have_tables.clone());
-        // The engine reports its own failures.
+        // The task's result is ignored, because the engine reports its own failures.
         tokio::spawn(async move {
             close_stager(&mut turn).await?;
             let staged = engine.staging().staged().await?;
@@ -198,10 +199,10 @@ enum StagingStart {
     /// Resume from the tables already staged, if the disk has room for a state of this many bytes.
     Offered(u64),
     /// Discard the staged tables, and start at the first row.
-    Anew,
+    FromScratch,
 }
 
-/// Drops the current stager, after waiting for its table writes.
+/// Waits for the staged table files that are still being written, and then drops their writer.
 async fn close_stager(turn: &mut StagerGuard) -> Result<(), EngineError> {
     match turn.take() {
         Some(mut stager) => stager.limit_tables_in_flight(0).await,
@@ -216,7 +217,7 @@ fn snapshot_source_id(term: u64, last_index: u64) -> String {
 }
 
 /// The last log index in a [`snapshot_source_id`]. `None`: the rows are from a restore.
-fn last_index_of(source: &str) -> Option<u64> {
+fn parse_source_index(source: &str) -> Option<u64> {
     source.strip_prefix("snapshot ")?.split_once(' ')?.1.parse().ok()
 }
 
@@ -267,7 +268,7 @@ mod tests {
                 .unwrap();
             stager.finish().await.unwrap();
 
-            let incoming = Incoming::new(engine.clone());
+            let incoming = IncomingSnapshot::new(engine.clone());
             incoming.discard_outdated(applied_next);
             drop(incoming.stager.lock().await);
             let staged = engine.staging().staged().await.unwrap();
@@ -287,7 +288,7 @@ mod tests {
             .await
             .unwrap();
         stager.finish().await.unwrap();
-        let incoming = Incoming::new(engine.clone());
+        let incoming = IncomingSnapshot::new(engine.clone());
         let offer = || wire::SnapshotOffer {
             term: 3,
             last_index: 70,

@@ -78,7 +78,7 @@ async fn install(
 ) -> Result<(), EngineError> {
     let mut done = Batch::default();
     if let Some(last) = &snapshot.last_log_id {
-        done.put(Family::Meta, keys::applied(shard), codec::encode(last));
+        done.put(Family::Meta, keys::last_applied_key(shard), codec::encode(last));
     }
     if !planted!("membership-lost-on-snapshot-install") {
         let membership = codec::encode(&snapshot.membership);
@@ -105,7 +105,8 @@ async fn install(
     Ok(())
 }
 
-/// Copies the rows that an earlier release has staged to tables, and replaces its mark.
+/// Copies the snapshot rows that a release up to 0.2.0 has staged into table files, and rewrites
+/// the install marker in the current format.
 async fn convert_staged_rows(
     engine: &Arc<dyn Engine>,
     shard: ShardId,
@@ -129,7 +130,7 @@ async fn convert_staged_rows(
     Ok(converted)
 }
 
-/// Deletes the rows that an earlier release has staged, if there are any.
+/// Deletes any snapshot rows that a release up to 0.2.0 has staged in the `RaftMeta` family.
 fn delete_staged_rows(engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
     let (view, (from, to)) = (engine.view(), keys::staged_range(shard));
     let bounds = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));

@@ -40,7 +40,7 @@ use crate::type_config::{Snapshot, SnapshotMeta, TypeConfig};
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 /// Number of chunks read per scan. Opening a scan reads a dozen files, but an open scan pins the
 /// files that compaction has replaced.
-const SCAN_CHUNKS: usize = 16;
+const CHUNKS_PER_SCAN: usize = 16;
 /// Number of rows between two calls of a row scan's `pause` callback.
 const ROWS_BETWEEN_PAUSES: usize = 128;
 
@@ -48,8 +48,8 @@ const ROWS_BETWEEN_PAUSES: usize = 128;
 pub(crate) enum SnapshotData {
     /// Rows to send.
     Outgoing(Box<dyn View>),
-    /// Rows that are all in this many staged tables. No other snapshot can be staged while this is
-    /// held.
+    /// A received snapshot, whose rows are in `tables` staged table files. No other snapshot can be
+    /// staged while this value exists.
     Incoming {
         turn: incoming::StagerGuard,
         tables: u64,
@@ -72,13 +72,13 @@ impl Progress {
         self.count_step();
     }
 
-    pub(crate) fn received(&self, bytes: u64) {
+    pub(crate) fn add_received_bytes(&self, bytes: u64) {
         self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.count_step();
     }
 
     /// Notes that this fraction of the snapshot is installed, from 0 to 1.
-    fn installed(&self, share: f64) {
+    fn set_installed_fraction(&self, share: f64) {
         let bytes = self.received_bytes.load(Ordering::Relaxed) as f64 * share;
         self.installed_bytes.store(bytes as u64, Ordering::Relaxed);
         self.count_step();
@@ -88,7 +88,7 @@ impl Progress {
         self.steps.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The number of steps, of bytes received, and of bytes installed.
+    /// The progress so far: the number of completed steps, bytes received and bytes installed.
     pub(crate) fn read(&self) -> (u64, u64, u64) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         (
@@ -136,8 +136,8 @@ pub(crate) struct ChunkedRowScan {
     shard: ShardId,
     families: std::vec::IntoIter<Family>,
     current: Option<(Family, Bound<Bytes>)>,
-    /// The open scan at `current`, and how many more chunks it may yield. The lock only makes
-    /// `ChunkedRowScan` `Sync`.
+    /// The open scan of the family at `current`, and how many more chunks it may yield before it is
+    /// reopened. The lock only makes `ChunkedRowScan` `Sync`.
     scan: Mutex<Option<(Scan, usize)>>,
     sizes: FamilySizes,
 }
@@ -166,7 +166,7 @@ impl ChunkedRowScan {
 
     /// A scan that resumes after this row. If the row ended a chunk, the next chunks are the same
     /// as in an uninterrupted scan.
-    pub(crate) fn after(view: impl Into<Arc<dyn View>>, shard: ShardId, family: Family, key: Bytes) -> Self {
+    pub(crate) fn resume_after(view: impl Into<Arc<dyn View>>, shard: ShardId, family: Family, key: Bytes) -> Self {
         let later = Family::STATE.into_iter().filter(|other| *other > family);
         ChunkedRowScan {
             families: later.collect::<Vec<_>>().into_iter(),
@@ -175,7 +175,7 @@ impl ChunkedRowScan {
         }
     }
 
-    /// Sets the sizes of the families, for [`ChunkedRowScan::share`].
+    /// Sets the sizes of the families, for [`ChunkedRowScan::fraction_done`].
     pub(crate) fn with_sizes(mut self, families: Vec<(Family, u64)>) -> Self {
         self.sizes.families = families;
         self
@@ -184,7 +184,7 @@ impl ChunkedRowScan {
     /// Approximate fraction of the rows that has been read, from 0 to 1. It is computed from the
     /// families' sizes and, within the current family, from the position of the last key between
     /// the family's first and last key. That works because most keys begin with a hash.
-    pub(crate) fn share(&mut self) -> f64 {
+    pub(crate) fn fraction_done(&mut self) -> f64 {
         let Some((family, at)) = &self.current else {
             return 1.0;
         };
@@ -227,9 +227,9 @@ impl ChunkedRowScan {
             let (mut scan, chunks) = self.scan.get_mut().take().unwrap_or_else(|| {
                 let from = from.as_ref().map(|key| &key[..]);
                 let scan = Scan::new(self.view.clone(), |view| view.scan_once(family, from));
-                (scan, SCAN_CHUNKS)
+                (scan, CHUNKS_PER_SCAN)
             });
-            let own = [keys::applied(self.shard), keys::membership(self.shard)];
+            let own = [keys::last_applied_key(self.shard), keys::membership(self.shard)];
             let (mut rows, mut bytes) = (Vec::new(), 0);
             while let Some((key, value)) = scan.with_dependent_mut(|_, rows| rows.next()).transpose()? {
                 if family == Family::Meta && own.contains(&key) {
@@ -290,17 +290,17 @@ mod tests {
             batch.put(Family::Meta, vec![n], vec![n]);
             batch.put(Family::RaftLog, vec![n], vec![n]);
         }
-        batch.put(Family::Meta, keys::applied(SHARD), vec![1]);
+        batch.put(Family::Meta, keys::last_applied_key(SHARD), vec![1]);
         batch.put(Family::Meta, keys::membership(SHARD), vec![1]);
         engine.write(batch).unwrap();
 
         let mut walk = ChunkedRowScan::new(engine.view(), SHARD).with_sizes(engine.usage().unwrap().families);
         let mut seen = Vec::new();
-        let mut share = walk.share();
+        let mut share = walk.fraction_done();
         assert_eq!(share, 0.0);
         while let Some((family, rows)) = walk.next_chunk().unwrap() {
             assert!(rows.len() <= 10);
-            let now = walk.share();
+            let now = walk.fraction_done();
             assert!((share..=1.0).contains(&now), "{now} after {share}");
             share = now;
             seen.extend(rows.into_iter().map(|(key, _)| (family, key)));
@@ -310,7 +310,7 @@ mod tests {
             .flat_map(|family| (0..10_u8).map(move |n| (family, Bytes::from(vec![n]))))
             .collect();
         assert_eq!(seen, expected);
-        assert_eq!(walk.share(), 1.0);
+        assert_eq!(walk.fraction_done(), 1.0);
     }
 
     #[test]
@@ -334,7 +334,7 @@ mod tests {
     fn a_walk_reads_no_further_than_the_chunk_that_it_returns() {
         let engine = FaultyDisk::new(0).open().unwrap();
         let (mut batch, value) = (Batch::default(), Bytes::from(vec![0; CHUNK_BYTES]));
-        let keys = (0..=2 * SCAN_CHUNKS as u8).map(|n| Bytes::from(vec![n]));
+        let keys = (0..=2 * CHUNKS_PER_SCAN as u8).map(|n| Bytes::from(vec![n]));
         for key in keys.clone() {
             batch.put(Family::Account, key, value.clone());
         }

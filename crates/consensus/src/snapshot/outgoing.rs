@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 
 use crate::runtime::run_blocking;
 use crate::snapshot::stream::{Chunks, row_key_from_wire};
-use crate::snapshot::{ChunkedRowScan, SCAN_CHUNKS};
+use crate::snapshot::{ChunkedRowScan, CHUNKS_PER_SCAN};
 
 /// A snapshot, for all attempts to send it to one member.
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingSnapshot {
     view: Arc<dyn View>,
     shard: ShardId,
     sizes: Vec<(Family, u64)>,
@@ -36,10 +36,10 @@ struct SentRows {
     last: Option<(u32, Bytes)>,
 }
 
-impl Outgoing {
+impl OutgoingSnapshot {
     /// `sizes` has the size of each family on disk.
     pub(crate) fn new(view: Box<dyn View>, shard: ShardId, sizes: Vec<(Family, u64)>) -> Self {
-        Outgoing {
+        OutgoingSnapshot {
             view: view.into(),
             shard,
             sizes,
@@ -56,14 +56,14 @@ impl Outgoing {
         of_state.map(|(_, bytes)| bytes).sum()
     }
 
-    /// Number of different rows that have been sent.
+    /// The number of rows sent so far. A row that was sent again counts once.
     pub(crate) fn rows_sent(&self) -> u64 {
         self.sent.lock().rows
     }
 
     /// Begins an attempt. It resumes after `start.after`, or starts over if that row was never
     /// sent.
-    pub(crate) fn attempt(&self, mut start: wire::SnapshotStart) -> SendAttempt {
+    pub(crate) fn begin_attempt(&self, mut start: wire::SnapshotStart) -> SendAttempt {
         let last_sent = self.sent.lock().last.clone();
         start
             .after
@@ -72,7 +72,7 @@ impl Outgoing {
         let walk = match start.after.clone().and_then(row_key_from_wire) {
             Some((family, key)) => {
                 reached!("snapshot.resumed");
-                let mut walk = ChunkedRowScan::after(view, self.shard, family, key);
+                let mut walk = ChunkedRowScan::resume_after(view, self.shard, family, key);
                 if planted!("resumed-transfer-with-a-hole") {
                     drop(walk.next_chunk());
                 }
@@ -98,8 +98,8 @@ type ReadResult = Result<(Vec<Part>, f64, Chunks), EngineError>;
 fn read_chunks(mut chunks: Chunks) -> BoxFuture<'static, ReadResult> {
     run_blocking(move || {
         let parts = std::iter::from_fn(|| chunks.next_chunk().transpose());
-        let parts = parts.take(SCAN_CHUNKS).collect::<Result<_, _>>()?;
-        Ok((parts, chunks.share(), chunks))
+        let parts = parts.take(CHUNKS_PER_SCAN).collect::<Result<_, _>>()?;
+        Ok((parts, chunks.fraction_done(), chunks))
     })
 }
 
@@ -136,7 +136,7 @@ impl SendAttempt {
     }
 
     /// Approximate fraction of the snapshot that has been sent, from 0 to 1. `None` before any row.
-    pub(crate) fn share(&self) -> Option<f64> {
+    pub(crate) fn fraction_done(&self) -> Option<f64> {
         self.share
     }
 }
@@ -159,19 +159,19 @@ mod tests {
         let mut batch = Batch::default();
         (1..=6).for_each(|n| batch.put(Family::Account, vec![n], vec![n; CHUNK_BYTES]));
         engine.write(batch).unwrap();
-        let outgoing = Outgoing::new(engine.view(), ShardId(0), Vec::new());
-        let mut first = outgoing.attempt(wire::SnapshotStart::default());
+        let outgoing = OutgoingSnapshot::new(engine.view(), ShardId(0), Vec::new());
+        let mut first = outgoing.begin_attempt(wire::SnapshotStart::default());
         for _ in 0..=4 {
             first.next().await.unwrap();
         }
-        let mut second = outgoing.attempt(wire::SnapshotStart {
+        let mut second = outgoing.begin_attempt(wire::SnapshotStart {
             after: Some(row_key_to_wire((Family::Account, vec![claimed].into()))),
             ..Default::default()
         });
         let (mut checks, mut chunks) = (ChunkVerifier::default(), 0);
         loop {
             match second.next().await.unwrap().unwrap() {
-                Part::Start(start) if start.after.is_some() => checks = ChunkVerifier::after(kept, None),
+                Part::Start(start) if start.after.is_some() => checks = ChunkVerifier::resume_after(kept, None),
                 Part::Start(_) => {}
                 Part::Rows(rows) => chunks += checks.rows(&rows).map(|_| 1).unwrap(),
                 Part::End(end) => return checks.end(&end).ok().map(|()| chunks),

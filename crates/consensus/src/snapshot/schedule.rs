@@ -23,7 +23,7 @@ const CHANGE_OVERHEAD_BYTES: u64 = 400;
 /// When snapshots are due.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotSchedule {
-    /// The last snapshot's log index, and the number of changes from there to the next one.
+    /// The last snapshot's log index, and the number of changes between that snapshot and the next.
     current: Option<(u64, u64)>,
 }
 
@@ -41,23 +41,23 @@ impl SnapshotSchedule {
         let (applied, snapshot) = (index(metrics.last_applied), index(metrics.snapshot));
         let every = match self.current {
             Some((last, every)) if last == snapshot => every,
-            _ => interval(config, change_bytes()),
+            _ => changes_between_snapshots(config, change_bytes()),
         };
         self.current = Some((snapshot, every));
-        let (applied, snapshot) = (changes.up_to(applied), changes.up_to(snapshot));
+        let (applied, snapshot) = (changes.changes_up_to(applied), changes.changes_up_to(snapshot));
         is_due(applied, snapshot, every, MemberRank::of(metrics))
     }
 }
 
 /// The number of changes between two snapshots. Members measure slightly different sizes, but must
 /// compute the same interval to stay staggered. So it is rounded down to its three highest bits.
-fn interval(config: &ConsensusConfig, change_bytes: Option<u64>) -> u64 {
+fn changes_between_snapshots(config: &ConsensusConfig, change_bytes: Option<u64>) -> u64 {
     let Some(change_bytes) = change_bytes else {
         return config.log_entries_kept;
     };
     let changes = config.flush_bytes / (2 * change_bytes + CHANGE_OVERHEAD_BYTES);
-    // Clamp the interval. A longer one would let the log grow far beyond what is retained for
-    // absent members. A shorter one would not allow more to be purged.
+    // Clamp the interval. A longer one would let the log grow far beyond its retention limit. A
+    // shorter one is useless, because the retained entries cannot be purged anyway.
     let changes = changes
         .min(config.log_entries_kept_max / 4)
         .max(config.log_entries_kept / 10)
@@ -84,8 +84,9 @@ impl MemberRank {
     }
 }
 
-/// Whether a snapshot is due. `applied` and `snapshot` are numbers of changes. It is due each time
-/// `applied` passes a multiple of `every`, shifted by the member's position.
+/// Whether a snapshot is due. `applied` and `snapshot` count the changes up to the last applied
+/// entry and the last snapshot. One is due every `every` changes, offset by the member's rank, so
+/// that members take turns.
 fn is_due(applied: u64, snapshot: u64, every: u64, place: MemberRank) -> bool {
     let every = every.max(1);
     let shift = every * place.before / place.members.max(1);
@@ -154,13 +155,13 @@ mod tests {
             (Some(1 << 20), 896),
         ];
         for (change_bytes, every) in intervals {
-            assert_eq!(interval(&config, change_bytes), every, "{change_bytes:?}");
+            assert_eq!(changes_between_snapshots(&config, change_bytes), every, "{change_bytes:?}");
         }
         let short = ConsensusConfig {
             log_entries_kept: 1,
             log_entries_kept_max: 2,
             ..config
         };
-        assert_eq!(interval(&short, Some(1)), 1);
+        assert_eq!(changes_between_snapshots(&short, Some(1)), 1);
     }
 }

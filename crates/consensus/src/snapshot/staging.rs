@@ -19,7 +19,7 @@ use crate::disk::codec::{self, StagedTableMetadata};
 use crate::snapshot::Progress;
 
 /// Number of tables that are ingested at a time. Each ingestion blocks writes.
-const INGEST_TABLES: usize = 8;
+const TABLES_PER_INGEST: usize = 8;
 
 /// A bulk load of rows into staged tables. Its futures may be dropped at any point, and the load
 /// can then continue.
@@ -38,8 +38,9 @@ pub(crate) struct Stager {
 }
 
 impl Stager {
-    /// Continues the load from `source`, or begins it. A source must always have the same rows.
-    /// All other staged tables are deleted. No other load may be writing tables.
+    /// Resumes staging the rows of the snapshot or backup that `source` identifies, or starts from
+    /// the first row. The same `source` must always yield the same rows. All other staged tables
+    /// are deleted. No other `Stager` may be writing tables.
     pub(crate) async fn resume(engine: Arc<dyn Engine>, source: &str) -> Result<Self, EngineError> {
         let staged = engine.staging().staged().await?;
         let mut stager = Stager {
@@ -108,7 +109,7 @@ impl Stager {
         Ok(self.tables)
     }
 
-    /// Begins to write the waiting rows, if there are any.
+    /// Begins to write the buffered rows to a table file, if there are any.
     async fn write_table(&mut self) -> Result<(), EngineError> {
         let Some((family, last_key)) = self.last_row().filter(|_| !self.waiting.is_empty()) else {
             return Ok(());
@@ -151,9 +152,9 @@ impl Stager {
     free_bytes >> 20
 )]
 pub struct NoRoom {
-    /// The approximate size of the state on a disk.
+    /// The approximate disk space that the snapshot or backup needs.
     pub needed_bytes: u64,
-    /// The free space, including that of an earlier attempt.
+    /// The free disk space, including the space that an earlier attempt's staged tables occupy.
     pub free_bytes: u64,
 }
 
@@ -175,8 +176,8 @@ pub(crate) async fn check_room(
     })
 }
 
-/// Replaces all rows of the state with those of a finished load that has this many tables. That is
-/// not atomic, so the caller must repeat it after a crash. The tables stay staged.
+/// Replaces all rows of the state with those in the staged tables, of which there must be `tables`.
+/// This is not atomic, so the caller must repeat it after a crash. The tables stay staged.
 pub(crate) async fn replace_state(
     engine: &dyn Engine,
     tables: u64,
@@ -214,12 +215,12 @@ pub(super) async fn ingest(
     progress: &Progress,
 ) -> Result<(), EngineError> {
     // Even a small state is ingested in several steps, so that tests can crash between them.
-    let at_a_time = tables.len().div_ceil(2).clamp(1, INGEST_TABLES);
+    let at_a_time = tables.len().div_ceil(2).clamp(1, TABLES_PER_INGEST);
     let mut done = 0;
     for some in tables.chunks(at_a_time) {
         engine.staging().ingest(some).await?;
         done += some.len();
-        progress.installed(done as f64 / tables.len() as f64);
+        progress.set_installed_fraction(done as f64 / tables.len() as f64);
         crash_point!("install.partly-ingested").await;
     }
     Ok(())

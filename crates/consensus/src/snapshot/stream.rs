@@ -25,7 +25,7 @@ impl StreamSummary {
         self.digest.update(&chunk.checksum.to_be_bytes());
     }
 
-    /// The end of a snapshot with exactly these rows.
+    /// The end message for a snapshot that consists of the rows added so far.
     fn end(&self) -> wire::SnapshotEnd {
         wire::SnapshotEnd {
             rows: self.rows,
@@ -60,13 +60,13 @@ impl Chunks {
     /// Like [`Self::next_chunk`], but calls `pause` every few rows.
     pub(crate) fn next_chunk_with(&mut self, pause: &dyn Fn()) -> Result<Option<Part>, EngineError> {
         Ok(match self.walk.next_chunk_with(pause)? {
-            Some((family, rows)) => Some(self.chunk_of(family, rows)),
+            Some((family, rows)) => Some(self.build_chunk(family, rows)),
             None if std::mem::replace(&mut self.ended, true) => None,
             None => Some(Part::End(self.summary.end())),
         })
     }
 
-    fn chunk_of(&mut self, family: Family, rows: Vec<Row>) -> Part {
+    fn build_chunk(&mut self, family: Family, rows: Vec<Row>) -> Part {
         let checksum = checksum(rows.iter().map(|(key, value)| (key, value)));
         let rows = rows
             .into_iter()
@@ -82,8 +82,8 @@ impl Chunks {
     }
 
     /// Approximate fraction of the rows that have been read, from 0 to 1.
-    pub(crate) fn share(&mut self) -> f64 {
-        self.walk.share()
+    pub(crate) fn fraction_done(&mut self) -> f64 {
+        self.walk.fraction_done()
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct ChunkVerifier {
 
 impl ChunkVerifier {
     /// The checks for a resumed snapshot, of which `rows` rows up to `last` have already arrived.
-    pub(crate) fn after(rows: u64, last: Option<(Family, Bytes)>) -> Self {
+    pub(crate) fn resume_after(rows: u64, last: Option<(Family, Bytes)>) -> Self {
         let summary = StreamSummary {
             rows,
             ..StreamSummary::default()
@@ -106,7 +106,7 @@ impl ChunkVerifier {
 
     /// Checks a chunk of rows, and returns their family.
     pub(crate) fn rows(&mut self, chunk: &wire::SnapshotRows) -> Result<Family, Status> {
-        let family = family_of_state(chunk.family)
+        let family = parse_state_family(chunk.family)
             .ok_or_else(|| Status::data_loss(format!("a snapshot has no family {}", chunk.family)))?;
         if checksum(chunk.rows.iter().map(|row| (&row.key, &row.value))) != chunk.checksum {
             return Err(Status::data_loss("a snapshot chunk was damaged in transit"));
@@ -131,7 +131,7 @@ impl ChunkVerifier {
     }
 }
 
-fn family_of_state(number: u32) -> Option<Family> {
+fn parse_state_family(number: u32) -> Option<Family> {
     Family::STATE
         .into_iter()
         .find(|family| u32::from(*family as u8) == number)
@@ -144,11 +144,11 @@ pub(crate) fn row_key_to_wire((family, key): (Family, Bytes)) -> wire::RowPlace 
 
 /// Decodes a row's family and key. `None`: a snapshot has no such family.
 pub(crate) fn row_key_from_wire(place: wire::RowPlace) -> Option<(Family, Bytes)> {
-    Some((family_of_state(place.family)?, place.key))
+    Some((parse_state_family(place.family)?, place.key))
 }
 
 /// The number of bytes in the keys and values of a chunk.
-pub(crate) fn bytes_of(chunk: &wire::SnapshotRows) -> u64 {
+pub(crate) fn chunk_bytes(chunk: &wire::SnapshotRows) -> u64 {
     let bytes = chunk.rows.iter().map(|row| row.key.len() + row.value.len());
     bytes.sum::<usize>() as u64
 }

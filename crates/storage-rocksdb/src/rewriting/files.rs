@@ -19,7 +19,7 @@ use crate::diagnosis;
 use crate::errors::{io_error, rocks_error};
 use crate::file_system::sync_directory;
 use crate::set_aside::QuarantinedData;
-use crate::wal::Batches;
+use crate::wal::WalBatchReader;
 
 /// The file names in a directory. Empty if the directory does not exist.
 fn file_names(directory: &Path) -> Result<BTreeSet<String>, EngineError> {
@@ -28,10 +28,10 @@ fn file_names(directory: &Path) -> Result<BTreeSet<String>, EngineError> {
         let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
         names.collect()
     };
-    Ok(unless_missing(directory, list())?.unwrap_or_default())
+    Ok(none_if_not_found(directory, list())?.unwrap_or_default())
 }
 
-fn unless_missing<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>, EngineError> {
+fn none_if_not_found<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>, EngineError> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -62,14 +62,14 @@ pub(super) fn newest_manifest(store: &Path) -> Result<u64, EngineError> {
 /// The write-ahead log files that are known to have no bytes from before the erasure compaction. A
 /// recycled file keeps its inode, and stays clean.
 #[derive(Default)]
-pub(super) struct CleanLogs {
+pub(super) struct CleanWalFiles {
     inodes: BTreeSet<u64>,
 }
 
-impl CleanLogs {
-    /// Whether all logs are clean. Logs numbered `first` or higher were started during the erasure
-    /// compaction.
-    pub(super) fn are_old_bytes_gone(
+impl CleanWalFiles {
+    /// Whether no write-ahead log file still holds bytes from before the erasure compaction. Logs
+    /// numbered `first` or higher were started during it.
+    pub(super) fn are_all_clean(
         &mut self,
         core: &SharedDatabase,
         first: u64,
@@ -80,21 +80,22 @@ impl CleanLogs {
         for number in &logs {
             let path = store.join(format!("{number:06}.log"));
             let is_clean =
-                *number >= first && unless_missing(&path, self.is_clean(&path, *number))? == Some(true);
+                *number >= first && none_if_not_found(&path, self.is_clean(&path, *number))? == Some(true);
             are_all &= is_clean;
         }
         // A listing can miss a log that is being renamed.
         Ok(are_all && logs == file_numbers(&file_names(&store)?, "", ".log"))
     }
 
-    /// Whether the file is known to be clean, or contains only the batches of this log.
+    /// Whether the file holds no bytes left over from an earlier write-ahead log that used it
+    /// before it was recycled.
     fn is_clean(&mut self, path: &Path, number: u64) -> io::Result<bool> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
         if self.inodes.contains(&metadata.ino()) {
             return Ok(true);
         }
-        let (mut batches, mut end) = (Batches::open(path, number)?, 0);
+        let (mut batches, mut end) = (WalBatchReader::open(path, number)?, 0);
         while end < metadata.len() {
             match batches.next()? {
                 Some(batch) => end = batch.end,
@@ -110,7 +111,7 @@ impl CleanLogs {
 }
 
 /// The name of a kept view (a named checkpoint) whose manifest file has a number below `manifest`.
-pub(super) fn kept_view_before(core: &SharedDatabase, manifest: u64) -> Result<Option<String>, EngineError> {
+pub(super) fn kept_view_older_than(core: &SharedDatabase, manifest: u64) -> Result<Option<String>, EngineError> {
     core.kept.with_views_locked(|root| {
         for name in file_names(root)? {
             let view = root.join(&name);
@@ -124,13 +125,13 @@ pub(super) fn kept_view_before(core: &SharedDatabase, manifest: u64) -> Result<O
 
 /// Deletes the leftover files from before the erasure compaction where that is allowed, and reports
 /// what remains.
-pub(super) fn delete_stale(
+pub(super) fn delete_stale_files(
     core: &SharedDatabase,
     first_clean_manifest: u64,
 ) -> Result<Option<Obstacle>, EngineError> {
     let layout = &core.layout;
     let set_aside = QuarantinedData::of(layout.root());
-    if !file_names(&layout.staged())?.is_empty() || !file_names(&layout.ingest())?.is_empty() {
+    if !file_names(&layout.staged_directory())?.is_empty() || !file_names(&layout.ingest_directory())?.is_empty() {
         return Ok(Some(Obstacle::StagedTables));
     }
     if set_aside.has_rows() {
@@ -159,18 +160,18 @@ pub(super) fn delete_stale(
     // Earlier releases had RocksDB write more messages, and some of those contain keys.
     for name in names.iter().filter(|name| name.starts_with("LOG.old.")) {
         let path = store.join(name);
-        unless_missing(&path, fs::remove_file(&path))?;
+        none_if_not_found(&path, fs::remove_file(&path))?;
     }
     let directories: [PathBuf; _] = [
         store,
-        layout.staged(),
-        layout.ingest(),
+        layout.staged_directory(),
+        layout.ingest_directory(),
         core.kept.with_views_locked(Path::to_owned),
         set_aside.directory(),
         layout.root().to_owned(),
     ];
     for directory in directories {
-        unless_missing(&directory, sync_directory(&directory))?;
+        none_if_not_found(&directory, sync_directory(&directory))?;
     }
     Ok(None)
 }

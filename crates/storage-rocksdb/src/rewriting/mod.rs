@@ -32,12 +32,12 @@ use holdfast_types::Family;
 use parking_lot::Mutex;
 use rocksdb::properties;
 
-use self::files::CleanLogs;
+use self::files::CleanWalFiles;
 use self::tables::Table;
 use crate::database::SharedDatabase;
-use crate::engine::{RocksEngine, blocking};
+use crate::engine::{RocksEngine, run_blocking_task};
 use crate::tuning::COMPACTION_BYTES_MAX;
-use crate::write::write_through;
+use crate::write::write_to_rocksdb;
 use crate::{bulk_operations, usage};
 
 /// What this module does, for messages about failures.
@@ -45,8 +45,8 @@ const OPERATION: &str = "rewriting files";
 /// A key that no row has. Deleting it gives RocksDB something to flush, and the key is long enough
 /// to fill the manifest within a few rounds.
 static PADDING: [u8; 64 << 10] = [0xff; _];
-/// The number of padding writes that rotate the logs and the manifest without a pause. After this
-/// many, the caller is told to wait between them.
+/// How many dummy writes are made without a pause to force new write-ahead logs and a new manifest.
+/// After this many, the caller is told to wait between them.
 const PADDING_ROUNDS_MAX: u32 = 32;
 /// The free space that every step leaves for other writers.
 const HEADROOM_BYTES: u64 = 16 << 20;
@@ -98,8 +98,8 @@ enum Stage {
 struct RewriteState {
     stage: Stage,
     began: u64,
-    /// Files from this number on were written after all views older than the erasure compaction
-    /// were closed.
+    /// Files with this number or higher keep no deleted rows for old views: they were written after
+    /// all views that predate the erasure compaction were closed.
     first_settled: u64,
     /// Blob files from this number on were written after the deleted rows were removed from all
     /// tables.
@@ -107,7 +107,7 @@ struct RewriteState {
     /// A manifest with this number or higher was started after the deleted rows were removed from
     /// all other live files.
     first_clean_manifest: u64,
-    logs: CleanLogs,
+    logs: CleanWalFiles,
     rounds: u32,
     done_bytes: u64,
     total_bytes: u64,
@@ -124,7 +124,7 @@ impl Rewriting for RocksEngine {
             first_settled: u64::MAX,
             first_clean_blob: u64::MAX,
             first_clean_manifest: u64::MAX,
-            logs: CleanLogs::default(),
+            logs: CleanWalFiles::default(),
             rounds: 0,
             done_bytes: 0,
             total_bytes: 0,
@@ -144,7 +144,7 @@ impl RocksRewrite {
         act: fn(&mut RewriteState, &SharedDatabase) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
         let work = self.work.clone();
-        blocking(&self.core, OPERATION, move |core| {
+        run_blocking_task(&self.core, OPERATION, move |core| {
             core.failure_state.check()?;
             act(&mut work.lock(), core).map_err(|error| match error {
                 EngineError::Stopped { .. } => error,
@@ -160,10 +160,11 @@ impl Rewrite for RocksRewrite {
     fn has_earlier_view(&self) -> Result<bool, EngineError> {
         let core = &self.core;
         core.failure_state.check()?;
-        // Take a snapshot, because RocksDB reports 0 if there is none.
+        // Take a snapshot first, because RocksDB reports 0 as the oldest snapshot's sequence number
+        // if there is no snapshot.
         let _newest = core.db.snapshot();
         let oldest = core.db.property_int_value(c"rocksdb.oldest-snapshot-sequence");
-        let oldest = oldest.map_err(|error| core.failure_state.stop_rocks(OPERATION, &error))?;
+        let oldest = oldest.map_err(|error| core.failure_state.stop_on_rocks_error(OPERATION, &error))?;
         Ok(oldest.unwrap_or(0) < self.began)
     }
 
@@ -172,12 +173,12 @@ impl Rewrite for RocksRewrite {
     }
 
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
-        self.with_state(|work, core| files::kept_view_before(core, work.first_clean_manifest))
+        self.with_state(|work, core| files::kept_view_older_than(core, work.first_clean_manifest))
             .await
     }
 
     async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
-        self.with_state(|work, core| files::delete_stale(core, work.first_clean_manifest))
+        self.with_state(|work, core| files::delete_stale_files(core, work.first_clean_manifest))
             .await
     }
 }
@@ -206,7 +207,7 @@ impl RewriteState {
                     self.done_bytes = self.total_bytes;
                     Stage::Logs
                 }
-                Stage::Logs if self.logs.are_old_bytes_gone(core, self.first_settled)? => {
+                Stage::Logs if self.logs.are_all_clean(core, self.first_settled)? => {
                     self.first_clean_manifest = files::newest_manifest(&core.layout.db())? + 1;
                     Stage::Manifest
                 }
@@ -228,26 +229,27 @@ impl RewriteState {
         }
     }
 
-    /// Flushes, and waits for the running compactions to end, because they still preserve rows for
-    /// views that were open when they began.
+    /// Flushes, and waits for the running compactions to end. A compaction keeps deleted rows for
+    /// every view that was open when it began, even if the view has been closed since.
     fn await_compactions(&mut self, core: &SharedDatabase) -> Result<Progress, EngineError> {
-        if let Some(obstacle) = space_obstacle(core, 0)? {
+        if let Some(obstacle) = check_disk_space(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
         }
         // This snapshot makes RocksDB keep the tombstone of the dummy key `PADDING` in a table.
         // Without it there would be nothing to compact, and RocksDB would skip the compaction.
         let _before_padding = core.db.snapshot();
-        flush_padding(core)?;
+        force_flush(core)?;
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, true);
         self.first_settled = files::next_file_number(core)?;
         for family in Family::ALL {
-            self.total_bytes += tables::bytes_from(&tables::list_family(core, family)?, &[]);
+            self.total_bytes += tables::table_bytes_from_key(&tables::list_family(core, family)?, &[]);
         }
         self.stage = Stage::Tables;
         Ok(self.progress())
     }
 
-    /// Compacts the stale table with the smallest key, in the first family that has one.
+    /// Compacts one table that may hold deleted rows: the one with the smallest key, in the first
+    /// family that has any.
     fn compact_next_table(
         &mut self,
         core: &SharedDatabase,
@@ -261,7 +263,7 @@ impl RewriteState {
             let Some(table) = first_stale(family)? else {
                 continue;
             };
-            if let Some(obstacle) = space_obstacle(core, self.step_bytes_max(core, family)?)? {
+            if let Some(obstacle) = check_disk_space(core, self.step_bytes_max(core, family)?)? {
                 return Ok(Some(Progress::Waiting(obstacle)));
             }
             // Try a single-key range first: it compacts about one table per level, and needs no
@@ -282,9 +284,9 @@ impl RewriteState {
                     return Ok(Some(self.progress()));
                 }
             }
-            // The compaction has failed. Unless the disk was full, RocksDB now refuses writes, and
-            // names the cause.
-            delete_padding(core)?;
+            // The compaction has failed without reporting why. A dummy write reveals the cause:
+            // unless the disk was full, RocksDB now refuses writes with that error.
+            write_dummy_tombstone(core)?;
             return Ok(Some(Progress::Waiting(Obstacle::NoRoom)));
         }
         Ok(None)
@@ -292,9 +294,9 @@ impl RewriteState {
 
     /// The maximum disk space that one step needs before it frees any.
     fn step_bytes_max(&self, core: &SharedDatabase, family: Family) -> Result<u64, EngineError> {
-        let tables = tables::bytes_from(&tables::list_family(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
+        let tables = tables::table_bytes_from_key(&tables::list_family(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
         Ok(match self.stage {
-            Stage::Blobs => tables + usage::needed_blob_bytes(core, family)?,
+            Stage::Blobs => tables + usage::referenced_blob_bytes(core, family)?,
             _ => tables,
         })
     }
@@ -307,7 +309,7 @@ impl RewriteState {
         next: Option<Table>,
     ) -> Result<(), EngineError> {
         let mut left = match next {
-            Some(next) => tables::bytes_from(&tables::list_family(core, family)?, &next.first_key),
+            Some(next) => tables::table_bytes_from_key(&tables::list_family(core, family)?, &next.first_key),
             None => 0,
         };
         for later in Family::ALL
@@ -315,7 +317,7 @@ impl RewriteState {
             .skip_while(|other| *other != family)
             .skip(1)
         {
-            left += tables::bytes_from(&tables::list_family(core, later)?, &[]);
+            left += tables::table_bytes_from_key(&tables::list_family(core, later)?, &[]);
         }
         self.done_bytes = self.done_bytes.max(self.total_bytes.saturating_sub(left));
         Ok(())
@@ -328,12 +330,12 @@ impl RewriteState {
         if usage::database_property(core, properties::IS_FILE_DELETIONS_ENABLED) == 0 {
             return Ok(Progress::Waiting(Obstacle::ObsoleteFiles));
         }
-        if let Some(obstacle) = space_obstacle(core, 0)? {
+        if let Some(obstacle) = check_disk_space(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
         }
-        flush_padding(core)?;
-        // Compact away the dummy key's tombstones. Otherwise the new manifest would begin by
-        // listing the padding tables of all rounds.
+        force_flush(core)?;
+        // Compact away the tombstones of the dummy key `PADDING`. Otherwise the new manifest would
+        // begin by listing every table that the dummy writes created.
         tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, false);
         self.rounds += 1;
         Ok(match self.rounds {
@@ -343,31 +345,33 @@ impl RewriteState {
     }
 }
 
-fn delete_padding(core: &SharedDatabase) -> Result<(), EngineError> {
+fn write_dummy_tombstone(core: &SharedDatabase) -> Result<(), EngineError> {
     let mut batch = Batch::default();
     batch.delete(Family::RaftMeta, &PADDING[..]);
     let _among_writers = core.writers.read();
-    write_through(core, &batch)
+    write_to_rocksdb(core, &batch)
 }
 
-/// Flushes all families, even if they were empty.
-fn flush_padding(core: &SharedDatabase) -> Result<(), EngineError> {
-    delete_padding(core)?;
+/// Flushes all families, after a dummy write that forces a flush even if they were empty.
+fn force_flush(core: &SharedDatabase) -> Result<(), EngineError> {
+    write_dummy_tombstone(core)?;
     bulk_operations::flush(core).map(drop)
 }
 
-/// What the erasure compaction must wait for, if the disk has no room for a flush plus `bytes`.
-fn space_obstacle(core: &SharedDatabase, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
+/// Why the erasure compaction must wait, if the disk has no room for a flush plus `bytes`. `None`
+/// if there is room.
+fn check_disk_space(core: &SharedDatabase, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
     let usage = usage::measure_and_publish(core)?;
     let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();
     let needed = bytes + stored.saturating_sub(usage.disk_bytes) + HEADROOM_BYTES;
     let Some(left) = usage.disk_free_bytes.unwrap_or(u64::MAX).checked_sub(needed) else {
         return Ok(Some(Obstacle::NoRoom));
     };
-    // A kept view pins every table that is replaced. With less than a sixth of the disk free, the
-    // view would be released, and its backup would have to start over.
+    // A kept view (a checkpoint that a backup reads) pins every table that compaction replaces.
+    // With less than a sixth of the disk free, the view would be released, and the backup would
+    // have to start over.
     if bytes > 0 && left < usage.disk_total_bytes.unwrap_or(0) / 5 {
-        return Ok(files::kept_view_before(core, u64::MAX)?.map(Obstacle::KeptView));
+        return Ok(files::kept_view_older_than(core, u64::MAX)?.map(Obstacle::KeptView));
     }
     Ok(None)
 }

@@ -95,7 +95,7 @@ fn parse_table(line: &str, is_in_last_level: bool) -> Option<Table> {
 }
 
 /// The size of the tables that end at or after this key.
-pub(super) fn bytes_from(tables: &[Table], key: &[u8]) -> u64 {
+pub(super) fn table_bytes_from_key(tables: &[Table], key: &[u8]) -> u64 {
     let later = tables.iter().filter(|table| *table.last_key >= *key);
     later.map(|table| table.bytes).sum()
 }
