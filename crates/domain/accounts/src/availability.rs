@@ -1,9 +1,9 @@
-//! Finds out whether an identifier is free, and if not, which account has it. A refused write does
-//! not reveal the account.
+//! Finds out whether an identifier is free, and if not, which account has it. Callers need this
+//! because the error of a refused write does not name that account.
 
 use holdfast_types::{AccountId, CanonicalIdentifier, IdentifierKind, Millis, Realm};
 
-use crate::normalize::{form_as_typed, is_same, other_forms};
+use crate::normalize::{legacy_form_as_typed, is_same, other_legacy_forms};
 use crate::{ClaimState, IdentifierRef, View};
 
 /// Whether an account can take an identifier.
@@ -71,7 +71,7 @@ pub fn availability<V: View>(
 }
 
 /// The canonical forms of an identifier that must be checked for a quarantine.
-pub(crate) fn quarantine_forms(
+pub(crate) fn forms_checked_for_quarantine(
     typed: &IdentifierRef,
     named: &CanonicalIdentifier,
     realm: &Realm,
@@ -94,9 +94,9 @@ fn canonical_forms(
     realm: &Realm,
 ) -> Vec<CanonicalIdentifier> {
     let mut forms = vec![named.clone()];
-    let older = other_forms(named, realm)
+    let older = other_legacy_forms(named, realm)
         .into_iter()
-        .chain(form_as_typed(&typed.value, named, realm));
+        .chain(legacy_form_as_typed(&typed.value, named, realm));
     for form in older {
         if forms.iter().all(|known| known.text != form.text) {
             forms.push(form);

@@ -41,7 +41,7 @@ pub(crate) struct IdentifierArg<'a> {
     /// If set, only the canonical form decides whether a stored phone number matches. Otherwise the
     /// same spelling is enough, because the realm's default region may have changed since the
     /// number was stored.
-    pub(crate) decides_number: bool,
+    pub(crate) match_canonical_only: bool,
     /// The rules that produced the canonical form.
     pub(crate) config: &'a RealmConfig,
 }
@@ -56,7 +56,7 @@ pub(crate) struct IdentifierToAdd<'a> {
     pub(crate) index: u32,
 }
 
-/// A change of identifiers, with their canonical forms.
+/// A validated change of an account's identifiers, with their canonical forms.
 pub(crate) enum CheckedChange<'a> {
     Add(IdentifierToAdd<'a>),
     Remove {
@@ -125,7 +125,7 @@ impl<'a> Check<'a> {
     /// Checks an account that is restored from an export. Its identifiers keep the canonical forms
     /// of the export. Otherwise two identifiers that only today's rules consider equal could not
     /// both be restored.
-    pub(crate) fn validate_restored(&mut self, new: &'a NewAccount) -> Vec<IdentifierToAdd<'a>> {
+    pub(crate) fn validate_restored_account(&mut self, new: &'a NewAccount) -> Vec<IdentifierToAdd<'a>> {
         self.restores = true;
         self.validate_account(new)
     }
@@ -203,7 +203,7 @@ impl<'a> Check<'a> {
     pub(crate) fn validate_changes(&mut self, change: &'a ChangeIdentifiers) -> Vec<CheckedChange<'a>> {
         let count = change.changes.len();
         self.require(count > 0, "changes", "must not be empty");
-        self.require_at_most("changes", count, CHANGES_MAX, "changes");
+        self.require_at_most("changes", count, IDENTIFIER_CHANGES_MAX, "changes");
         let mut seen = SeenIdentifiers::default();
         let changes = change.changes.iter().enumerate();
         changes
@@ -248,7 +248,7 @@ impl<'a> Check<'a> {
                 let wanted = self.check_identifier(&format!("{path}.new_identifier"), new, at, seen);
                 seen.replaced = None;
                 let mut wanted = wanted?;
-                wanted.named.decides_number |= is_bare_phone_number(new);
+                wanted.named.match_canonical_only |= is_bare_phone_number(new);
                 Some(CheckedChange::Replace {
                     old: old?,
                     new: Box::new(wanted),
@@ -296,10 +296,10 @@ impl<'a> Check<'a> {
             .ok()?;
         self.require_unique(path, &canonical, seen);
         let given = new.canonical.as_ref().map(|given| &given.text);
-        let decides_number = new.kind == IdentifierKind::Phone && given == Some(&canonical.text);
+        let match_canonical_only = new.kind == IdentifierKind::Phone && given == Some(&canonical.text);
         Some(IdentifierToAdd {
             named: IdentifierArg {
-                decides_number,
+                match_canonical_only,
                 ..self.identifier_arg(canonical, &new.value)
             },
             new,
@@ -323,7 +323,7 @@ impl<'a> Check<'a> {
         IdentifierArg {
             canonical,
             value,
-            decides_number: false,
+            match_canonical_only: false,
             config: &self.ctx.realm.config,
         }
     }

@@ -31,8 +31,8 @@ pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
     hash.put_text("holdfast request digest 1");
     hash.put_number(u64::from(request.realm.0));
     hash.put_text(request.account.as_str());
-    // A retry may go through a node of 0.6.0, which drops `kept_session` and `end_sessions` from
-    // AddCredential.
+    // A retry may go through a node of release 0.6.0, which drops `kept_session` and `end_sessions`
+    // from `AddCredential`. So an optional kept session is left out of its digest.
     let adds = matches!(request.operation, Operation::AddCredential { .. });
     let kept = request.operation.kept_session();
     if let Some(KeptSession { place, is_required }) = kept.filter(|kept| kept.is_required || !adds) {
@@ -67,7 +67,7 @@ impl DigestInput {
             }
             Operation::ChangeIdentifiers(change) => {
                 self.put_tagged_etag(4, change.etag.as_deref());
-                self.put_list(&change.changes, Self::put_change);
+                self.put_list(&change.changes, Self::put_identifier_change);
             }
             Operation::Delete { etag } => self.put_tagged_etag(5, etag.as_deref()),
             Operation::Undelete { etag } => self.put_tagged_etag(6, etag.as_deref()),
@@ -110,11 +110,11 @@ impl DigestInput {
             }
             Operation::Lifecycle(change) => {
                 self.put_tag(30);
-                self.put_lifecycle(change);
+                self.put_lifecycle_change(change);
             }
             Operation::Transact(transaction) => self.put_transaction(transaction),
             Operation::Mirror(mirroring) => self.put_source_row(&mirroring.row),
-            Operation::Privacy(change) => self.put_privacy(change),
+            Operation::Privacy(change) => self.put_privacy_change(change),
             // These operations have no request id, so their digest is never stored.
             Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => self.put_tag(41),
         }
@@ -207,7 +207,7 @@ impl DigestInput {
         self.put_restriction_terms(&update.restriction_terms);
     }
 
-    fn put_change(&mut self, change: &IdentifierChange) {
+    fn put_identifier_change(&mut self, change: &IdentifierChange) {
         match change {
             IdentifierChange::Add(new) => {
                 self.put_tag(1);
@@ -215,17 +215,17 @@ impl DigestInput {
             }
             IdentifierChange::Remove(old) => {
                 self.put_tag(2);
-                self.put_reference(old);
+                self.put_identifier_ref(old);
             }
             IdentifierChange::Replace { old, new } => {
                 self.put_tag(3);
-                self.put_reference(old);
+                self.put_identifier_ref(old);
                 self.put_identifier(new);
             }
             IdentifierChange::Move { from, identifier } => {
                 self.put_tag(4);
                 self.put_text(from.as_str());
-                self.put_reference(identifier);
+                self.put_identifier_ref(identifier);
             }
         }
     }
@@ -256,7 +256,7 @@ impl DigestInput {
         }
     }
 
-    fn put_reference(&mut self, old: &IdentifierRef) {
+    fn put_identifier_ref(&mut self, old: &IdentifierRef) {
         self.put_typed_value(old.kind, &old.issuer, &old.value);
     }
 
@@ -340,7 +340,7 @@ impl DigestInput {
     /// Adds the request fields that were introduced in release 0.3.0 to the digest, but only if the
     /// request sets any. So requests of earlier releases keep their digests. The fields follow
     /// `EXTENSION_TAG`, which begins no other data at these positions.
-    fn put_extension(&mut self, is_present: bool, parts: impl FnOnce(&mut Self)) {
+    fn put_newer_fields(&mut self, is_present: bool, parts: impl FnOnce(&mut Self)) {
         const EXTENSION_TAG: u8 = 0xf9;
         if is_present {
             self.put_tag(EXTENSION_TAG);

@@ -59,8 +59,8 @@ pub(crate) struct AccountEffect {
     /// The reason for the change log, if Holdfast makes the change by itself. Otherwise the reason
     /// is that of the request.
     pub(crate) reason: Option<&'static str>,
-    /// The kind of the identifier that the change is about, if the account's list of identifiers
-    /// does not change.
+    /// Set if the change concerns an identifier but leaves the account's identifier list unchanged:
+    /// the kind of that identifier.
     pub(crate) about: Option<IdentifierKind>,
     /// What a transaction did with items.
     pub(crate) items: Option<ItemStepResults>,
@@ -176,14 +176,14 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     /// Like `read_or_default`, but includes the plan's pending writes.
-    pub(crate) fn read_planned<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
+    pub(crate) fn read_with_pending_writes<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
         match self.written(&K::key(key.clone())) {
             Some(row) => Ok(row.cloned().map(K::value).unwrap_or_default()),
             None => self.read_or_default::<K>(key),
         }
     }
 
-    /// Like [`Self::find`], for use outside an operation.
+    /// Like [`Self::find`], but returns the view's own error type instead of an operation's.
     pub(crate) fn read<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, V::Error> {
         let key = K::key(key.clone());
         let row = self.view.row(&key)?;
@@ -227,8 +227,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
         Ok(row.map(|row| row.value))
     }
 
-    /// Reads another account without a guard, only to see which of its identifiers a claim belongs
-    /// to.
+    /// Reads another account without making the plan depend on it (no guard). It is used only to
+    /// inspect the owner of a claim.
     pub(crate) fn peek_account(&self, id: &AccountId) -> OpResult<Option<Account>, V> {
         let row = self.view.account(id).map_err(OperationError::View)?;
         Ok(row.map(|row| row.value))
@@ -240,11 +240,11 @@ impl<'a, V: View> PlanDraft<'a, V> {
         self.credentials_of(&request.account)
     }
 
-    /// The credentials of this account before the plan, with their last uses.
+    /// The credentials of this account before the plan, with their last use times filled in.
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> OpResult<Vec<Credential>, V> {
         let mut found = self.read_or_default::<kind::Credentials>(id)?;
         if self.has(Feature::WholeLogins) {
-            self.read_or_default::<kind::Activity>(id)?.complete(&mut found);
+            self.read_or_default::<kind::Activity>(id)?.fill_password_last_use(&mut found);
         }
         self.credentials_read.insert(id.clone(), found.clone());
         Ok(found)
@@ -294,8 +294,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
         u64::from(limit)
     }
 
-    /// The account's auxiliary rows that the plan writes or deletes, by their field names in
-    /// events.
+    /// The account's auxiliary rows (such as its credentials) that the plan writes or deletes, as
+    /// the field names that change events use for them.
     pub(crate) fn auxiliary_writes(&self, account: &AccountId) -> Vec<&'static str> {
         let name = |(key, _): &(RowKey, _)| match key {
             RowKey::Credentials(of) if of == account => Some("credentials"),
@@ -317,7 +317,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     /// Records that the caller needs this right for the plan.
-    pub(crate) fn need_right(&mut self, right: Right) {
+    pub(crate) fn add_required_right(&mut self, right: Right) {
         self.rights.insert(right);
     }
 

@@ -33,7 +33,7 @@ pub fn evaluate<V: View>(
     if let Operation::Restore { .. } | Operation::Privacy(Privacy::PurgeAgain | Privacy::GiveUp(_)) =
         request.operation
     {
-        return evaluate_as_stored(view, ctx, request);
+        return evaluate_with_stored_id(view, ctx, request);
     }
     match stored_id(view, &request.account).map_err(EvaluateError::View)? {
         Some(id) if id != request.account => {
@@ -41,15 +41,15 @@ pub fn evaluate<V: View>(
                 account: id,
                 ..request.clone()
             };
-            evaluate_as_stored(view, ctx, &request)
+            evaluate_with_stored_id(view, ctx, &request)
         }
-        _ => evaluate_as_stored(view, ctx, request),
+        _ => evaluate_with_stored_id(view, ctx, request),
     }
 }
 
 /// Evaluates a request whose account id already has the stored spelling, or the one that a new
 /// account would get.
-fn evaluate_as_stored<V: View>(
+fn evaluate_with_stored_id<V: View>(
     view: &V,
     ctx: &Context<'_>,
     request: &Request,
@@ -141,8 +141,8 @@ fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffec
     }?;
     crate::items::require_session(draft, &effect.after.id)?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
-    // even if its record is too large. Restored holds and restrictions that Holdfast sets are
-    // exempt, too.
+    // even if its record is too large. Also exempt are legal holds that a restore re-applies, and
+    // restrictions that Holdfast sets itself.
     let is_exempt = matches!(
         request.operation,
         Operation::RecordLogin(_)
@@ -193,7 +193,7 @@ fn write_effect<V: View>(
     if let Some((reason, event)) = reason.zip(events.last_mut()) {
         reason.clone_into(&mut event.actor.reason);
     }
-    events.extend(draft.close_items(&after));
+    events.extend(draft.flush_item_writes(&after));
     let revision = after.revision;
     let outcome = match (refusal, items) {
         (Some(refusal), _) => Outcome::Refused { account, refusal },
@@ -219,8 +219,8 @@ fn write_accounts<V: View>(
     after: &mut Account,
     about: Option<IdentifierKind>,
 ) -> OpResult<Vec<ChangeEvent>, V> {
-    // Accounts that lose an identifier come first. So a copy that follows the change log never has
-    // two accounts with the same identifier.
+    // Accounts that lose an identifier come first. So a downstream system that replays the change
+    // log never has two accounts with the same identifier.
     let mut events = write_other_accounts(draft)?;
     let mut event = write_account(draft, kind, before, after, about)?;
     if kind.has_two_accounts() {
@@ -258,7 +258,7 @@ fn write_account<V: View>(
 ) -> OpResult<ChangeEvent, V> {
     after.revision = before.map_or(0, |before| before.revision) + 1;
     after.update_time = draft.ctx.now;
-    let mut identifier_kinds = event::changed_kinds(before, after);
+    let mut identifier_kinds = event::changed_identifier_kinds(before, after);
     identifier_kinds.extend(about);
     // A purge deletes the auxiliary rows even if the account has none, so its event does not list
     // them.

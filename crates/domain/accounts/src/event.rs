@@ -30,8 +30,8 @@ pub struct ChangeEvent {
     pub caller: Option<Caller>,
     /// The request id. `None` for changes that Holdfast makes by itself.
     pub request_id: Option<RequestId>,
-    /// The stamp of the account's row before the change. It leads to the account's previous event.
-    /// `None`: there was no row, or release 0.1.0 wrote the event.
+    /// The stamp of the account's row before the change. The account's previous event is found by
+    /// this stamp. `None`: there was no row, or release 0.1.0 wrote the event.
     pub previous: Option<Stamp>,
     /// The other account of a merge.
     pub other_account: Option<AccountId>,
@@ -125,7 +125,7 @@ pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &
 }
 
 /// The kinds of the identifiers in which two states of an account differ.
-pub(crate) fn changed_kinds(before: Option<&Account>, after: &Account) -> Vec<IdentifierKind> {
+pub(crate) fn changed_identifier_kinds(before: Option<&Account>, after: &Account) -> Vec<IdentifierKind> {
     let before = before.map_or(&[][..], |before| &before.identifiers);
     let removed = kinds_only_in(before, &after.identifiers);
     let mut kinds: Vec<_> = removed.chain(kinds_only_in(&after.identifiers, before)).collect();

@@ -14,7 +14,7 @@ use holdfast_types::{
 use crate::check::{IdentifierArg, IdentifierToAdd};
 use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::limits::IDENTIFIERS_MAX;
-use crate::normalize::{current_form, form_as_typed, is_legacy, is_same, is_same_mailbox, other_forms};
+use crate::normalize::{current_form, legacy_form_as_typed, is_legacy_form, is_same, is_same_mailbox, other_legacy_forms};
 use crate::operation::check_count_limit;
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
 
@@ -86,7 +86,7 @@ impl IdentifierList {
 
     /// Adds an identifier that another account has lost to this one. It stays as it is, but it is
     /// primary only if there is no other of its kind. `index` is its position in the request.
-    pub(crate) fn push_moved(&mut self, moved: Identifier, index: u32, now: Millis) {
+    pub(crate) fn push_moved_identifier(&mut self, moved: Identifier, index: u32, now: Millis) {
         let identifier = Identifier {
             primary: false,
             create_time: now,
@@ -113,8 +113,9 @@ impl IdentifierList {
         Some(self.entries.remove(at).identifier)
     }
 
-    /// Removes the identifier with this claim. Returns whether it was in the list.
-    pub(crate) fn remove_claimed(&mut self, claim: &[u8]) -> bool {
+    /// Removes the identifier whose `claim_bytes` equal `claim`. Returns whether it was in the
+    /// list.
+    pub(crate) fn remove_by_claim_bytes(&mut self, claim: &[u8]) -> bool {
         let count = self.entries.len();
         self.entries
             .retain(|entry| entry.identifier.canonical.claim_bytes() != claim);
@@ -151,8 +152,8 @@ impl IdentifierList {
         Ok(identifiers)
     }
 
-    /// The identifiers that remain after another account has taken some, together with their
-    /// claims.
+    /// The identifiers that remain after another account has taken some. No claims are updated,
+    /// because the other account takes them over.
     pub(crate) fn into_remaining(mut self) -> Vec<Identifier> {
         self.choose_primaries();
         self.entries.into_iter().map(|entry| entry.identifier).collect()
@@ -181,7 +182,8 @@ impl IdentifierList {
             .iter()
             .map(|identifier| (identifier.canonical.claim_bytes(), identifier))
             .collect();
-        // In the request's order, so that a refusal names the first unavailable identifier.
+        // Visit the identifiers in the request's order, so that a refusal names the first
+        // unavailable one.
         let mut entries: Vec<&Entry> = self.entries.iter().collect();
         entries.sort_by_key(|entry| entry.index);
         let mut taken: Vec<&Identifier> = Vec::new();
@@ -202,8 +204,8 @@ impl IdentifierList {
         for identifier in had.values() {
             release_claim(draft, &identifier.canonical)?;
         }
-        taken.retain(|taken| is_legacy(&taken.canonical));
-        record_old_forms(draft, &taken);
+        taken.retain(|taken| is_legacy_form(&taken.canonical));
+        record_oldest_normalizer(draft, &taken);
         // For identifiers in an older canonical form, also write the claim on the current form.
         // This comes last, because the account may have taken the current form too. That claim has
         // then been written already, and a plan may write each row only once.
@@ -222,12 +224,12 @@ impl IdentifierArg<'_> {
     }
 
     /// Whether the request spells the identifier like the stored value or like its canonical form.
-    /// With `decides_number`, only the canonical forms are compared.
+    /// With `match_canonical_only`, only the canonical forms are compared.
     fn is_spelt_like(&self, stored: &Identifier) -> bool {
         let CanonicalIdentifier {
             kind, issuer, text, ..
         } = &stored.canonical;
-        let is_alike = match self.decides_number {
+        let is_alike = match self.match_canonical_only {
             true => self.canonical.text == *text,
             false => [&stored.value, text].iter().any(|stored| *stored == self.value),
         };
@@ -267,7 +269,7 @@ fn acquire_claim<V: View>(
             if matches!(claim.state, ClaimState::Quarantined { .. }) {
                 reached!("claim.in-quarantine");
             }
-            if !take_from_owner(draft, &claim, identifier)? {
+            if !try_take_from_owner(draft, &claim, identifier)? {
                 return Err(OperationError::Refused(Refusal::IdentifierUnavailable {
                     kind: identifier.canonical.kind,
                     index,
@@ -289,9 +291,9 @@ fn acquire_claim<V: View>(
     Ok(())
 }
 
-/// Whether the request's account may take the identifier of this claim. A returning user has just
-/// proved control of it, so no quarantine applies, unless that would bypass a restriction or a hold
-/// of the former owner. In a mirrored realm, the source database decides.
+/// Whether the request's account may take the identifier of this claim. A user who redeems a
+/// `Return` code has just proved control of it, so no quarantine applies, unless the former owner
+/// has a restriction or a legal hold. In a mirrored realm, the source database decides.
 fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bool, V> {
     if claim.is_claimable_by(&draft.request.account, draft.ctx.safe_time()) {
         return Ok(true);
@@ -309,10 +311,11 @@ fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bo
     }
 }
 
-/// Whether the account that holds an identifier loses it to the request's account. That is the case
-/// if the request moves the identifier, or if the realm allows displacement and only the request's
-/// account has verified the identifier. Restored and mirrored accounts never take anything.
-fn take_from_owner<V: View>(
+/// Takes an identifier from its current owner if that is allowed, and returns whether it is. It is
+/// allowed if the request moves the identifier, or if the realm allows displacement and only the
+/// request's account has verified the identifier. Restored and mirrored accounts never take
+/// anything.
+fn try_take_from_owner<V: View>(
     draft: &mut PlanDraft<'_, V>,
     claim: &Claim,
     identifier: &Identifier,
@@ -342,12 +345,12 @@ fn has_other_owner<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifie
     let realm = draft.ctx.realm;
     let config = &realm.config;
     let named = current_form(identifier, config);
-    let is_restored = is_legacy(&identifier.canonical);
+    let is_restored = is_legacy_form(&identifier.canonical);
     let mut forms = match is_restored {
         true => vec![named.clone()],
-        false => other_forms(&named, realm),
+        false => other_legacy_forms(&named, realm),
     };
-    forms.extend(form_as_typed(&identifier.value, &named, realm).filter(|_| !is_restored));
+    forms.extend(legacy_form_as_typed(&identifier.value, &named, realm).filter(|_| !is_restored));
     forms.retain(|form| form.text != identifier.canonical.text);
     for form in forms {
         let Some(claim) = draft.peek_claim(&form)? else {
@@ -367,7 +370,7 @@ fn has_other_owner<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifie
                 listed.any(|listed| {
                     listed.canonical.text == form.text
                         && is_same(listed, &named, config)
-                        && !(is_restored && is_legacy(&listed.canonical))
+                        && !(is_restored && is_legacy_form(&listed.canonical))
                 })
             }
             // Ignore the quarantine of a phone number in another canonical form. Old normalisation
@@ -387,7 +390,7 @@ fn has_other_owner<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifie
 /// Records in the realm that it has identifiers in the forms of older rules, so that new claims and
 /// lookups check these forms from now on. Every plan depends on the realm's row, so an earlier plan
 /// fails its guard and is evaluated again.
-fn record_old_forms<V: View>(draft: &mut PlanDraft<'_, V>, taken: &[&Identifier]) {
+fn record_oldest_normalizer<V: View>(draft: &mut PlanDraft<'_, V>, taken: &[&Identifier]) {
     let realm = draft.ctx.realm;
     let oldest = taken.iter().map(|taken| taken.canonical.normalizer).min();
     if let Some(oldest_normalizer) = oldest.filter(|oldest| *oldest < realm.oldest_normalizer) {

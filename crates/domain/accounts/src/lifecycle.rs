@@ -45,8 +45,9 @@ pub enum Lifecycle {
     MergeAccount {
         /// The account that is merged into this one.
         merged: AccountId,
-        /// Random seed for the purpose keys that the survivor needs. It is not part of the request
-        /// digest. Without it, the survivor gets no new keys.
+        /// Random seed for new encryption keys, one for each consented purpose that the surviving
+        /// account has no key for. It is not part of the request digest. Without it, the survivor
+        /// gets no new keys.
         key_seed: Option<Secret<[u8; 32]>>,
     },
     /// Separates this account from the one that it was merged into.

@@ -4,15 +4,15 @@
 /// Maximum number of purposes of a realm.
 pub const PURPOSES_MAX: usize = 32;
 /// Number of consent decisions that an account keeps for each purpose.
-pub const DECISIONS_KEPT: usize = 16;
+pub const DECISIONS_KEPT_PER_PURPOSE: usize = 16;
 /// Maximum number of consent decisions of an account, including those of merged accounts.
-pub const DECISIONS_MAX: usize = 1_024;
-/// Maximum length of a decision's text version, and of its source.
+pub const CONSENT_DECISIONS_MAX: usize = 1_024;
+/// Maximum length of a consent decision's `text_version`, and of its `source`.
 pub const CONSENT_TEXT_BYTES_MAX: usize = 128;
 /// Maximum number of identifiers of an account.
 pub const IDENTIFIERS_MAX: usize = 32;
 /// Maximum number of changes in one [`crate::ChangeIdentifiers`].
-pub const CHANGES_MAX: usize = 64;
+pub const IDENTIFIER_CHANGES_MAX: usize = 64;
 /// Maximum number of attributes of an account.
 pub const ATTRIBUTES_MAX: usize = 256;
 /// Maximum number of labels of an account.
@@ -39,7 +39,7 @@ pub const TIME_ZONE_BYTES_MAX: usize = 64;
 /// Maximum length of attribute and label names, label values, restriction codes and verification
 /// methods.
 pub const NAME_BYTES_MAX: usize = 63;
-/// Maximum length of an attribute's source.
+/// Maximum length of an attribute's `source`, the name of the system that supplied its value.
 pub const SOURCE_BYTES_MAX: usize = 128;
 /// Maximum length of an identifier, as typed and in its canonical form. Scripts differ: a user name
 /// of 64 characters takes 64 bytes in English, and can take 768 in Hindi.
@@ -71,12 +71,12 @@ pub const CLIENT_DATA_BYTES_MAX: usize = 4_096;
 /// Maximum number of replaced and revoked secrets that an account remembers.
 pub const RETIRED_SECRETS_MAX: usize = 256;
 /// Maximum number of transports of a passkey.
-pub const TRANSPORTS_MAX: usize = 8;
+pub const PASSKEY_TRANSPORTS_MAX: usize = 8;
 /// The allowed length of a TOTP secret. Shorter secrets can be guessed from a few codes.
 pub const TOTP_SECRET_BYTES: std::ops::RangeInclusive<usize> = 10..=128;
 /// Successful logins with the same method are written at most once in this many milliseconds, so
 /// that frequent logins to one account do not rewrite its row each time.
-pub const LOGIN_RESOLUTION_MS: u64 = 60_000;
+pub const LOGIN_WRITE_INTERVAL_MS: u64 = 60_000;
 /// The longest lockout after failed logins: 365 days, in milliseconds.
 pub const LOGIN_LOCKOUT_MS_MAX: u64 = 365 * 86_400_000;
 /// Maximum number of recovery codes of an account.
@@ -96,10 +96,10 @@ pub const VERIFICATION_CODE_MS: std::ops::RangeInclusive<u64> = 60_000..=30 * 86
 pub const COLLECTIONS_MAX: usize = 100;
 /// The default item limit of a collection that the realm owns.
 pub const REALM_ITEMS_MAX: u64 = 1_000_000_000;
-/// Maximum number of callers that a collection names.
+/// Maximum number of callers in a collection's list of allowed callers.
 pub const COLLECTION_CALLERS_MAX: usize = 32;
 /// Maximum number of callers with their own rate limit or quota in a realm.
-pub const CALLER_SHARES_MAX: usize = 1_000;
+pub const CALLER_QUOTAS_MAX: usize = 1_000;
 /// Maximum length of an item's key.
 pub const ITEM_KEY_BYTES_MAX: usize = 512;
 /// The highest limit that a collection may set for a value.

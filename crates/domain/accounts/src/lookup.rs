@@ -8,7 +8,7 @@ use holdfast_types::{
     LoginActivity, Realm, RealmConfig, UnverifiedPolicy,
 };
 
-use crate::normalize::{form_as_typed, is_same, other_forms, recognize};
+use crate::normalize::{legacy_form_as_typed, is_same, other_legacy_forms, recognize};
 use crate::secrets::passkey_claim;
 use crate::{Claim, ClaimState, IdentifierRef, Versioned, View, kind};
 
@@ -43,8 +43,8 @@ pub fn look_up<V: View>(
     realm: &Realm,
 ) -> Result<LookupResult, V::Error> {
     let config = &realm.config;
-    let as_typed = form_as_typed(&typed.value, named, realm);
-    let others = std::iter::once_with(|| other_forms(named, realm)).flatten();
+    let as_typed = legacy_form_as_typed(&typed.value, named, realm);
+    let others = std::iter::once_with(|| other_legacy_forms(named, realm)).flatten();
     let mut nothing = LookupResult::Nothing;
     for form in as_typed.into_iter().chain([named.clone()]).chain(others) {
         let Some(Versioned {
@@ -150,7 +150,7 @@ pub fn read_credentials<V: View>(
     let credentials = view.get::<kind::Credentials>(id)?.map(|row| row.value);
     let activity = view.get::<kind::Activity>(id)?.map(|row| row.value);
     let (mut credentials, activity) = (credentials.unwrap_or_default(), activity.unwrap_or_default());
-    activity.complete(&mut credentials);
+    activity.fill_password_last_use(&mut credentials);
     Ok((credentials, activity))
 }
 
@@ -233,8 +233,8 @@ pub fn find_final_survivor<V: View>(view: &V, id: &AccountId) -> Result<Option<A
     Ok(None)
 }
 
-/// The id as it is stored, or as it would be if the account were created. `None` if it can be
-/// spelled in only one way.
+/// The spelling under which this account id is stored, or would be if the account were created.
+/// `None` if the id has only one spelling.
 pub(crate) fn stored_id<V: View>(view: &V, id: &AccountId) -> Result<Option<AccountId>, V::Error> {
     let others = id.other_spellings();
     if others.is_empty() {

@@ -34,16 +34,17 @@ pub(crate) fn check_mirror_allows<E>(
             | Lifecycle::PurgeNow { .. },
         ) => true,
         Operation::Privacy(Privacy::Retain | Privacy::ExpireAttributes) => false,
-        // Internal operations are allowed: deadlines, and the changes that a restore re-applies.
+        // Holdfast's own operations, which have no request id, are allowed: actions at deadlines,
+        // and the changes that a restore re-applies.
         _ => request.request_id.is_none(),
     };
     if is_allowed {
         return Ok(());
     }
     reached!("mirror.refused");
-    // Services now write to the other database. The refusal is recorded, so that a delayed
-    // duplicate of the request has no effect after the cutover. An import is only rejected, so that
-    // it can be resumed.
+    // Until the cutover, services must write to the other database. The refusal is recorded, so
+    // that a delayed duplicate of the request has no effect after the cutover. An import is only
+    // rejected, so that it can be resumed.
     Err(match request.operation.imports() {
         true => Rejection::NotTheMirror.into(),
         false => Refusal::RealmMirrored.into(),

@@ -29,8 +29,8 @@ impl Context<'_> {
         self.log_clock.minus(self.doubt.unconfirmed_ms)
     }
 
-    /// The stamp to store with a lifetime that starts now, if the log clock is unconfirmed and may
-    /// be corrected later.
+    /// The stamp to store with a lifetime that starts now, if the log clock may be ahead and be set
+    /// back later.
     pub(crate) fn unconfirmed_clock_stamp(&self) -> Option<Stamp> {
         (self.doubt.unconfirmed_ms > 0).then(|| self.doubt.era.at(self.now))
     }
@@ -60,29 +60,33 @@ pub struct Plan {
     /// The plan's change in storage usage. All plans add to the same few counter rows, so these
     /// rows are in neither its guards nor its writes.
     pub growth: BTreeMap<Payer, Usage>,
-    /// The part of the realm's growth that comes from restrictions and verifications. Quotas never
-    /// refuse it.
+    /// The part of the realm's added storage that comes from restrictions and identifier
+    /// verifications. These protect accounts, so quotas never refuse it.
     pub protective_bytes: i64,
-    /// The plan's entries for the erasure ledger. The sequencer numbers them.
+    /// The plan's entries for the erasure ledger. They get their sequence numbers later, on the
+    /// write path.
     pub erasures: Vec<Erasure>,
     /// The plan is invalid once the log clock reaches this time, because an item expires then.
     pub valid_until: Option<Millis>,
     /// The items that the request takes (reads and deletes), in request order.
     pub taken: Vec<(ItemKey, Item)>,
-    /// How many credentials of an import's item are left out, because the account has newer ones.
+    /// How many of an imported account's credentials are ignored, because the stored account has
+    /// newer ones.
     pub credentials_ignored: u32,
 }
 
 /// A right that a plan requires of its caller.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
-    /// An account gets a secret, a code or a session with which a person can log in to it.
+    /// The right to give an account a secret, a code or a session with which a person can log in to
+    /// it.
     LetIn,
     /// The right to change the legal holds of an account.
     Hold,
-    /// A merge moves or deletes the items of this collection.
+    /// The right to move or delete the items of this collection in a merge.
     MergeItems(String),
-    /// A restored item exceeds a limit of its collection, as after a merge or a lower limit.
+    /// The right to restore an item that exceeds a limit of its collection. An export can have such
+    /// items after a merge, or if the limit was lowered.
     Exceed {
         /// The name of the limit.
         what: &'static str,

@@ -3,7 +3,7 @@
 use holdfast_types::{Collection, FieldViolation, IdentifierKind, OnMerge, RealmConfig, SessionRules};
 
 use crate::limits::{
-    CALLER_SHARES_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, PURPOSES_MAX,
+    CALLER_QUOTAS_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, PURPOSES_MAX,
     RECORD_BYTES_MAX, SEARCH_INDEXES_MAX,
 };
 use crate::normalize::{check_issuer, is_region};
@@ -131,7 +131,7 @@ fn account_rule_checks(config: &RealmConfig) -> [FieldCheck; 9] {
             "must be 1,024 to 1,048,576",
         ),
         (
-            is_default_region(default_phone_region),
+            is_valid_default_region(default_phone_region),
             "default_phone_region",
             "must be the ISO 3166-1 alpha-2 code of a region with its own phone numbers, or empty",
         ),
@@ -177,7 +177,7 @@ fn list_limit_checks(config: &RealmConfig) -> [FieldCheck; 5] {
             "must have at most 100 entries",
         ),
         (
-            config.caller_shares.len() <= CALLER_SHARES_MAX,
+            config.caller_shares.len() <= CALLER_QUOTAS_MAX,
             "caller_shares",
             "must have at most 1,000 entries",
         ),
@@ -202,7 +202,7 @@ fn is_valid_quarantine(ms: &u64) -> bool {
     *ms <= 3_650 * DAY_MS
 }
 
-fn is_default_region(region: &str) -> bool {
+fn is_valid_default_region(region: &str) -> bool {
     region.is_empty()
         || (region.len() == 2 && region.bytes().all(|b| b.is_ascii_uppercase()) && is_region(region))
 }

@@ -3,7 +3,7 @@
 
 use holdfast_types::{AccountId, Millis, Refusal};
 
-/// The account that an identifier belongs to.
+/// The row that reserves an identifier for one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     /// The account that holds the identifier, or held it last.
@@ -96,9 +96,9 @@ pub struct ItemStepResults {
     pub counters: Vec<i64>,
     /// The results of the transaction's parts, if it has any.
     pub parts: Vec<PartResult>,
-    /// Whether the transaction involves items of the realm, and all its writes appear in change
-    /// events. Many requests write such items in one log entry, so `holdfast undo` could not infer
-    /// this from the rows.
+    /// Whether the transaction involves realm-owned items, and all its writes appear in change
+    /// events. `holdfast undo` needs to know this, and cannot infer it from the rows, because many
+    /// requests write such items in one log entry.
     pub is_all_announced: bool,
 }
 

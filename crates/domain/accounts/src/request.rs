@@ -46,7 +46,7 @@ pub struct Request {
 pub enum Operation {
     /// Creates an account. Refused if the id is in use or has ever been used.
     Create(NewAccount),
-    /// One item of an import.
+    /// Imports one account of a bulk import.
     Import {
         /// How to treat an existing account.
         mode: ImportMode,
@@ -65,7 +65,8 @@ pub enum Operation {
         /// The times and the deletion of the account.
         past: Past,
     },
-    /// One item of an import with the mode MIRROR or COMPARE.
+    /// Copies or compares one account of a live migration: an import with the mode MIRROR or
+    /// COMPARE.
     Mirror(Mirroring),
     /// Changes fields other than identifiers.
     Update(Update),
@@ -121,7 +122,8 @@ pub enum Operation {
     Lifecycle(Lifecycle),
     /// Changes items, and optionally the account.
     Transact(Transaction),
-    /// Removes or moves some items. Holdfast sends this without a request id.
+    /// Removes some of an account's expired or deleted items, or moves them after a merge. Holdfast
+    /// sends this without a request id.
     Tidy(Tidy),
     /// Removes some expired items of the realm. Holdfast sends this without a request id.
     Expire(Expire),
@@ -139,7 +141,8 @@ pub enum Operation {
 
 impl Operation {
     /// Whether the operation may depend on a deadline that has not passed yet, such as the end of a
-    /// code or of a grace period. Then its evaluation holds only until the log clock moves.
+    /// code or of a grace period. If so, the result of evaluating it is valid only until the log
+    /// clock advances.
     pub fn depends_on_log_clock(&self) -> bool {
         matches!(
             self,
@@ -172,8 +175,8 @@ impl Operation {
 
     /// The session that must be valid, or the operation is refused.
     pub fn required_session(&self) -> Option<&ItemPlace> {
-        // `EndSessions` always requires its kept session. If that was just rotated, the user would
-        // otherwise be logged out with the other sessions.
+        // `EndSessions` is always refused if the session to keep is not valid. Otherwise a user
+        // whose session key was just rotated would be logged out together with the other sessions.
         let is_always = matches!(self, Operation::Lifecycle(Lifecycle::EndSessions { .. }));
         let kept = self.kept_session().filter(|kept| kept.is_required || is_always);
         kept.map(|kept| &kept.place)
@@ -279,7 +282,7 @@ impl Operation {
 /// How an import treats an existing account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ImportMode {
-    /// The item is refused, as by [`Operation::Create`].
+    /// The import of this account is refused, as [`Operation::Create`] would be.
     Create,
     /// The account's fixed fields, attributes, labels, restrictions and identifiers are replaced by
     /// those of the item. Anything missing in the item is removed. Identifiers and restrictions
@@ -292,9 +295,11 @@ pub enum ImportMode {
     /// Only fields for which the item has a value change, and nothing is removed. If the account
     /// does not exist, the item is refused.
     Patch,
-    /// Each item is an [`Operation::Mirror`].
+    /// Copies accounts from the source database of a live migration. Each row is an
+    /// [`Operation::Mirror`].
     Mirror,
-    /// Like `Mirror`, but only compares, and so needs no generation.
+    /// Like `Mirror`, but only reports differences. It writes nothing, so it need not match the
+    /// realm's migration setting.
     Compare,
 }
 
@@ -344,7 +349,8 @@ pub struct ImportedCredential {
     pub new: NewCredential,
 }
 
-/// The times and the deletion of an account to restore. A missing time means now.
+/// The history of an account to restore, such as its original times and its deletion. A missing
+/// time means now.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Past {
     /// When the account was created. If this is missing: when its deletion was requested, or now if
@@ -533,7 +539,7 @@ pub struct Login {
     pub time: Option<Millis>,
     /// The credential that this login uses up. If it was used before, the request is refused.
     pub used: Option<UsedCredential>,
-    /// A password that the login needed in addition to `used`.
+    /// The password, if the login checked one in addition to the credential in `used`.
     pub password: Option<UsedCredential>,
     /// The session to store if the login succeeded. The account must then be active.
     pub session: Option<Box<Transaction>>,
@@ -553,7 +559,7 @@ pub struct UsedCredential {
 /// What a login consumes, so that it cannot be replayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Use {
-    /// Nothing: a password can be used again.
+    /// A password. Nothing is consumed, because it can be used again.
     Password,
     /// A value of a passkey's signature counter.
     Passkey {

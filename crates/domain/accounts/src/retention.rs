@@ -114,7 +114,7 @@ pub(crate) fn track_idle_time<V: View>(
             .count()
     };
     if is_upkeep && bans(before) == bans(after) && draft.has(Feature::IdleTime) {
-        let mut activity = draft.read_planned::<kind::Activity>(&before.id)?;
+        let mut activity = draft.read_with_pending_writes::<kind::Activity>(&before.id)?;
         let stamp = draft.stamp_as_read(&RowKey::Account(before.id.clone()));
         activity.idle = stamp.map(|stamp| Idle {
             since: last_change(before, stamp, &activity),

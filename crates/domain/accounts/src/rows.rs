@@ -41,11 +41,11 @@ macro_rules! rows {
 
         impl RowKey {
             /// The keys of an account's auxiliary rows, which a purge deletes.
-            pub fn beside(account: &AccountId) -> impl Iterator<Item = RowKey> + use<> {
+            pub fn auxiliary_keys(account: &AccountId) -> impl Iterator<Item = RowKey> + use<> {
                 [$(RowKey::$beside(account.clone())),*].into_iter()
             }
 
-            /// The account that owns this row, if it is an [auxiliary row](Self::beside).
+            /// The account that owns this row, if it is an [auxiliary row](Self::auxiliary_keys).
             pub fn auxiliary_row_owner(&self) -> Option<&AccountId> {
                 match self {
                     $(RowKey::$beside(account))|* => Some(account),
@@ -150,7 +150,8 @@ rows! {
         /// The undo data of the merges into an account: at least one, oldest first. The merged
         /// accounts belong to the same person.
         Remains => Vec<Remains>;
-        /// A person's consent decisions (at least one) and purpose keys.
+        /// A person's consent decisions (at least one), and the encryption keys of the consented
+        /// purposes.
         Consents => Consents;
     }
 }
@@ -193,7 +194,7 @@ pub struct DueKey {
     pub deadline: Millis,
     /// The account that the deadline is about.
     pub subject: AccountId,
-    /// What happens then.
+    /// What happens when the deadline passes.
     pub action: DueAction,
 }
 
@@ -221,7 +222,7 @@ impl ItemKey {
 pub struct ExpiryKey {
     /// The expiry time, in the clock era in which the entry was written.
     pub end: Stamp,
-    /// The item of the realm.
+    /// The realm-owned item that expires.
     pub place: ItemPlace,
 }
 
@@ -254,7 +255,7 @@ mod tests {
     #[test]
     fn no_personal_row_of_an_account_is_forgotten_by_a_purge() {
         let account = AccountId::new("ann").unwrap();
-        let deleted: Vec<RowKind> = RowKey::beside(&account).map(|key| key.kind()).collect();
+        let deleted: Vec<RowKind> = RowKey::auxiliary_keys(&account).map(|key| key.kind()).collect();
         assert!(deleted.iter().all(|kind| kind.owner() == Owner::Account));
         let others = RowKind::ALL.iter().copied().filter(|kind| {
             let is_personal = kind.key_content().max(kind.record_content()) > Content::Plain;

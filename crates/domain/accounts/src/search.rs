@@ -40,8 +40,8 @@ pub struct Search {
 }
 
 impl Search {
-    /// The forms of [`wanted`](Self::wanted) that the index may contain. No value is in two of
-    /// them.
+    /// The variants of [`wanted`](Self::wanted) to look for in the index. No indexed value matches
+    /// more than one of them.
     pub fn forms(&self) -> Vec<Wanted> {
         let wanted = self.wanted.clone();
         let (SearchField::DisplayName, Wanted::Prefix(typed) | Wanted::Text(typed)) =
@@ -122,7 +122,7 @@ pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<Indexe
         SearchField::Phone => phone_numbers(account),
         SearchField::DisplayName => {
             let name = searchable(&account.display_name);
-            [word_suffixes(&name), plain_word_suffixes(&words(&name))].concat()
+            [word_suffixes(&name), unpunctuated_word_suffixes(&words(&name))].concat()
         }
         SearchField::Label(name) => account
             .labels
@@ -133,20 +133,20 @@ pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<Indexe
         SearchField::Attribute(name) => {
             match account.attributes.get(name).map(|attribute| &attribute.value) {
                 Some(AttributeValue::Timestamp(seconds, nanos)) => {
-                    return single_time(seconds * 1_000 + i64::from(nanos / 1_000_000));
+                    return indexed_time_values(seconds * 1_000 + i64::from(nanos / 1_000_000));
                 }
                 Some(value) => attribute_texts(value),
                 None => Vec::new(),
             }
         }
-        SearchField::CreateTime => return single_time(signed_ms(account.create_time)),
-        SearchField::UpdateTime => return single_time(signed_ms(account.update_time)),
+        SearchField::CreateTime => return indexed_time_values(signed_ms(account.create_time)),
+        SearchField::UpdateTime => return indexed_time_values(signed_ms(account.update_time)),
     };
     let texts = texts.into_iter().filter(|text| !text.is_empty());
     texts.map(IndexedValue::Text).collect()
 }
 
-fn single_time(ms: i64) -> BTreeSet<IndexedValue> {
+fn indexed_time_values(ms: i64) -> BTreeSet<IndexedValue> {
     BTreeSet::from([IndexedValue::Time(ms)])
 }
 
@@ -187,7 +187,7 @@ fn word_suffixes(name: &str) -> Vec<String> {
 
 /// Like [`word_suffixes`], for a name without punctuation. In a script without spaces, any
 /// character may begin a word.
-fn plain_word_suffixes(name: &str) -> Vec<String> {
+fn unpunctuated_word_suffixes(name: &str) -> Vec<String> {
     let begins_word = |(at, character): &(usize, &str)| {
         let before = name[..*at].chars().next_back();
         *character != " "
@@ -211,7 +211,7 @@ fn attribute_texts(value: &AttributeValue) -> Vec<String> {
         AttributeValue::Int64(number) => vec![number.to_string()],
         AttributeValue::Double(number) => vec![number.to_string()],
         AttributeValue::Bool(truth) => vec![truth.to_string()],
-        // Bytes are not text, and the caller handles timestamps.
+        // Bytes are not indexed, and the calling function indexes timestamps as times.
         AttributeValue::Bytes(_) | AttributeValue::Timestamp(..) => Vec::new(),
     }
 }

@@ -92,7 +92,7 @@ pub(crate) fn is_retired(realm: &Realm, value: &CredentialValue, retired: &[Reti
 }
 
 /// The highest known replay counter of each secret, by fingerprint.
-pub(crate) fn max_counters(known: impl Iterator<Item = RetiredSecret>) -> BTreeMap<[u8; 16], u64> {
+pub(crate) fn highest_replay_counters(known: impl Iterator<Item = RetiredSecret>) -> BTreeMap<[u8; 16], u64> {
     let mut highest = BTreeMap::new();
     for secret in known {
         let used: &mut u64 = highest.entry(secret.fingerprint).or_default();
@@ -127,8 +127,8 @@ pub(crate) fn raise_replay_counters(
     }
 }
 
-/// The name of the claim on a passkey. It is an external identifier without an issuer, which no
-/// account can have.
+/// The identifier under which a passkey is claimed (reserved for one account). It is an external
+/// identifier without an issuer, so it cannot collide with an account's identifiers.
 pub fn passkey_claim(raw_id: &[u8]) -> CanonicalIdentifier {
     CanonicalIdentifier {
         kind: IdentifierKind::External,
@@ -138,7 +138,7 @@ pub fn passkey_claim(raw_id: &[u8]) -> CanonicalIdentifier {
     }
 }
 
-/// The names of the claims on the passkeys among these credentials.
+/// The identifiers under which the passkeys among these credentials are claimed.
 pub fn passkey_claims(credentials: &[Credential]) -> Vec<CanonicalIdentifier> {
     let passkeys = secrets(credentials).filter(|(kind, _)| *kind == CredentialKind::Passkey);
     passkeys.map(|(_, raw_id)| passkey_claim(raw_id)).collect()

@@ -110,7 +110,7 @@ impl MemoryView {
         })
     }
 
-    /// The accounts that have [auxiliary rows](RowKey::beside).
+    /// The accounts that have [auxiliary rows](RowKey::auxiliary_keys).
     pub fn accounts_with_auxiliary_rows(&self) -> impl Iterator<Item = &AccountId> {
         self.rows.keys().filter_map(|name| match name {
             StorageKey::Other(key) => key.auxiliary_row_owner(),

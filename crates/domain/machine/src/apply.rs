@@ -56,7 +56,7 @@ pub enum ApplyError<E> {
         "the cluster runs at feature level {level}, but this build supports only up to {FEATURE_LEVEL}; install a newer release"
     )]
     FeatureLevel {
-        /// The level.
+        /// The cluster's feature level.
         level: u32,
     },
     /// The rows of a sequenced command cannot be read.
@@ -96,7 +96,8 @@ pub fn apply<T: Tables>(
                 state.feature_level = state.feature_level.max(*level);
                 Reply::Applied { stamp }
             }
-            // Another clock correction was applied first.
+            // The command would begin an era that has already begun, so another clock correction
+            // was applied first.
             Body::SetClock { .. } if stamp.era() == state.stamp.era() => Reply::GuardFailed { guard: 0 },
             Body::SetClock {
                 request_floor,
@@ -106,8 +107,8 @@ pub fn apply<T: Tables>(
                 state.request_floor = state.request_floor.min(*request_floor);
                 apply_mutation(state, tables, index, stamp, record)?
             }
-            // The leader has already evaluated this batch of requests. Applying it also updates the
-            // log clock and the state digest, so the code below must not.
+            // The leader has already evaluated this batch of requests. `apply_sequenced` updates
+            // the log clock and the state digest itself, so return before the code below does.
             Body::Sequenced(sequenced) => return apply_sequenced(state, tables, index, sequenced),
         }
     } else {
@@ -127,8 +128,9 @@ fn apply_sequenced<T: Tables>(
     let is_expected = sequenced.base == state.digest;
     if !is_expected && !planted!("entry-applied-without-its-predecessor") {
         reached!("machine.predecessor-missing");
-        // The base digest is the only guard. The state is left unchanged, so that another command
-        // that was evaluated on this state is still valid.
+        // The command was evaluated on a different state, which is reported as a failure of its
+        // only guard. The state is left unchanged, so that another command that was evaluated on
+        // the current state is still valid.
         return Ok(Reply::GuardFailed { guard: 0 });
     }
     if is_expected && !sequenced.evaluated.is_empty() {

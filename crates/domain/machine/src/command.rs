@@ -16,8 +16,8 @@ pub struct Command {
     pub epoch: ShardEpoch,
     /// The proposer's wall clock. The log clock does not go back if the proposer's clock does.
     pub wall: Millis,
-    /// The era of the log clock as the proposer saw it. If the log clock has been set back since,
-    /// `wall` is ignored.
+    /// The era of the log clock as the proposer saw it. A new era begins whenever that clock is set
+    /// back. If one has begun since, `wall` is ignored.
     pub era: Era,
     /// The action of the command.
     pub body: Body,
@@ -64,14 +64,15 @@ pub enum Body {
     },
     /// The rows of many requests, without guards.
     Sequenced(Sequenced),
-    /// Sets the log clock to the command's time, in a later era.
+    /// Sets the log clock back to the command's time. It begins a later era, so that stamps keep
+    /// rising.
     SetClock {
         /// The new era.
         era: Era,
         /// The oldest accepted creation time of a request id (the *request floor*) is lowered to
         /// this time, if it is currently later.
         request_floor: Millis,
-        /// Writes the row that records the correction. It has no guards.
+        /// The mutation that writes the row recording this clock correction. It has no guards.
         record: Mutation,
     },
 }
@@ -113,7 +114,8 @@ impl Mutation {
     }
 }
 
-/// One row that evaluation relied on.
+/// A precondition of a mutation: a row that evaluation read, and the version that it must still
+/// have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Guard {
     /// The row's table.
@@ -138,8 +140,8 @@ pub enum Write {
         /// The record.
         body: Bytes,
     },
-    /// Store `body` under the row's existing stamp, because change events are looked up by stamp. A
-    /// guard must ensure that the row exists. Needs feature level 3.
+    /// Overwrite the row's body but keep its stamp, because change events are looked up by that
+    /// stamp. A guard must ensure that the row exists. Needs feature level 3.
     Replace {
         /// The row's table.
         family: Family,

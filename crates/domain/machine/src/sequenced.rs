@@ -24,7 +24,8 @@ use crate::{Mutation, Tables, layout};
 /// Rows that are written only if the shard is in the expected state.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Sequenced {
-    /// The digest of the expected state.
+    /// The digest of the state that the rows were evaluated on. The shard must still have this
+    /// state.
     pub base: [u8; 16],
     /// A random number, the seed of [`Sequenced::digest`].
     pub seed: u64,
@@ -32,7 +33,8 @@ pub struct Sequenced {
     pub stamp: Stamp,
     /// The rows, as [`add_row`] encodes them.
     pub rows: Bytes,
-    /// The changes that produced the rows, if replicas should check them. Empty in release builds.
+    /// The original mutations behind `rows`, so that replicas can check the rows against them.
+    /// Empty in release builds.
     pub evaluated: Vec<Evaluated>,
 }
 

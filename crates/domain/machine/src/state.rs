@@ -35,14 +35,14 @@ pub struct State {
 #[error("the shard's saved state is damaged or from a newer release")]
 pub struct CorruptState;
 
-/// The storage format of the state while each entry has at most one change. It lacks
-/// [`State::extra_changes`].
+/// The storage format of the state as long as no log entry has contained more than one change. It
+/// lacks [`State::extra_changes`].
 const FORMAT: u8 = 1;
 const ENCODED_LEN: usize = 1 + 4 + 8 + 8 + 4 + 8 + 8 + 16;
-/// The storage format that is used from the first entry with many changes on. Older releases can
-/// read neither that entry nor this format.
-const FORMAT_WITH_EXTRA: u8 = 2;
-const LEN_WITH_EXTRA: usize = ENCODED_LEN + 8;
+/// The storage format of the state once a log entry has contained several changes. Older releases
+/// can read neither such an entry nor this format.
+const FORMAT_WITH_EXTRA_CHANGES: u8 = 2;
+const LEN_WITH_EXTRA_CHANGES: usize = ENCODED_LEN + 8;
 
 impl State {
     /// The state of a shard before its first command.
@@ -80,10 +80,10 @@ impl State {
 
     /// Encodes the state for storage: format byte, then fixed-width big-endian fields.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(LEN_WITH_EXTRA);
+        let mut out = BytesMut::with_capacity(LEN_WITH_EXTRA_CHANGES);
         out.put_u8(match self.extra_changes {
             0 => FORMAT,
-            _ => FORMAT_WITH_EXTRA,
+            _ => FORMAT_WITH_EXTRA_CHANGES,
         });
         out.put_u32(self.shard.0);
         out.put_u64(self.stamp.0);
@@ -102,7 +102,7 @@ impl State {
     pub fn decode(bytes: &[u8]) -> Result<Self, CorruptState> {
         let extra_changes = match bytes.first() {
             Some(&FORMAT) if bytes.len() == ENCODED_LEN => 0,
-            Some(&FORMAT_WITH_EXTRA) if bytes.len() == LEN_WITH_EXTRA => {
+            Some(&FORMAT_WITH_EXTRA_CHANGES) if bytes.len() == LEN_WITH_EXTRA_CHANGES => {
                 u64::from_be_bytes(to_array(&bytes[ENCODED_LEN..]))
             }
             _ => return Err(CorruptState),

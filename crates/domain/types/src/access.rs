@@ -30,7 +30,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// All roles that allow something by themselves.
+    /// The roles that grant permissions on their own. `None` and `Mover` do not.
     pub const ALL: [Role; 6] = [
         Role::Reader,
         Role::Support,
@@ -55,7 +55,7 @@ impl Role {
     }
 }
 
-/// The caller's name in the rule that applies to all callers without a rule of their own.
+/// The caller name of the default rule, which applies to all callers without a rule of their own.
 pub const OTHER_CALLERS: &str = "*";
 
 /// Maximum number of access rules of a cluster. All rules are in one row, which every node keeps in
@@ -125,9 +125,11 @@ pub struct AccessRules {
     pub roles: BTreeMap<String, BTreeSet<Role>>,
     /// The additional roles that callers have in individual realms. Empty if `roles` is empty.
     pub realm_roles: RealmRoles,
-    /// The certificates that are refused, with or without rules, and since when.
+    /// The revoked certificates with their revocation times. They are refused even if there are no
+    /// access rules.
     pub revoked: BTreeMap<SerialNumber, Millis>,
-    /// The callers whose writes are refused, with or without rules, and since when.
+    /// The callers whose writes are refused, with the time at which each was stopped. This applies
+    /// even if there are no access rules.
     pub stopped: BTreeMap<String, Millis>,
 }
 
@@ -137,7 +139,8 @@ pub enum AccessChange {
     /// Replaces these rules: for all realms, and for individual realms. A rule without roles is
     /// removed.
     Set(BTreeMap<String, BTreeSet<Role>>, RealmRoles),
-    /// Removes all rules. Revoked certificates stay revoked, and stopped callers stopped.
+    /// Removes all rules. Revoked certificates stay revoked, and callers whose writes are refused
+    /// stay blocked.
     RemoveAll,
 }
 
@@ -222,7 +225,8 @@ impl AccessRules {
             .max_by_key(|name| (name.len(), refuses(name), *name))
         {
             Some(pattern) => pattern,
-            // The default rule does not apply to tokens, because an issuer may give them to anyone.
+            // The default rule does not apply to callers that authenticate with a token, because an
+            // issuer may give tokens to anyone.
             None if caller.starts_with(TOKEN_CALLER) => caller,
             None => OTHER_CALLERS,
         }
@@ -270,8 +274,8 @@ impl AccessRules {
         if let AccessChange::Set(new, in_realms) = change {
             roles.extend(new.clone());
             roles.retain(|_, roles| !roles.is_empty());
-            // `none` also removes the caller's realm-specific roles, unless this change grants
-            // them.
+            // Giving a caller the role `none` also removes its realm-specific roles, except those
+            // that this same change grants.
             realm_roles.retain(|name, _| new.get(name).is_none_or(|roles| !roles.contains(&Role::None)));
             for (name, new) in in_realms {
                 let realms = realm_roles.entry(name.clone()).or_default();

@@ -153,13 +153,13 @@ impl Restriction {
 /// A case for which the data of an account must be kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LegalHold {
-    /// The case, unique within the account.
+    /// The reference of the legal case. It is unique among the account's holds.
     pub case_reference: String,
     /// Opaque id of the person or service that placed the hold, or empty.
     pub actor: String,
     /// When the hold was placed.
     pub create_time: Millis,
-    /// The revision of the account that is kept for this case, in a separate row. `None`: the
+    /// The account revision that this hold preserves as a copy in a separate row. `None`: the
     /// account has not changed since the hold was placed.
     pub kept_revision: Option<u64>,
 }

@@ -6,7 +6,7 @@ use crate::{Millis, NodeId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum AuditKind {
-    /// An operator has changed something, or tried to.
+    /// An operator made an administrative change, or tried to.
     Act = 1,
     /// Accounts were exported, or their changes were followed.
     Export = 2,
@@ -86,7 +86,8 @@ pub struct AuditEntry {
     pub accounts_read: u64,
 }
 
-/// Records with the same call, which is stored once.
+/// Audit records that have the same caller, method, reason and result. These details are stored
+/// only once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditGroup {
     /// The call that the records share.

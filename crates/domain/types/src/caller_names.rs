@@ -2,10 +2,11 @@
 
 /// The name of a caller that presents no certificate and gives no name.
 pub const ANONYMOUS: &str = "anonymous";
-/// The prefix of the name that a caller without a certificate gives, if the node asks for
-/// certificates. So the name can never equal one from a certificate.
+/// The prefix for a name that a caller without a certificate declares, on a node that asks for
+/// certificates. It keeps such a name from ever matching one from a certificate.
 pub const UNVERIFIED: &str = "unverified:";
-/// The prefix of a name from a token. The issuer's name, a colon and the claim follow.
+/// The prefix of a caller name that comes from a JWT. It is followed by the issuer's name, a colon,
+/// and the value of the JWT claim that identifies the caller.
 pub const TOKEN_CALLER: &str = "token:";
 /// The prefix of a pattern in a rule. Without it, `*` is a literal character, as in the name of a
 /// wildcard certificate.
@@ -42,8 +43,8 @@ impl<'a> CallerPattern<'a> {
         }
     }
 
-    /// Whether the pattern matches a caller name. A pattern for certificates covers no token,
-    /// because a claim may look like any name.
+    /// Whether the pattern matches a caller name. A pattern for certificate names never matches a
+    /// JWT caller, because a JWT claim can imitate any name.
     pub fn matches(self, name: &str) -> bool {
         is_verified_name(name)
             && name.starts_with(TOKEN_CALLER) == self.begin.starts_with(TOKEN_CALLER)

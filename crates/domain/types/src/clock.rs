@@ -47,12 +47,13 @@ impl Era {
         u8::try_from(number).ok().map(Era).filter(|era| *era <= Era::LAST)
     }
 
-    /// The number that is stored.
+    /// The era's number, as it is stored.
     pub fn number(self) -> u32 {
         self.0.into()
     }
 
-    /// The era that the next correction begins. `None`: the clock cannot be set back again.
+    /// The era that begins when the log clock is next set back. `None`: this is the last era, so
+    /// the clock cannot be set back again.
     pub fn next(self) -> Option<Era> {
         Era::numbered(self.number() + 1)
     }
@@ -101,7 +102,8 @@ impl Stamp {
 /// right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ClockUncertainty {
-    /// How far the log clock may be ahead. Irreversible actions wait this much longer.
+    /// How far the log clock may be ahead of the true time. Irreversible actions wait this much
+    /// longer.
     pub unconfirmed_ms: u64,
     /// How far the wall clocks have jumped ahead without the log clock following. The clocks of
     /// clients may have jumped, too.
@@ -127,15 +129,15 @@ pub struct Corrections(pub Vec<Correction>);
 
 impl Correction {
     fn covers(&self, stamp: Stamp) -> bool {
-        // Also cover stamps before `from` whose time is later than the correction itself: a leader
-        // of an earlier release may have written wrong times before `from`.
+        // A leader of an earlier release may have written wrong times before `from`. So also cover
+        // earlier stamps whose time is later than the time to which the clock was set back.
         stamp.era() == self.from.era() && (stamp >= self.from || stamp.millis() > self.next.millis())
     }
 }
 
 impl Corrections {
-    /// The stamp converted to the clock of the newest era. One error may have been corrected in
-    /// several steps.
+    /// Converts a stamp to the newest era, and subtracts the clock errors that affected it. One
+    /// error may have been corrected in several steps.
     pub fn corrected(&self, stamp: Stamp) -> Stamp {
         self.0.iter().fold(stamp, |stamp, one| {
             let by_ms = if one.covers(stamp) { one.by_ms } else { 0 };
@@ -143,7 +145,7 @@ impl Corrections {
         })
     }
 
-    /// The true time of a stamp.
+    /// The time of a stamp, corrected for any error that the log clock had then.
     pub fn time_of(&self, stamp: Stamp) -> Millis {
         self.corrected(stamp).millis()
     }
@@ -154,7 +156,7 @@ impl Corrections {
     pub fn corrected_expiry(&self, row: Stamp, end: Millis) -> Millis {
         let error_ms = row.millis().0 - self.time_of(row).0;
         let near = row.millis().minus(error_ms / 2);
-        match self.first_of(row) {
+        match self.first_correction_of(row) {
             Some((one, _)) if end >= one.from.millis().min(near) => end.minus(error_ms),
             _ => end,
         }
@@ -163,12 +165,13 @@ impl Corrections {
     /// Whether the log clock was ahead at this stamp, and the leader trusted it: an operator had
     /// confirmed the time, or the leader ran an earlier release.
     pub fn was_ahead_and_trusted(&self, stamp: Stamp) -> bool {
-        self.first_of(stamp).is_some_and(|(one, stamp)| stamp <= one.from)
+        self.first_correction_of(stamp).is_some_and(|(one, stamp)| stamp <= one.from)
     }
 
     /// The first correction that changes the time of a stamp, and the stamp converted to that
-    /// correction's era. A restore may have begun that era without changing the time.
-    fn first_of(&self, mut stamp: Stamp) -> Option<(&Correction, Stamp)> {
+    /// correction's era. The conversion is needed because a restore can begin an era without
+    /// changing the time.
+    fn first_correction_of(&self, mut stamp: Stamp) -> Option<(&Correction, Stamp)> {
         for one in &self.0 {
             if one.by_ms > 0 && one.covers(stamp) {
                 return Some((one, stamp));

@@ -76,8 +76,8 @@ pub struct Credential {
     pub value: CredentialValue,
 }
 
-/// The revision of a credential that set its password. It includes the time, because two
-/// generations of a cluster can have the same revision.
+/// The revision of a credential in which its password was set. It includes the time, because a
+/// cluster that was restored from a backup can reuse revision numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PasswordSet {
     /// The credential's revision.
@@ -230,7 +230,8 @@ pub struct RecoveryCode {
     pub use_time: Option<Millis>,
 }
 
-/// What an account remembers of a secret that was replaced or revoked, in case it is stored again.
+/// The record of a secret that was replaced or revoked. It keeps the secret's replay protection, in
+/// case the same secret is stored again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetiredSecret {
     /// A keyed hash of the secret.
@@ -247,19 +248,20 @@ pub struct LoginActivity {
     pub last_success: Option<LoginAttempt>,
     /// The last failed login.
     pub last_failure: Option<LoginAttempt>,
-    /// Number of failures since the last success, the end of a lock, or a new password.
+    /// Number of failures since the last success, the end of a lockout, or a new password.
     pub failures: u64,
     /// Set if Holdfast itself made the latest changes of the account, which do not count as
     /// activity.
     pub idle: Option<Idle>,
-    /// The last login with the password. It is kept here, so that a login need not seal and write
-    /// the credentials again.
+    /// The last login with the password. It is kept here, so that a login need not re-encrypt and
+    /// rewrite the credentials row.
     pub password_use: Option<PasswordUse>,
 }
 
 impl LoginActivity {
-    /// Sets the last use time of the password among these stored credentials.
-    pub fn complete(&self, credentials: &mut [Credential]) {
+    /// Fills in the password's last use time in `credentials`, because logins record that time only
+    /// here.
+    pub fn fill_password_last_use(&self, credentials: &mut [Credential]) {
         let Some(used) = self.password_use else { return };
         let is_it = |one: &&mut Credential| (one.id, one.revision) == (used.credential, used.revision);
         if let Some(password) = credentials.iter_mut().find(is_it) {
@@ -280,14 +282,14 @@ pub struct PasswordUse {
     pub time: Millis,
 }
 
-/// Records that all changes of an account after a time, up to a revision, were made by Holdfast
-/// itself.
+/// Records that Holdfast itself made an account's latest changes, so that they do not count as
+/// activity for the retention rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Idle {
     /// When a caller last changed the account.
     pub since: Millis,
-    /// The account's revision after these changes. A higher revision means that a caller has
-    /// changed the account.
+    /// The account's revision after Holdfast's own changes. If the account has a higher revision, a
+    /// caller has changed it since.
     pub revision: u64,
 }
 

@@ -12,7 +12,7 @@ pub enum Family {
     /// The last logins to each account, and its items. Items have no family of their own, because
     /// earlier releases do not open a data directory with a family that they do not know.
     Activity = 3,
-    /// Claims: which account holds an identifier.
+    /// Claims: the rows that reserve each identifier for one account.
     Claim = 4,
     /// Request records: the outcome of each request id, which makes retries idempotent.
     Request = 5,
@@ -74,8 +74,8 @@ impl Family {
             Family::Due => "due",
             Family::Change => "change",
             // Release 0.1.0 reserved these two families for transactions across shards. They keep
-            // their names, because it does not open a data directory with a family that it does not
-            // know.
+            // their names, because that release refuses to open a data directory with an unknown
+            // column family.
             Family::Search => "txn",
             Family::Audit => "intent",
             Family::Meta => "meta",

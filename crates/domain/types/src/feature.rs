@@ -41,9 +41,10 @@ features! {
         Sequencer,
         /// Credentials, logins and lockouts.
         Logins,
-        /// Verification codes, and identifiers that move or are displaced.
+        /// Verification codes, and identifiers that one account takes from another, by request or
+        /// by verifying them first.
         IdentifierLife,
-        /// Restrictions with terms, legal holds and merges.
+        /// Restrictions with an expiry or a case reference, legal holds, and account merges.
         Lifecycle,
         /// Imports with the mode PATCH.
         PatchingImports,
@@ -56,28 +57,29 @@ features! {
     }
     // Release 0.3.0.
     3 => {
-        /// Passkeys with all their details, and the claims that find them.
+        /// Passkeys with their full WebAuthn record, and the rows that map a passkey's id to its
+        /// account.
         WholePasskeys,
-        /// Used time steps, and retired secrets.
+        /// Remembering used TOTP time steps, and secrets that were replaced or revoked.
         UsedSecrets,
-        /// Codes with a purpose.
+        /// Verification codes that do more than verify, such as logging in or setting a password.
         CodePurposes,
-        /// Quarantines that depend on the kind of identifier.
+        /// A separate quarantine period for each kind of removed identifier.
         QuarantineByKind,
-        /// The revisions that legal holds keep.
+        /// Copies of the account revisions that legal holds preserve.
         HeldRevisions,
-        /// Recording the refusal of an etag that is ahead of the current one, and so may match
-        /// later.
+        /// Recording the refusal of a request whose etag is newer than the current revision. Such
+        /// an etag may match later, so a delayed duplicate could otherwise succeed.
         EtagsAhead,
         /// Items: key-value records that applications store with an account.
         Items,
-        /// Several realms, and roles for one of them.
+        /// Multiple realms, and roles that apply in only one realm.
         Realms,
         /// Usage tracking, rate limits and quotas.
         Usage,
         /// Consent and retention.
         Consent,
-        /// Sealed secrets.
+        /// Secrets that are encrypted at rest (sealed).
         Sealing,
         /// The erasure ledger, erasure compaction and registered consumers.
         Erasures,
@@ -92,31 +94,37 @@ features! {
     }
     // Release 0.4.0.
     4 => {
-        /// Ledger entries for deletion requests, legal holds, restore decisions and purged realms.
+        /// Erasure ledger entries for deletion requests, legal holds, purged realms, and deletions
+        /// that a restore did not re-apply.
         RequestsInLedger,
-        /// The time since which an account is idle, and retention with a daily limit.
+        /// Tracking when a caller last changed an account, and a daily limit on the accounts that
+        /// retention rules change.
         IdleTime,
-        /// Mirrored realms, the `mover` role, and the issuer of user names.
+        /// Live migration: realms that mirror another database, the `mover` role, and logins by the
+        /// user names of an external issuer.
         Moves,
-        /// Etags on credentials, restrictions and imports, and the import in a change event.
+        /// What undoing changes needs: etags on credentials, restrictions and imports, and the id
+        /// of the import in a change event.
         Undo,
         /// Unique keys, updates of items, and transactions across accounts.
         Transactions,
-        /// Collections that are declared secret or not.
+        /// An explicit setting for whether a collection holds secrets.
         SecretCollections,
-        /// The role `none`, and stopped callers.
+        /// The role `none`, and blocking the writes of individual callers.
         StoppedCallers,
-        /// A new key for receipts, and discarding secrets whose root key is lost.
+        /// Replacing the key that signs erasure receipts, and discarding secrets whose root key is
+        /// lost.
         KeyReplacement,
     }
     // Release 0.5.0.
     5 => {
         /// Setting the log clock back.
         ClockCorrection,
-        /// Logins that store their session, and a password's last use in the activity row.
+        /// Logins that store a session in the same write, and recording a password's last use in
+        /// the account's login activity row.
         WholeLogins,
-        /// Collections that the realm owns, and transactions that take items, compare values and
-        /// create accounts.
+        /// Collections that the realm owns, and transactions that read and delete items atomically,
+        /// compare values and create accounts.
         RealmItems,
         /// Callers that authenticate with tokens, and patterns in access rules.
         Tokens,
@@ -128,13 +136,13 @@ features! {
     }
     // Release 0.7.0.
     7 => {
-        /// Sessions with an ID, a start and a deadline of their own: sliding, absolute timeouts,
-        /// rotation and eviction.
+        /// Sessions with their own ID, start time and expiry deadline. These allow extension on
+        /// use, absolute timeouts, key rotation and eviction.
         WholeSessions,
-        /// Credential changes that require a valid session, and additions that end the other
-        /// sessions.
+        /// Credential changes that require a valid session, and ending an account's other sessions
+        /// when a credential is added.
         RequiredSessions,
-        /// Code generations, by which a restore invalidates verification codes.
+        /// A counter per realm that a restore increments to invalidate earlier verification codes.
         CodeGenerations,
     }
 }

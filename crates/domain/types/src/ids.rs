@@ -181,7 +181,8 @@ impl AccountId {
         spellings
     }
 
-    /// The id of a new account for which the caller chose this id. Usually it is the same.
+    /// The spelling under which a new account with this caller-chosen id is stored. Usually the id
+    /// is unchanged.
     ///
     /// A UUID in mixed case and a version-8 UUID in upper case are changed to lower case. Their
     /// lower-case spelling does not [lead back](Self::other_spellings) to them, so it could become
@@ -283,7 +284,7 @@ pub struct Actor {
     pub reason: String,
     /// W3C trace id, 32 hex digits, or empty.
     pub trace_id: String,
-    /// The import that the mutation is an item of.
+    /// The id of the bulk import that made this change, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub import: Option<RequestId>,
 }

@@ -34,7 +34,7 @@ pub struct Collection {
     pub items_max: u64,
     /// The lifetime of an item without an expiry of its own, milliseconds. `None`: unlimited.
     pub default_ttl_ms: Option<u64>,
-    /// Whether changes of the collection's items enter the change log.
+    /// Whether changes of the collection's items are recorded in the change log.
     pub feed: bool,
     /// What a merge of accounts does with the collection's items.
     pub on_merge: OnMerge,
@@ -73,7 +73,7 @@ impl Collection {
         self.secret.unwrap_or(is_for_logins || !self.callers.is_empty())
     }
 
-    /// Whether a key alone may grant access, as a session's key does.
+    /// Whether the items' keys may be bearer tokens: knowing a key may be enough to gain access.
     pub fn may_have_tokens(&self) -> bool {
         (self.unique_keys || self.of_realm.is_some()) && self.secret != Some(false)
     }
@@ -96,7 +96,7 @@ impl Collection {
 
     /// Whether inventories list this collection's login sessions in [`Tally::logins`].
     pub fn tracks_login_sessions(&self) -> bool {
-        self.sessions && self.items_max <= SessionRules::LISTED_MAX
+        self.sessions && self.items_max <= SessionRules::TRACKED_ITEMS_MAX
     }
 }
 
@@ -124,7 +124,8 @@ impl Default for Collection {
 /// What a merge does with the items of the merged account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnMerge {
-    /// The survivor gets the items whose keys it lacks. The others are set aside.
+    /// The surviving account gets the items whose keys it lacks. The other items are hidden, as
+    /// with `SetAside`.
     Move,
     /// The items are hidden until the merge is undone, and deleted when it is final.
     SetAside,
@@ -150,8 +151,9 @@ impl ItemPlace {
         }
     }
 
-    /// The address of the copy of an item that was taken at this revision of the inventory. `write`
-    /// is the position of the take in a transaction.
+    /// The address of the copy that is kept for retries when a request takes (reads and deletes) an
+    /// item. `revision` is that of the inventory, and `write` is the step's position in the
+    /// transaction.
     pub fn for_taken_copy(revision: u64, write: Option<usize>) -> Self {
         let key = write.map_or_else(|| revision.to_string(), |at| format!("{revision}/{at}"));
         ItemPlace::new(TAKEN_ITEMS, key)
@@ -213,7 +215,8 @@ pub struct Item {
     pub origin: Option<AccountId>,
     /// The caller whose quota the item counts against.
     pub payer: Option<String>,
-    /// Whether the item was written with a claim on its key, as in a collection with unique keys.
+    /// Whether a claim, the row that reserves a unique key for one account, was written with the
+    /// item.
     pub is_claimed: bool,
     /// Set if the item is a session. For sessions of release 0.6.0, it is derived when the item is
     /// read.
@@ -231,7 +234,8 @@ impl Item {
         self.session?.due
     }
 
-    /// When the cleanup of the account's items must remove this item.
+    /// When the background cleanup of the account's items must remove this item. `None`: it never
+    /// expires, or is a session with its own deadline.
     pub fn cleanup_time(&self) -> Option<Millis> {
         self.expire_time.filter(|_| self.due().is_none())
     }
@@ -242,11 +246,12 @@ impl Item {
 pub struct Inventory {
     /// Grows by one with each change of the items.
     pub revision: u64,
-    /// The collections that have rows.
+    /// The item counts of each collection that has stored rows.
     pub collections: BTreeMap<String, Tally>,
     /// The account is merged into another one, so its items are hidden.
     pub is_set_aside: bool,
-    /// Set while a merge or its undo moves the items. Requests about them have to wait.
+    /// Set while a merge or its undo moves the items to another account. Requests for the items
+    /// have to wait until then.
     pub moving: Option<Moving>,
     /// When the next cleanup of the items is due. It stays set until that cleanup has finished.
     pub due: Option<Millis>,
@@ -255,30 +260,31 @@ pub struct Inventory {
     pub soonest: Option<Millis>,
     /// The last item that the current cleanup has scanned.
     pub visited: Option<ItemPlace>,
-    /// The stamp of the last event about these items, unless [`Self::has_event`] is set.
+    /// The stamp of the last change event for these items. Ignored if [`Self::has_event`] is set.
     pub last_event: Option<Stamp>,
-    /// Whether an event was written together with this row, and so has the row's stamp.
+    /// Whether a change event was written together with this row. The event then has the row's
+    /// stamp.
     pub has_event: bool,
     /// When a caller last changed the items. Set only if Holdfast itself has rewritten the
     /// inventory since.
     pub idle_since: Option<Millis>,
-    /// The state of the expiry index. Only the realm has one: an account's expired items are found
-    /// by cleanup.
+    /// The state of the expiry index. Only the realm's inventory uses it. An account's expired
+    /// items are found by scanning all its items.
     pub expiries: ExpiryIndex,
 }
 
 /// The state of the index that sorts the realm's items by expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ExpiryIndex {
-    /// A lower bound for all entries. Scans begin here, to skip the tombstones of deleted entries.
-    /// `None`: the index is empty.
+    /// A lower bound for the expiry times in the index. Scans begin here, to skip the tombstones of
+    /// deleted entries. `None`: the index is empty.
     pub first: Option<Stamp>,
     /// The earliest index entry that was written after [`Self::revision`]. A scan may have missed
     /// such entries.
     pub first_new: Option<Stamp>,
     /// The revision of the inventory at which a scan last set [`Self::first`].
     pub revision: u64,
-    /// When the next scan is due.
+    /// When the next scan of the index for expired items is due.
     pub due: Option<Millis>,
 }
 
@@ -333,7 +339,7 @@ impl Inventory {
 pub struct Tally {
     /// The number of items whose revision is above `floor`. Some may have expired.
     pub items: u64,
-    /// How many of [`Self::items`] were written with a claim.
+    /// How many of [`Self::items`] were written with a claim that reserves their unique key.
     pub claimed: u64,
     /// The number of deleted items, with revisions up to `floor`, whose rows await cleanup.
     pub deleted: u64,
@@ -342,8 +348,8 @@ pub struct Tally {
     /// The session stamp, if the items above `floor` are sessions.
     pub stamp: Option<SessionStamp>,
     /// The keys of the sessions that logins have created, if [`Collection::tracks_login_sessions`].
-    /// A plan cannot scan, so a login picks sessions to evict from this list. An older session is
-    /// added at its next write.
+    /// Evaluating a request cannot scan rows, so a login picks sessions to evict from this list. A
+    /// session that is missing here is added at its next write.
     pub logins: Vec<String>,
 }
 

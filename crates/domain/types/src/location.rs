@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::ids::NodeId;
 
-/// Where a node runs, as its configuration says. An empty name means none.
+/// Where a node runs, according to its configuration file. An empty zone or region is unspecified.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Location {
     /// The failure domain: machines that may fail together, such as those of one data centre.
@@ -33,8 +33,8 @@ impl Location {
 }
 
 /// The amount added to a node's id whenever the node is rebuilt without its data. It is larger than
-/// the ids that operators choose, so the new id ends with the digits of the old one. The ids that
-/// differ by multiples of it are a node's *line*.
+/// the ids that operators choose, so the new id ends with the digits of the old one. All ids that
+/// one node has had (its *line*) differ by multiples of this amount.
 pub const REBUILD_STEP: NodeId = 1_000_000;
 
 /// The ids that a node had before it was rebuilt, oldest first.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The number of slots in a bucket. A shard can be split only at a multiple of this number.
 pub const SLOTS_PER_BUCKET: u16 = 16;
 
-/// A region in which data must be stored. Only 0 exists today.
+/// The id of a geographic region in which data must be stored. Only 0 exists today.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Placement(pub u16);
 

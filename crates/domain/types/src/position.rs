@@ -12,7 +12,7 @@ pub struct StreamPosition {
     pub index: u64,
     /// The position of the next change within its log entry, from 0.
     pub sequence: u32,
-    /// The part of the snapshot that has been delivered.
+    /// Which accounts of the initial snapshot have been delivered.
     pub accounts: Delivered,
 }
 
@@ -39,11 +39,11 @@ impl StreamPosition {
 
 /// The part of its snapshot that a stream has delivered.
 ///
-/// Changes of other accounts are skipped. They are not lost: the snapshot later delivers each of
-/// these accounts in its current state, which includes the changes.
+/// Changes of accounts that are not delivered yet are skipped. They are not lost: the snapshot
+/// later delivers each of these accounts in its current state, which includes the changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Delivered {
-    /// All accounts, or the stream began without a snapshot.
+    /// All accounts of the snapshot were delivered, or the stream began without a snapshot.
     All,
     /// The stream began without a snapshot, and was asked to begin at this time, which the log had
     /// not reached yet. Changes before this time are skipped.

@@ -34,13 +34,14 @@ impl Retention {
     }
 }
 
-/// A person's consent decisions, and the resulting purpose keys.
+/// A person's consent decisions, and an encryption key for each purpose that the person consents
+/// to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Consents {
     /// The consent decisions, oldest first.
     pub decisions: Vec<Decision>,
-    /// The purpose keys. For each purpose, at most one is the account's own, and the others come
-    /// from merges.
+    /// The encryption keys for the purposes that have consent. For each purpose, at most one is the
+    /// account's own, and the others come from merged accounts.
     pub keys: Vec<PurposeKey>,
 }
 
@@ -51,7 +52,7 @@ pub type Origin = Vec<AccountId>;
 /// One grant or withdrawal of consent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// The purpose.
+    /// The name of the purpose that the person decided about.
     pub purpose: String,
     /// Whether the person consents.
     pub is_granted: bool,
@@ -61,31 +62,32 @@ pub struct Decision {
     pub text_version: String,
     /// Where the person decided, such as a web form.
     pub source: String,
-    /// The merged accounts that the decision came through.
+    /// The merged accounts from which this account inherited the decision.
     pub origin: Origin,
 }
 
 /// The id of a purpose key. It is random, and not secret.
 pub type PurposeKeyId = [u8; 8];
 
-/// The wildcard id for all keys of a purpose. The ledger needs it for keys whose own ids were
-/// discarded with the secrets. It is a keyed hash, because the name of a purpose may be revealing.
+/// The wildcard id for all keys of a purpose. The erasure ledger uses it to name keys whose ids are
+/// no longer known, for example after a root key was lost. It is a keyed hash, because the name of
+/// a purpose may be revealing.
 pub fn wildcard_key_id(realm: &Realm, purpose: &str) -> PurposeKeyId {
     let material = [&realm.slot_key[..], purpose.as_bytes()].concat();
     let hash = blake3::derive_key("holdfast 2026 every key of a purpose v1", &material);
     std::array::from_fn(|at| hash[at])
 }
 
-/// A key with which other services encrypt what they hold for one purpose.
+/// An encryption key with which other services encrypt a person's data for one consent purpose.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PurposeKey {
-    /// The purpose.
+    /// The name of the consent purpose that the key is for.
     pub purpose: String,
     /// The key's id.
     pub id: PurposeKeyId,
     /// 256 random bits.
     pub key: Secret<[u8; 32]>,
-    /// The merged accounts that the key came through.
+    /// The merged accounts from which this account inherited the key.
     pub origin: Origin,
 }
 
@@ -113,7 +115,8 @@ pub struct CaseId(pub [u8; 8]);
 impl CaseId {
     const PLACEHOLDER_PREFIX: &str = "restored-";
 
-    /// The id of a case. A case and its [placeholder](CaseId::placeholder) have the same one.
+    /// The id of the case with this reference. A reference and its
+    /// [placeholder](CaseId::placeholder) have the same id.
     pub fn of(realm: &Realm, case_reference: &str) -> Self {
         let digits = case_reference.strip_prefix(Self::PLACEHOLDER_PREFIX);
         let named = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
@@ -127,7 +130,8 @@ impl CaseId {
             })
     }
 
-    /// The case reference of a hold that a restore has re-applied.
+    /// The placeholder case reference for a legal hold that a restore re-applies. The erasure
+    /// ledger has only the hash of the real reference.
     pub fn placeholder(self) -> String {
         format!("{}{:016x}", Self::PLACEHOLDER_PREFIX, u64::from_be_bytes(self.0))
     }
@@ -162,11 +166,11 @@ pub enum Erasure {
     },
     /// The merge of this account was undone.
     MergeUndone(AccountId),
-    /// A purpose key was destroyed.
+    /// Consent was withdrawn, and the encryption key for that purpose was destroyed.
     Withdrawn {
         /// The accounts that have held the key.
         accounts: Vec<AccountId>,
-        /// The key, or [`wildcard_key_id`] its purpose.
+        /// The id of the destroyed key, or the [`wildcard_key_id`] for all keys of its purpose.
         key: PurposeKeyId,
     },
     /// The purge of the realm has begun.
@@ -183,13 +187,13 @@ pub enum Erasure {
         /// Whether a retention rule requested the deletion.
         is_by_rule: bool,
     },
-    /// The deletion of this account was undone. `None`: that of the realm.
+    /// The deletion of this account was undone. `None`: the deletion of the realm was undone.
     Undeleted(Option<AccountId>),
     /// A legal hold was placed.
     Held {
         /// The account.
         account: AccountId,
-        /// The case.
+        /// The hash of the hold's case reference.
         case: CaseId,
         /// When the hold was placed.
         time: Millis,
@@ -198,11 +202,11 @@ pub enum Erasure {
     Lifted {
         /// The account.
         account: AccountId,
-        /// The case.
+        /// The hash of the hold's case reference.
         case: CaseId,
     },
-    /// A restore excluded this account's deletion or purge from being re-applied. `None`: the
-    /// realm.
+    /// A restore was told not to re-apply this account's deletion or purge. `None` stands for the
+    /// whole realm.
     Spared(Option<AccountId>),
 }
 

@@ -17,8 +17,8 @@ pub struct Realm {
     pub id: RealmId,
     /// The number that represents the realm in keys.
     pub number: RealmNumber,
-    /// The key for the hash that gives an account its slot, for derived ids, and for request
-    /// digests. It never rotates, because it determines where rows are stored.
+    /// The secret key for the hash that places an account in the key space (its slot), for derived
+    /// ids, and for request digests. It never rotates, because it determines where rows are stored.
     pub slot_key: [u8; 32],
     /// Secret keys, oldest first. They hash the identifiers in the storage keys of claims, the rows
     /// that reserve identifiers. New claims use the last secret key.
@@ -28,7 +28,7 @@ pub struct Realm {
     /// Grows by one with each change of the rules.
     pub revision: u64,
     /// The lowest [`normalizer`](crate::CanonicalIdentifier::normalizer) that an identifier of this
-    /// realm can have. 1 if members of release 0.1.0 may have stored identifiers here.
+    /// realm can have. It is 1 if nodes of release 0.1.0 may have stored identifiers in the realm.
     pub oldest_normalizer: u32,
     /// Set once the realm is deleted. It counts as purged as soon as its purge begins.
     pub deletion: Option<Deletion>,
@@ -66,7 +66,7 @@ pub struct RealmConfig {
     /// The maximum size of an account record, in bytes. `record_bytes` in the crate `accounts`
     /// defines the size.
     pub max_record_bytes: u32,
-    /// What an unverified identifier may do.
+    /// Whether lookups find an identifier that its owner has not verified.
     pub unverified: UnverifiedPolicy,
     /// Whether an account that has verified an identifier takes it from an account that has not.
     pub displace_unverified: bool,
@@ -87,7 +87,8 @@ pub struct RealmConfig {
     pub login_lockout_ms: u64,
     /// Whether a login may have a passkey counter of 0 although the stored one is higher.
     pub passkey_counter_may_reset: bool,
-    /// The issuer of the external identifiers that a login tries last, or empty.
+    /// If a login name matches no other identifier, it is looked up as an external identifier of
+    /// this issuer. Empty: there is no such fallback.
     pub username_issuer: String,
     /// Set during a migration from another database.
     pub mirror: Option<Mirror>,
@@ -110,15 +111,17 @@ pub struct Mirror {
     pub source: String,
     /// The caller that copies the other database's changes into the realm.
     pub caller: String,
-    /// Whether the cutover has happened, so that the realm takes the writes. Otherwise the other
-    /// database does.
+    /// Whether the cutover has happened, so that the realm accepts writes. Until then, services
+    /// write to the other database.
     pub is_switched: bool,
-    /// The realm's revision when the mirror was set.
+    /// The realm's revision when this migration setting was made. Mirroring requests must present
+    /// it, so that those of an earlier migration are rejected.
     pub generation: u64,
 }
 
 impl RealmConfig {
-    /// The other database of a migration, as long as it takes the writes in place of this realm.
+    /// The database that this realm mirrors during a live migration. `None` if there is no
+    /// migration, or after the cutover.
     pub fn mirrored(&self) -> Option<&Mirror> {
         self.mirror.as_ref().filter(|mirror| !mirror.is_switched)
     }
@@ -137,7 +140,8 @@ impl RealmConfig {
         share.copied().unwrap_or_default()
     }
 
-    /// The quarantine of an identifier of this kind, in milliseconds.
+    /// How long a removed identifier of this kind stays reserved for its former account, in
+    /// milliseconds.
     pub fn quarantine_of(&self, kind: IdentifierKind) -> u64 {
         *self
             .quarantine_by_kind_ms
@@ -151,7 +155,8 @@ impl Default for RealmConfig {
         const DAY_MS: u64 = 86_400_000;
         RealmConfig {
             quarantine_ms: 30 * DAY_MS,
-            // An issuer never gives a subject to another person, so a quarantine protects no one.
+            // An external issuer never reassigns a subject to another person, so there is no need
+            // to reserve a removed one.
             quarantine_by_kind_ms: BTreeMap::from([(IdentifierKind::External, 0)]),
             deletion_grace_ms: 30 * DAY_MS,
             request_window_ms: 3_600_000,
@@ -177,7 +182,7 @@ impl Default for RealmConfig {
     }
 }
 
-/// What an unverified identifier may do.
+/// Whether lookups find an identifier that its owner has not verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UnverifiedPolicy {
     /// The identifier is reserved for its account, and lookups find it.

@@ -55,15 +55,15 @@ pub enum Refusal {
     RestrictionNotFound,
     /// The account has no legal hold for this case.
     LegalHoldNotFound,
-    /// The realm mirrors another database, which takes the writes.
+    /// The realm is a read-only mirror of another database during a live migration.
     RealmMirrored,
     /// A legal hold forbids deleting the account's data.
     LegalHold,
     /// Two accounts cannot be merged, or their merge cannot be undone.
     MergeForbidden(MergeObstacle),
     /// The request has an etag that the account or the credential does not have yet. Unlike a stale
-    /// etag, it could match later, so this result must be recorded. A part of a transaction also
-    /// uses it for a stale etag.
+    /// etag, it could match later, so this result must be recorded. A multi-account transaction
+    /// also reports a stale etag this way.
     EtagAhead {
         /// The revision that the account or the credential had.
         current: u64,
@@ -82,7 +82,7 @@ pub enum Refusal {
         what: String,
         /// The maximum.
         limit: u64,
-        /// The value after the change.
+        /// The count or size that the change would have reached.
         actual: u64,
     },
     /// One part of a multi-account transaction is refused, and therefore the whole transaction.
@@ -115,7 +115,8 @@ pub enum ItemObstacle {
     OtherValue,
     /// The request would create a session, but has no session stamp.
     StampMissing,
-    /// The account's sessions have ended since the request's stamp was read.
+    /// The account's sessions were ended after the caller read the session stamp that the request
+    /// presents.
     StampOutdated,
     /// The request would create a session without an expiry.
     LifetimeMissing,
@@ -135,9 +136,9 @@ pub enum MergeObstacle {
     LegalHold,
     /// Other accounts were merged into the source, and these merges can still be undone.
     HasMerges,
-    /// Undo: the account is not merged into another one.
+    /// There is no merge to undo: the account is not merged into another one.
     NotMerged,
-    /// Undo: the time limit has passed, or the survivor was purged.
+    /// The merge cannot be undone: the time limit has passed, or the surviving account was purged.
     Final,
 }
 
@@ -153,12 +154,14 @@ pub enum Rejection {
         /// The current etag.
         current: String,
     },
-    /// Items of an account in the request are moving. The same request may succeed afterwards.
+    /// A merge or its undo is moving the items of an account in the request. The same request may
+    /// succeed afterwards.
     ItemsMoving,
-    /// The items have changed since the scan that the request is based on. It needs another scan.
+    /// The request was built from a scan of the account's items, which have changed since. The scan
+    /// must be repeated.
     ScanOutdated,
-    /// An import's mode, caller or generation does not match the realm's migration setting
-    /// (`mirror`).
+    /// An import does not match the realm's live migration setting (`mirror`): it has the wrong
+    /// mode or caller, or belongs to an earlier migration.
     NotTheMirror,
     /// An import in compare mode has found differences in these fields or subfields. They are
     /// sorted.

@@ -16,12 +16,13 @@ use crate::{Family, ShardId};
 
 /// The length of a prefix: a shard and a letter.
 const PREFIX_BYTES: usize = 5;
-/// The part of an account's key before its id: placement, slot and realm.
-const ACCOUNT_HEAD_BYTES: usize = 8;
+/// The length of the part of an account's key before its id: placement, slot and realm.
+const ACCOUNT_KEY_PREFIX_BYTES: usize = 8;
 /// Ends an account id in a key. No id contains this byte.
 const SEPARATOR: u8 = b'/';
-/// The first byte of keys that sort after all buckets. No bucket begins with it.
-const AFTER_BUCKETS: u8 = 0xff;
+/// The first byte of keys that must sort after all keys that begin with a bucket number. No bucket
+/// number begins with this byte.
+const AFTER_BUCKETS_MARKER: u8 = 0xff;
 
 /// How the keys of a kind differ from the other keys in its family. The letters are stored, and
 /// must never change.
@@ -29,17 +30,17 @@ const AFTER_BUCKETS: u8 = 0xff;
 enum KeyFormat {
     /// The family has no other kind of row, so its keys need no marker.
     Any,
-    /// A shard and this letter are the whole key.
+    /// The key consists only of a shard id and this letter, so each shard has one such row.
     Single(u8),
     /// The key begins with a shard and this letter.
     Prefix(u8),
-    /// The key of an account.
+    /// The key is the same as that of the account's own row.
     OfAccount,
-    /// The key of an account, `/` and this letter, perhaps with more.
+    /// The key begins with the key of an account, `/` and this letter.
     Suffix(u8),
     /// The key begins with a bucket.
     Bucketed,
-    /// The key begins with [`AFTER_BUCKETS`] and a shard.
+    /// The key begins with [`AFTER_BUCKETS_MARKER`] and a shard.
     AfterBuckets,
 }
 
@@ -62,7 +63,7 @@ pub enum Owner {
 pub enum Content {
     /// Ids, times, counts, rules and keyed hashes.
     Plain,
-    /// Data about a person, or free text that may be.
+    /// Data about a person, or free text that may contain such data.
     Personal,
     /// Key material, or data that helps to log in to an account.
     Secret,
@@ -105,7 +106,8 @@ macro_rules! row_kinds {
     };
 }
 
-// Kind: family, form of the key, owner, content of the key, content of the record.
+// The columns after each kind: column family, key format, owner, sensitivity of the key, and
+// sensitivity of the record.
 row_kinds! {
     /// An account, or its tombstone. Key: placement, slot, realm, account id.
     Account: Account, Any, Account, Plain, Personal;
@@ -117,7 +119,8 @@ row_kinds! {
     Retired: Credential, Suffix(b'r'), Account, Plain, Secret;
     /// The undo data of merges. Key: the survivor's key, suffix.
     Remains: Credential, Suffix(b'm'), Account, Plain, Secret;
-    /// An account as a legal hold keeps it. Key: the account's key, suffix, revision.
+    /// A copy of an account revision that a legal hold preserves. Key: the account's key, suffix,
+    /// revision.
     Held: Credential, Suffix(b'h'), Account, Plain, Personal;
     /// A person's consent decisions and purpose keys. Key: the account's key, suffix.
     Consents: Credential, Suffix(b'k'), Account, Plain, Secret;
@@ -127,8 +130,8 @@ row_kinds! {
     Inventory: Activity, Suffix(b'c'), Account, Plain, Personal;
     /// An item. Key: the account's key, suffix, collection, `/`, the item's key.
     Item: Activity, Suffix(b'i'), Account, Personal, Secret;
-    /// When an item of the realm expires. Key: the key of `-`, suffix, stamp, collection, `/`, its
-    /// key.
+    /// When an item of the realm expires. Key: the key of the realm's placeholder account, suffix,
+    /// stamp, collection, `/`, its key.
     Expiry: Activity, Suffix(b'e'), Realm, Personal, Plain;
     /// The owner of an identifier, a passkey or a unique key. Key: placement, slot, realm,
     /// namespace, key id, HMAC.
@@ -138,7 +141,7 @@ row_kinds! {
     /// A deadline. Key: bucket, deadline, realm, account id, action.
     Due: Due, Bucketed, Account, Plain, Plain;
     /// The deadline of a session. Key: prefix, realm, deadline, account id, `/`, collection, `/`,
-    /// its key.
+    /// the session's key.
     SessionDue: Due, AfterBuckets, Account, Personal, Plain;
     /// A change of an account, with its actor and reason. Key: shard, log index, sequence.
     Change: Change, Any, Account, Plain, Personal;
@@ -151,11 +154,12 @@ row_kinds! {
     Audit: Audit, Prefix(b'u'), Cluster, Plain, Personal;
     /// An entry of the erasure ledger. Key: prefix, number.
     Erasure: Audit, Prefix(b'e'), Cluster, Plain, Plain;
-    /// The number of the entry for an account's purge. Key: prefix, realm, account id.
+    /// The number of the erasure ledger entry for an account's purge. Key: prefix, realm, account
+    /// id.
     Erased: Audit, Prefix(b'm'), Account, Plain, Plain;
-    /// What remains of a purged realm. Key: prefix, name, `/`, realm.
+    /// The tombstone of a purged realm. Key: prefix, name, `/`, realm.
     PurgedRealm: Audit, Prefix(b'p'), Cluster, Plain, Plain;
-    /// What remains of an account of a purged realm. Key: prefix, realm, account id.
+    /// The tombstone of an account in a purged realm. Key: prefix, realm, account id.
     FormerAccount: Audit, Prefix(b'o'), Cluster, Plain, Plain;
 
     /// The rules and keys of a realm. Key: prefix, realm.
@@ -168,21 +172,25 @@ row_kinds! {
     Sweep: Meta, Prefix(b'x'), Realm, Plain, Plain;
     /// A storage usage counter of a realm or a caller. Key: prefix, realm, part.
     Usage: Meta, Prefix(b'u'), Realm, Plain, Plain;
-    /// A registered consumer of changes, which outlasts its realm. Key: prefix, realm, name.
+    /// A registered consumer of the change log. The row stays after its realm is purged. Key:
+    /// prefix, realm, name.
     Consumer: Meta, Prefix(b'c'), Cluster, Plain, Plain;
     /// The progress of applying the retention rules. Key: prefix, realm.
     Retaining: Meta, Prefix(b't'), Realm, Plain, Plain;
-    /// The number of the newest erasure. Key: only the prefix.
+    /// The number of the newest entry in the erasure ledger. Key: only the prefix.
     LastErasure: Meta, Single(b'e'), Cluster, Plain, Plain;
-    /// The progress of erasures through their stages. Key: only the prefix.
+    /// How far the entries of the erasure ledger have been processed, and the requested erasure
+    /// compactions. Key: only the prefix.
     Stages: Meta, Single(b'g'), Cluster, Plain, Plain;
-    /// The data keys and the receipt key, wrapped by the root key. Key: only the prefix.
+    /// The data keys and the key that signs erasure receipts, wrapped by the root key. Key: only
+    /// the prefix.
     Keys: Meta, Single(b'k'), Cluster, Plain, Plain;
     /// The progress of the periodic scan of all rows. Key: only the prefix.
     Visit: Meta, Single(b'v'), Cluster, Plain, Plain;
     /// The highest number that a realm has had. Key: only the prefix.
     LastRealm: Meta, Single(b'l'), Cluster, Plain, Plain;
-    /// The progress of adding claims for older passkeys. Key: only the prefix.
+    /// The progress of the scan that adds the missing uniqueness claims for passkeys stored by
+    /// older releases. Key: only the prefix.
     PasskeySweep: Meta, Single(b'p'), Cluster, Plain, Plain;
     /// A node id that was used. Key: prefix, node id.
     Member: Meta, Prefix(b'n'), Cluster, Plain, Plain;
@@ -190,11 +198,13 @@ row_kinds! {
     Backup: Meta, Single(b'b'), Cluster, Plain, Plain;
     /// The feature level that the cluster was bootstrapped with. Key: only the prefix.
     Founding: Meta, Single(b'f'), Cluster, Plain, Plain;
-    /// The unconfirmed part of the log clock, and its corrections. Key: only the prefix.
+    /// How far the log clock may be ahead of the true time, and the corrections that have set it
+    /// back. Key: only the prefix.
     Clock: Meta, Single(b'z'), Cluster, Plain, Plain;
     /// The roles of callers, and revoked certificates. Key: only the prefix.
     Access: Meta, Single(b'w'), Cluster, Plain, Plain;
-    /// The state machine's clock, epoch, floors and feature level. Key: only the prefix.
+    /// The state machine's clock, epoch, cutoffs for request ids and change events, and feature
+    /// level. Key: only the prefix.
     State: Meta, Single(b's'), Cluster, Plain, Plain;
     /// The id of the last applied log entry. Key: only the prefix.
     Applied: Meta, Single(b'a'), Cluster, Plain, Plain;
@@ -209,15 +219,15 @@ row_kinds! {
     Purged: RaftMeta, Single(b'p'), Node, Plain, Plain;
     /// The snapshot that is being installed. Key: only the prefix.
     Installing: RaftMeta, Single(b'i'), Node, Plain, Plain;
-    /// A snapshot's row that a release up to 0.2.0 has staged. Key: prefix, the row's family and
-    /// key.
+    /// A row of an incoming snapshot, which releases up to 0.2.0 stored here before installing it.
+    /// Key: prefix, the row's family and key.
     Staged: RaftMeta, Prefix(b's'), Node, Personal, Secret;
-    /// The last committed index that a member certainly has. Key: prefix, node id.
+    /// The last committed log index that a member is known to have stored. Key: prefix, node id.
     HeldLog: RaftMeta, Prefix(b'k'), Node, Plain, Plain;
-    /// A log index after which a voter's state diverged. Key: prefix, node id.
+    /// A log index after which a voter's state differs from this node's. Key: prefix, node id.
     Dispute: RaftMeta, Prefix(b'x'), Node, Plain, Plain;
-    /// The progress of a restore. It contains parts of the last rows that were checked. Key: only
-    /// the prefix.
+    /// The progress of a restore. It is sensitive, because it contains parts of the rows that the
+    /// restore checked last. Key: only the prefix.
     Restoring: RaftMeta, Single(b'r'), Node, Plain, Secret;
     /// The last erasure for which this node has run an erasure compaction. Key: only the prefix.
     Cleaned: RaftMeta, Single(b'c'), Node, Plain, Plain;
@@ -250,7 +260,7 @@ impl RowKind {
         self.layout().record
     }
 
-    /// The first bytes of the keys in this shard: the shard and the kind's letter.
+    /// The prefix of this kind's keys in a shard: the shard id and the kind's letter.
     ///
     /// # Panics
     /// If the kind has no prefix. In a constant, that is a compile error.
@@ -258,18 +268,18 @@ impl RowKind {
         let [a, b, c, d] = shard.0.to_be_bytes();
         match self.layout().form {
             KeyFormat::Single(letter) | KeyFormat::Prefix(letter) => [a, b, c, d, letter],
-            KeyFormat::AfterBuckets => [AFTER_BUCKETS, a, b, c, d],
+            KeyFormat::AfterBuckets => [AFTER_BUCKETS_MARKER, a, b, c, d],
             _ => panic!("this kind of row has no prefix"),
         }
     }
 
-    /// The first key after all that begin with the [prefix](Self::prefix).
+    /// The exclusive upper bound of the keys that begin with the [prefix](Self::prefix).
     pub const fn prefix_end(self, shard: ShardId) -> [u8; PREFIX_BYTES] {
         let [a, b, c, d, letter] = self.prefix(shard);
         [a, b, c, d, letter + 1]
     }
 
-    /// The bytes that follow the key of the account.
+    /// The two bytes that follow the account's key in the keys of this kind.
     ///
     /// # Panics
     /// If the kind has no suffix. In a constant, that is a compile error.
@@ -283,21 +293,21 @@ impl RowKind {
     /// Whether a key in the kind's family belongs to this kind.
     pub fn has_key(self, key: &[u8]) -> bool {
         let after_id = || {
-            let id = key.get(ACCOUNT_HEAD_BYTES..)?;
+            let id = key.get(ACCOUNT_KEY_PREFIX_BYTES..)?;
             Some(&id[id.iter().position(|byte| *byte == SEPARATOR)?..])
         };
         match self.layout().form {
             KeyFormat::Any => true,
             KeyFormat::Single(letter) => key.len() == PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
             KeyFormat::Prefix(letter) => key.len() > PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
-            KeyFormat::Bucketed => key.first() != Some(&AFTER_BUCKETS),
-            KeyFormat::AfterBuckets => key.first() == Some(&AFTER_BUCKETS),
+            KeyFormat::Bucketed => key.first() != Some(&AFTER_BUCKETS_MARKER),
+            KeyFormat::AfterBuckets => key.first() == Some(&AFTER_BUCKETS_MARKER),
             KeyFormat::OfAccount => after_id().is_none(),
             KeyFormat::Suffix(letter) => after_id().is_some_and(|rest| rest.get(1) == Some(&letter)),
         }
     }
 
-    /// The kinds of a family.
+    /// The row kinds that are stored in this column family.
     pub fn in_family(family: Family) -> impl Iterator<Item = RowKind> {
         // Cached, because every read and write of an item calls this.
         static KINDS: LazyLock<BTreeMap<Family, Vec<RowKind>>> = LazyLock::new(|| {
@@ -309,8 +319,9 @@ impl RowKind {
         KINDS[&family].iter().copied()
     }
 
-    /// Whether the row with this key is sealed with a data key, if the cluster has one. These are
-    /// the secrets of accounts. The keys of a realm are not, because every call needs them.
+    /// Whether the row with this key is sealed with a data key, if the cluster has one. Sealed rows
+    /// hold the secrets of accounts. A realm's own secret keys are not sealed, because every call
+    /// needs them.
     pub fn is_sealed(family: Family, key: &[u8]) -> bool {
         let is_secret =
             |kind: &RowKind| (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret);

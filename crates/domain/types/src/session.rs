@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Account, AccountId, Collection, ItemPlace, Millis, Realm, RealmConfig, Stamp};
 
-/// A session in use is extended (it *slides*) this many times within its idle timeout.
+/// A session in continuous use has its expiry extended this many times per idle timeout.
 const RENEWALS_PER_TIMEOUT: u64 = 10;
-/// A session in use is extended at least this often, so that retention and lists of devices see its
-/// use.
+/// A session in use is extended at least this often, so that retention rules and a user's list of
+/// devices show that it is in use.
 const RENEWAL_INTERVAL_MS_MAX: u64 = 3_600_000;
 
 /// The session data of an item.
@@ -26,7 +26,8 @@ pub struct Session {
     pub start: Stamp,
     /// How long the session lasts after a use.
     pub idle: IdleTimeout,
-    /// Whether a login created the session. Only such sessions evict, or are evicted.
+    /// Whether a login created the session. At the collection's item limit, only such sessions
+    /// evict others or are evicted.
     pub is_login: bool,
     /// When the session is next checked for expiry. `None`: release 0.6.0 wrote it, so the
     /// account's cleanup removes it.
@@ -54,14 +55,14 @@ impl Session {
         }
     }
 
-    /// The time from which a check should slide the session, if it was last written at `written`
-    /// and ends at `end`.
+    /// The time from which validating the session should also extend it. `written` is the time of
+    /// its last write, and `end` is its current expiry.
     pub fn slide_time(&self, rules: &Collection, written: Millis, end: Millis) -> Millis {
         let Some(idle_ms) = self.idle_ms(rules) else {
             return written.plus(RENEWAL_INTERVAL_MS_MAX);
         };
-        // Estimate when the idle timeout last restarted from the expiry, not only from `written`: a
-        // write that changes only the value does not restart it.
+        // A write that changes only the value does not restart the idle timeout. So derive the last
+        // restart from the expiry, and not only from `written`.
         let can_last_longer = self.end(rules, end.plus(1)) > end;
         let used = if can_last_longer {
             written.min(end.minus(idle_ms))
@@ -119,35 +120,35 @@ pub struct SessionRules {
     pub lifetime_max_ms: Option<u64>,
     /// Whether a login at the item limit evicts the oldest session.
     pub evicts: bool,
-    /// The last time that the absolute timeout was raised or removed.
+    /// The most recent increase or removal of the absolute timeout.
     pub raise: Option<Raise>,
 }
 
-/// Records a raise of the absolute timeout, so that sessions which the shorter timeout had ended
-/// stay ended. That timeout is enforced on reads, so their rows do not show that they ended.
+/// Records an increase of the absolute timeout, so that sessions that had already timed out stay
+/// ended. The timeout is enforced on reads, so the sessions' rows do not show that they ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Raise {
-    /// The newest stamp at the time of the raise. No later session is affected, even if the clock
-    /// was wrong.
+    /// The newest stamp when the timeout was increased. Sessions that began after this stamp are
+    /// not affected, even if the clock was wrong.
     pub stamp: Stamp,
     /// Sessions that began at or before this time had already ended.
     pub ended_through: Millis,
 }
 
 impl SessionRules {
-    /// The largest `items_max` of a collection for which the inventory lists the keys of login
-    /// sessions, for eviction. It is small, because each session check that misses the cache
-    /// decodes that list.
-    pub const LISTED_MAX: u64 = 32;
+    /// The inventory lists a collection's login sessions as eviction candidates only if its
+    /// `items_max` is at most this. The limit is small, because each session check that misses the
+    /// cache decodes that list.
+    pub const TRACKED_ITEMS_MAX: u64 = 32;
 
-    /// Records a raise of the absolute timeout, if these rules replace `old` at this stamp.
-    /// `safe_time` is a time that has certainly passed.
+    /// Records an increase of the absolute timeout, if there is one when these rules replace `old`
+    /// at `stamp`. `safe_time` is a time that has certainly passed.
     pub fn follow(&mut self, old: &SessionRules, stamp: Stamp, safe_time: Millis) {
         let is_raised = |old_ms: &u64| self.lifetime_max_ms.is_none_or(|ms| ms > *old_ms);
         self.raise = match old.lifetime_max_ms.filter(is_raised) {
             Some(old_ms) => {
-                // Ignore the previous raise's cutoff if it lies in the future, which happens after
-                // the log clock was set back.
+                // Ignore the cutoff of the previous increase if it lies in the future, which
+                // happens after the log clock was set back.
                 let earlier = old.raise.map(|raise| raise.ended_through);
                 let earlier = earlier.filter(|time| *time <= safe_time).unwrap_or_default();
                 let ended_through = safe_time.minus(old_ms).max(earlier);
@@ -170,9 +171,10 @@ pub struct KeptSession {
 /// Which collections of a realm a new [`SessionStamp`] affects. Both lists are sorted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionReach {
-    /// The collections of sessions.
+    /// The session collections, whose items end when the session stamp changes.
     pub reached: Vec<String>,
-    /// The other collections whose items may grant access.
+    /// The other collections whose items may grant access. Ending sessions leaves these items
+    /// valid.
     pub unreached: Vec<String>,
 }
 
@@ -180,15 +182,15 @@ impl SessionReach {
     /// The collections affected by ending one account's sessions. Those that the realm owns are
     /// left out.
     pub fn of_account(config: &RealmConfig) -> Self {
-        Self::of_collections(config, |rules| rules.of_realm.is_none())
+        Self::for_matching_collections(config, |rules| rules.of_realm.is_none())
     }
 
     /// The collections affected by ending all sessions of the realm.
     pub fn of_realm(config: &RealmConfig) -> Self {
-        Self::of_collections(config, |_| true)
+        Self::for_matching_collections(config, |_| true)
     }
 
-    fn of_collections(config: &RealmConfig, counts: impl Fn(&Collection) -> bool) -> Self {
+    fn for_matching_collections(config: &RealmConfig, counts: impl Fn(&Collection) -> bool) -> Self {
         let mut reach = Self::default();
         for (name, rules) in config.collections.iter().filter(|(_, rules)| counts(rules)) {
             if rules.sessions {

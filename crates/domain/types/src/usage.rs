@@ -66,6 +66,6 @@ impl Sub for Usage {
 pub enum Payer {
     /// The whole realm.
     Realm,
-    /// One caller. Only its items count.
+    /// One caller. Only the items that it has written count as its usage.
     Caller(String),
 }

@@ -15,14 +15,14 @@ pub enum CodePurpose {
     SetPassword,
     /// The code adds the identifier, perhaps in place of another one.
     NewIdentifier,
-    /// The code undoes a deletion, adds the identifier even if that is in quarantine, and may set
-    /// the password.
+    /// The code lets a former user return. It undoes the account's deletion, adds the identifier
+    /// even if that is in quarantine, and may set the password.
     Return,
 }
 
 impl CodePurpose {
     /// Whether a person who has such a code can get into the account.
-    pub fn lets_in(self) -> bool {
+    pub fn grants_access(self) -> bool {
         matches!(self, Self::LogIn | Self::SetPassword | Self::Return)
     }
 
@@ -48,7 +48,8 @@ pub struct VerificationCode {
     pub use_time: Option<Millis>,
     /// What redeeming the code does.
     pub purpose: CodePurpose,
-    /// The identifier to add. `None`: the account had it, or the code is no longer valid.
+    /// The identifier to add when the code is redeemed. `None`: the account already had it, or the
+    /// code is no longer valid.
     pub pending: Option<PendingIdentifier>,
     /// The realm's [`code_generation`](Realm::code_generation) when the code was created. A later
     /// generation invalidates the code, unless its purpose is only to verify.

@@ -1,5 +1,5 @@
-//! Checks credentials and logins. Paths follow the messages of CredentialService, and those of an
-//! import's items.
+//! Checks credentials and logins. The field paths in violations follow the protobuf messages of
+//! `CredentialService` and of imports.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +17,7 @@ impl Check<'_> {
             .extend(field_violations("credential", display_name, value));
     }
 
-    /// Checks the hash of a password that is set with a code.
+    /// Checks the hash of a new password that is set by redeeming a verification code.
     pub(super) fn check_password(&mut self, password: &Secret<String>) {
         let mut form = CredentialCheck {
             path: "password_hash",
@@ -171,7 +171,7 @@ impl CredentialCheck<'_> {
         );
         self.require_at_most(field, public_key.len(), PUBLIC_KEY_BYTES_MAX, "bytes");
         let field = "passkey.transports";
-        self.require_at_most(field, transports.len(), TRANSPORTS_MAX, "transports");
+        self.require_at_most(field, transports.len(), PASSKEY_TRANSPORTS_MAX, "transports");
         self.require(
             transports.iter().all(|transport| is_valid_name(transport, "-")),
             field,

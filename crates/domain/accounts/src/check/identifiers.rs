@@ -1,4 +1,5 @@
-//! Checks requests about one identifier. Paths follow the messages of IdentifierService.
+//! Checks requests about one identifier. The field paths in violations follow the protobuf messages
+//! of `IdentifierService`.
 
 use holdfast_types::{CodePurpose, Rejection};
 
@@ -20,7 +21,7 @@ impl<'a> Check<'a> {
             "context.reason",
             "is required: why the identifier is released early",
         );
-        self.finish_identifier(identifier)
+        self.finish_with_identifier(identifier)
     }
 
     /// Validates the identifier for which a verification code is created, and the one that it
@@ -50,10 +51,10 @@ impl<'a> Check<'a> {
             );
             self.check_reference(&field, old)
         });
-        Ok((self.finish_identifier(&new.identifier)?, replaced))
+        Ok((self.finish_with_identifier(&new.identifier)?, replaced))
     }
 
-    /// Checks the password that comes with a code.
+    /// Checks the new password hash that may be sent with a verification code.
     pub(crate) fn validate_redemption(&mut self, redemption: &Redemption) {
         let field = "password_hash";
         match (&redemption.password, redemption.purpose) {
@@ -71,9 +72,9 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Validates an identifier that a code adds. The rules for new identifiers are stricter than
-    /// those for stored ones.
-    pub(crate) fn validate_pending<'n>(
+    /// Validates an identifier that redeeming a verification code will add. The rules for new
+    /// identifiers are stricter than those for stored ones.
+    pub(crate) fn validate_pending_identifier<'n>(
         &self,
         new: &'n NewIdentifier,
     ) -> Result<IdentifierToAdd<'n>, Rejection>
@@ -86,8 +87,9 @@ impl<'a> Check<'a> {
         wanted.ok_or_else(|| Rejection::Invalid(Vec::new()))
     }
 
-    /// The identifier of a request that has only one. Fails if there are any violations.
-    fn finish_identifier(&mut self, identifier: &'a IdentifierRef) -> Result<IdentifierArg<'a>, Rejection> {
+    /// Validates the only identifier of a request, and ends the check. Fails if there are any
+    /// violations.
+    fn finish_with_identifier(&mut self, identifier: &'a IdentifierRef) -> Result<IdentifierArg<'a>, Rejection> {
         let named = self.check_reference(&"identifier", identifier);
         self.finish()?;
         // `check_reference` adds a violation if it returns `None`, so `finish` has failed in that

@@ -23,11 +23,11 @@ impl<'a> Check<'a> {
             .identifiers
             .as_ref()
             .map(|change| self.validate_changes(change));
-        self.prefix_fields(first, format_args!("identifier_"));
+        self.prefix_violation_paths(first, format_args!("identifier_"));
         if let Some(new) = &transaction.create {
             let first = self.violations.len();
             self.validate_account(new);
-            self.prefix_fields(first, format_args!("new_account."));
+            self.prefix_violation_paths(first, format_args!("new_account."));
         }
         if let Some(update) = &transaction.update {
             self.validate_update(update);
@@ -51,20 +51,20 @@ impl<'a> Check<'a> {
                 &part.transaction,
                 part.account.as_ref().is_some_and(AccountId::is_realm),
             );
-            self.prefix_fields(first, format_args!("parts[{at}]."));
+            self.prefix_violation_paths(first, format_args!("parts[{at}]."));
         }
         changes
     }
 
     pub(crate) fn validate_kept_session(&mut self, place: Option<&ItemPlace>) {
         if let Some(place) = place {
-            self.require_sessions(place, "kept_session.collection".to_owned());
+            self.require_session_collection(place, "kept_session.collection".to_owned());
         }
     }
 
     /// Requires a collection of sessions. Otherwise a caller would wrongly expect Holdfast to end
     /// this item like a session.
-    fn require_sessions(&mut self, place: &ItemPlace, field: String) {
+    fn require_session_collection(&mut self, place: &ItemPlace, field: String) {
         let name = &place.collection;
         let why = format_args!(
             "is only for sessions, and the collection \"{name}\" is not declared with `sessions`"
@@ -73,13 +73,14 @@ impl<'a> Check<'a> {
     }
 
     /// Prepends `prefix` to the field paths of the violations from index `first` on.
-    fn prefix_fields(&mut self, first: usize, prefix: std::fmt::Arguments<'_>) {
+    fn prefix_violation_paths(&mut self, first: usize, prefix: std::fmt::Arguments<'_>) {
         for violation in &mut self.violations[first..] {
             violation.field = format!("{prefix}{}", violation.field);
         }
     }
 
-    /// Checks that the request names the kind of owner that the collection has.
+    /// Checks that the request addresses the item through the right owner: an account or the realm,
+    /// depending on the collection.
     fn check_owner(&mut self, step: &ItemStep, collection: &Collection, by_key: bool, is_realm: bool) {
         let (is_dash, name) = (by_key || is_realm, &step.place.collection);
         let (field, why) = match (&step.action, &step.condition) {
@@ -120,11 +121,12 @@ impl<'a> Check<'a> {
                 ..
             } => {
                 if stamp.is_some() {
-                    self.require_sessions(&step.place, step.path.field("session_stamp"));
+                    self.require_session_collection(&step.place, step.path.field("session_stamp"));
                 }
                 let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
                 self.check_value(step, value, limit);
-                // An operator may restore an expiry from before the limit was lowered.
+                // An operator may restore an item whose expiry exceeds the maximum lifetime,
+                // because that limit may have been lowered since the export.
                 let ttl_max_ms = collection
                     .ttl_max_ms()
                     .filter(|_| restored.is_none() || !matches!(expiry, Expiry::At(_)));
@@ -142,7 +144,7 @@ impl<'a> Check<'a> {
             ItemAction::Session(action) => {
                 if !collection.sessions {
                     let is_end = matches!(action, SessionAction::End { .. });
-                    self.require_sessions(&step.place, if is_end { "parent" } else { "name" }.to_owned());
+                    self.require_session_collection(&step.place, if is_end { "parent" } else { "name" }.to_owned());
                 }
                 if let Some(value) = step.value() {
                     self.check_value(step, value, collection.value_bytes_max);

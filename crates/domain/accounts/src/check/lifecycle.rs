@@ -1,5 +1,5 @@
-//! Checks restrictions with their terms, legal holds, and the reason of a purge. Paths follow the
-//! messages of LifecycleService.
+//! Checks restrictions, legal holds, and the reason given for a purge. The field paths in
+//! violations follow the protobuf messages of `LifecycleService`.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +39,8 @@ impl Check<'_> {
         self.require(is_valid_name(code, "_"), "code", NAME_RULE);
     }
 
-    /// Checks the terms of restrictions that are set with other fields of an account. Their end may
-    /// have passed since they were exported.
+    /// Checks the expiries and case references of restrictions that are set together with other
+    /// fields of an account. An expiry may be in the past, because it may come from an export.
     pub(super) fn check_restriction_terms(&mut self, terms: &BTreeMap<String, RestrictionTerms>) {
         for terms in terms.values() {
             self.check_case_reference("account.restrictions.case_reference", &terms.case_reference);
@@ -48,15 +48,15 @@ impl Check<'_> {
     }
 
     /// Checks the case reference of a legal hold.
-    pub(crate) fn validate_case(&mut self, field: &str, reference: &str) {
+    pub(crate) fn validate_case_reference(&mut self, field: &str, reference: &str) {
         self.require(!reference.trim().is_empty(), field, "must name the case");
         self.check_case_reference(field, reference);
     }
 
     /// Checks the case reference of a new legal hold. Surrounding white space is rejected: it is
     /// hard to see, and would make the hold hard to lift.
-    pub(crate) fn validate_new_case(&mut self, field: &str, reference: &str) {
-        self.validate_case(field, reference);
+    pub(crate) fn validate_new_case_reference(&mut self, field: &str, reference: &str) {
+        self.validate_case_reference(field, reference);
         let is_trimmed = reference.trim() == reference;
         self.require(is_trimmed, field, "must not begin or end with white space");
     }
@@ -71,7 +71,7 @@ impl Check<'_> {
     }
 
     /// Checks the legal holds of an account to restore. `holds` is sorted by case.
-    pub(crate) fn validate_holds(&mut self, holds: &[LegalHold]) {
+    pub(crate) fn validate_legal_holds(&mut self, holds: &[LegalHold]) {
         let field = "account.legal_holds";
         self.require_at_most(field, holds.len(), LEGAL_HOLDS_MAX, "legal holds");
         let is_once = holds
@@ -79,13 +79,14 @@ impl Check<'_> {
             .all(|pair| pair[0].case_reference < pair[1].case_reference);
         self.require(is_once, field, "has two holds for the same case");
         for hold in holds {
-            self.validate_case("account.legal_holds.case_reference", &hold.case_reference);
+            self.validate_case_reference("account.legal_holds.case_reference", &hold.case_reference);
             let field = "account.legal_holds.actor";
             self.require_at_most(field, hold.actor.len(), ACTOR_BYTES_MAX, "bytes");
         }
     }
 
-    /// Checks who set the restrictions of an account to restore. `actors` has them by code.
+    /// Checks who set the restrictions of an account to restore. `actors` maps each restriction's
+    /// code to its actor.
     pub(crate) fn validate_actors(&mut self, actors: &BTreeMap<String, String>) {
         let field = "account.restrictions.actor";
         for actor in actors.values() {

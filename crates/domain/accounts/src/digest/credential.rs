@@ -57,7 +57,7 @@ impl DigestInput {
         } = login;
         // These fields are hashed first, and only if they are set, so that the digests of earlier
         // releases stay the same.
-        self.put_extension(password.is_some() || session.is_some(), |hash| {
+        self.put_newer_fields(password.is_some() || session.is_some(), |hash| {
             hash.put_option(password.as_ref(), Self::put_credential_use);
             hash.put_option(session.as_deref(), Self::put_transaction);
         });
@@ -81,7 +81,7 @@ impl DigestInput {
         self.put_tag(tag);
         self.put_bytes(used.id.as_bytes());
         self.put_number(number);
-        self.put_extension(used.etag.is_some() || flags != (None, false), |hash| {
+        self.put_newer_fields(used.etag.is_some() || flags != (None, false), |hash| {
             hash.put_option(used.etag.as_deref(), Self::put_text);
             hash.put_option(flags.0, Self::put_flag);
             hash.put_flag(flags.1);
@@ -131,7 +131,7 @@ impl DigestInput {
                 self.put_bytes(public_key);
                 self.put_number(u64::from(*sign_count));
                 self.put_list(transports, |hash, transport| hash.put_text(transport));
-                self.put_extension(**details != PasskeyDetails::default(), |hash| {
+                self.put_newer_fields(**details != PasskeyDetails::default(), |hash| {
                     hash.put_passkey_details(details)
                 });
             }
@@ -154,8 +154,8 @@ impl DigestInput {
             }
             CredentialValue::RecoveryCodes(codes) => {
                 self.put_tag(4);
-                // Only an export with secrets has used recovery codes, and `put_secrets` hashes
-                // their use.
+                // Whether a recovery code was used is left out here. Only an export with secrets
+                // has that information, and `put_secrets` hashes it.
                 self.put_list(
                     codes,
                     |hash,

@@ -10,7 +10,7 @@ impl DigestInput {
         match operation {
             IdentifierOperation::Release(identifier) => {
                 self.put_tag(1);
-                self.put_reference(identifier);
+                self.put_identifier_ref(identifier);
             }
             IdentifierOperation::CreateCode(new) => {
                 self.put_tag(2);
@@ -23,8 +23,8 @@ impl DigestInput {
             }) => {
                 self.put_tag(3);
                 self.put_text(&code.0);
-                self.put_extension(*purpose != CodePurpose::Verify || password.is_some(), |hash| {
-                    hash.put_purpose(*purpose);
+                self.put_newer_fields(*purpose != CodePurpose::Verify || password.is_some(), |hash| {
+                    hash.put_code_purpose(*purpose);
                     // The password's id is derived from the request id, which the digest leaves
                     // out.
                     hash.put_option(password.as_ref(), |hash, (_, password)| {
@@ -45,16 +45,16 @@ impl DigestInput {
             purpose,
             replaced,
         } = new;
-        self.put_reference(identifier);
+        self.put_identifier_ref(identifier);
         self.put_text(method);
         self.put_number(*lifetime_ms);
-        self.put_extension(*purpose != CodePurpose::Verify || replaced.is_some(), |hash| {
-            hash.put_purpose(*purpose);
-            hash.put_option(replaced.as_ref(), Self::put_reference);
+        self.put_newer_fields(*purpose != CodePurpose::Verify || replaced.is_some(), |hash| {
+            hash.put_code_purpose(*purpose);
+            hash.put_option(replaced.as_ref(), Self::put_identifier_ref);
         });
     }
 
-    fn put_purpose(&mut self, purpose: CodePurpose) {
+    fn put_code_purpose(&mut self, purpose: CodePurpose) {
         self.put_tag(match purpose {
             CodePurpose::Verify => 1,
             CodePurpose::LogIn => 2,

@@ -7,8 +7,8 @@ use crate::{Expiry, ItemAction, ItemCondition, ItemStep, SessionAction, Transact
 
 impl DigestInput {
     pub(super) fn put_transaction(&mut self, transaction: &Transaction) {
-        // These fields are hashed before the tag, and only if set, so that earlier digests do not
-        // change.
+        // These fields are hashed before the operation's tag, and only if set, so that requests
+        // from earlier releases keep their digests.
         if transaction.needs_active || transaction.create.is_some() {
             self.put_tag(42);
             self.put_flag(transaction.needs_active);
@@ -18,7 +18,7 @@ impl DigestInput {
         self.put_option(transaction.etag.as_deref(), Self::put_text);
         self.put_option(transaction.update.as_deref(), Self::put_update);
         self.put_option(transaction.identifiers.as_ref(), |hash, change| {
-            hash.put_list(&change.changes, Self::put_change);
+            hash.put_list(&change.changes, Self::put_identifier_change);
         });
         self.put_list(&transaction.steps, Self::put_step);
         // Hashed only if used, so that the digests of release 0.3.0 do not change.

@@ -13,13 +13,13 @@ use holdfast_types::Millis;
 use super::DigestInput;
 use crate::{Lifecycle, NewRestriction, Past, Privacy, RestrictionEnd, RestrictionTerms};
 
-const TERMS_TAG: u8 = 0xfe;
+const RESTRICTION_TERMS_TAG: u8 = 0xfe;
 const ACTORS_TAG: u8 = 0xfd;
 const LEGAL_HOLDS_TAG: u8 = 0xfc;
 const MERGED_TAG: u8 = 0xfb;
 
 impl DigestInput {
-    pub(super) fn put_lifecycle(&mut self, change: &Lifecycle) {
+    pub(super) fn put_lifecycle_change(&mut self, change: &Lifecycle) {
         match change {
             Lifecycle::EndSessions { .. } => self.put_tag(20),
             Lifecycle::AddRestriction(NewRestriction {
@@ -76,7 +76,7 @@ impl DigestInput {
         }
     }
 
-    pub(super) fn put_privacy(&mut self, change: &Privacy) {
+    pub(super) fn put_privacy_change(&mut self, change: &Privacy) {
         self.put_tag(60);
         // The other changes have no request id, so their digests are never stored.
         if let Privacy::Consent(new) = change {
@@ -91,7 +91,7 @@ impl DigestInput {
         if terms.is_empty() {
             return;
         }
-        self.put_tag(TERMS_TAG);
+        self.put_tag(RESTRICTION_TERMS_TAG);
         self.put_list(terms, |hash, (code, terms)| {
             hash.put_text(code);
             hash.put_option(terms.expire_time, |hash, Millis(time)| hash.put_number(time));

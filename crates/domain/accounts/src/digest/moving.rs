@@ -1,4 +1,4 @@
-//! The parts of a digest that cover mirrors, and the secrets of exports.
+//! The parts of a request digest that cover live migrations, and secrets imported from an export.
 
 use holdfast_types::{AccountId, CredentialValue, Millis};
 

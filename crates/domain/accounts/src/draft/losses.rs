@@ -69,7 +69,7 @@ impl<V: View> PlanDraft<'_, V> {
     ) -> OpResult<(), V> {
         let claim = identifier.claim_bytes();
         if let Some(loss) = self.identifier_loss_entry(owner)?
-            && loss.kept.remove_claimed(&claim)
+            && loss.kept.remove_by_claim_bytes(&claim)
         {
             loss.lost.push(claim);
             loss.kind = ChangeKind::IdentifierDisplaced;
@@ -120,8 +120,8 @@ impl<V: View> PlanDraft<'_, V> {
         losses.map(other).collect()
     }
 
-    /// The entry of an account in the list of losses. The first call for an account reads it and
-    /// adds the entry. `None`: there is no such account.
+    /// The record of the identifiers that `owner` loses in this request. The first call for an
+    /// account reads it and creates the record. `None`: there is no such account.
     fn identifier_loss_entry(&mut self, owner: &AccountId) -> OpResult<Option<&mut IdentifierLoss>, V> {
         let known = self.losses.iter().position(|loss| loss.before.id == *owner);
         let at = match known {

@@ -16,7 +16,7 @@ impl<V: View> PlanDraft<'_, V> {
     pub(super) fn update_deadline(&mut self, key: &ItemKey, old: Option<&Item>, new: Option<&mut Item>) {
         let before = old.and_then(Item::due);
         let after = new.and_then(|new| {
-            let due = earliest(before, self.deadline_for(key, new));
+            let due = earliest(before, self.session_deadline(key, new));
             new.session.as_mut()?.due = due;
             due
         });
@@ -24,20 +24,20 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// Sets a new deadline for a session that is still live at its current deadline.
-    pub(crate) fn postpone_session(&mut self, key: &ItemKey, mut item: Item) {
-        let (before, after) = (item.due(), self.deadline_for(key, &item));
+    pub(crate) fn postpone_session_deadline(&mut self, key: &ItemKey, mut item: Item) {
+        let (before, after) = (item.due(), self.session_deadline(key, &item));
         item.session.iter_mut().for_each(|session| session.due = after);
         self.move_session_deadline(key, [before, after]);
         self.write_item_row(key, Some(item));
     }
 
     /// The time at which to check a session for expiry, unless it is used again.
-    fn deadline_for(&self, key: &ItemKey, item: &Item) -> Option<Millis> {
+    fn session_deadline(&self, key: &ItemKey, item: &Item) -> Option<Millis> {
         let (session, expiry) = (item.session?, item.expire_time?);
         let rules = self.ctx.realm.config.collections.get(&key.place.collection)?;
         let end = session.end(rules, expiry);
-        // If the expiry was computed while the log clock was unconfirmed, it may be years too late.
-        // So check such a session after one idle timeout at the latest.
+        // If the expiry was computed while the log clock may have been ahead, it may be years too
+        // late. So check such a session after one idle timeout at the latest.
         let doubted = item.counted_from.and(session.idle_ms(rules));
         earliest(Some(end), doubted.map(|ms| self.ctx.safe_time().plus(ms)))
     }

@@ -13,7 +13,7 @@ use crate::{ExpiryKey, View};
 
 impl<V: View> PlanDraft<'_, V> {
     /// Updates the expiry index for a change of an item that the realm owns.
-    pub(crate) fn index_expiry(&mut self, place: &ItemPlace, old: Option<&Item>, new: Option<&Item>) {
+    pub(crate) fn update_expiry_index(&mut self, place: &ItemPlace, old: Option<&Item>, new: Option<&Item>) {
         let era = self.ctx.doubt.era;
         let [old, new] = [old, new].map(|item| {
             let end = era.at(item?.expire_time?.min(Stamp::TIME_MAX));
@@ -49,9 +49,9 @@ impl<V: View> PlanDraft<'_, V> {
         let due = |end: Stamp| -> Millis { if end.era() < era { now } else { end.millis() } };
         let inventory = self.inventory_mut(&AccountId::realm());
         let index = &mut inventory.expiries;
-        // Ignore a scan that is older than the last recorded one. `first_new` tracks only the
-        // entries written since that last scan, so it cannot make up for all that an older scan
-        // missed.
+        // Ignore a scan that is older than the last recorded one. It may have missed entries that
+        // `first_new` does not cover, because that tracks only those written since the last
+        // recorded scan.
         if revision >= index.revision {
             index.first = earliest(first, index.first_new.take());
             (index.revision, index.due) = (inventory.revision, index.first.map(due));

@@ -16,8 +16,9 @@ use crate::draft::{OpResult, PlanDraft};
 use crate::normalize::NORMALIZER_VERSION;
 use crate::{Claim, ClaimState, ItemKey, Row, RowKey, View, kind};
 
-/// The name of the claim on a unique key. Like a passkey's claim, it is an external identifier
-/// without an issuer. Unlike a passkey's claim, it contains a slash.
+/// The identifier under which an item's unique key is claimed (reserved for one account). Like a
+/// passkey's claim, it is an external identifier without an issuer. It contains a slash, so the two
+/// cannot collide.
 pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
     CanonicalIdentifier {
         kind: IdentifierKind::External,
@@ -27,9 +28,9 @@ pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
     }
 }
 
-/// The placeholder account id of a request by key. It determines where the request record is
-/// stored, so a retry finds the record even if the key has a new owner. It is stored, so the
-/// derivation must not change.
+/// The placeholder account id for a request that names an item only by its key. It determines where
+/// the request record is stored, so a retry finds the record even if the key has a new owner. It is
+/// stored, so the derivation must not change.
 pub fn placeholder_account_for_key(realm: &Realm, place: &ItemPlace) -> AccountId {
     let hash = blake3::keyed_hash(&realm.slot_key, &key_claim(place).claim_bytes());
     AccountId::new(&hash.to_hex()[..16]).expect("hexadecimal digits are a valid id")
@@ -44,7 +45,7 @@ pub fn placeholder_account_for_key(realm: &Realm, place: &ItemPlace) -> AccountI
 pub enum Keyed {
     /// An account with its state, and its item.
     Item(AccountId, AccountState, Item),
-    /// No account has the key, or a merge has set its item aside.
+    /// No account has the key, or its item is hidden because its account was merged.
     Nothing,
     /// The owner's items are being moved by a merge or its undo.
     Moving,
@@ -82,21 +83,21 @@ pub fn look_up_item<V: View>(
 }
 
 impl<V: View> PlanDraft<'_, V> {
-    /// The account that owns a unique key, including the plan's pending writes. Its item may have
-    /// been set aside by a merge.
+    /// The account that owns a unique key, including the plan's pending writes. The item may be
+    /// hidden because that account was merged.
     pub(crate) fn key_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
         let Some(owner) = self.claim_owner(place)? else {
             return Ok(None);
         };
         self.load_account_inventory(&owner)?;
-        let has_item = self.item_or_hidden(&ItemKey::new(&owner, place))?.is_some();
+        let has_item = self.item_unless_surely_expired(&ItemKey::new(&owner, place))?.is_some();
         if !has_item {
             reached!("items.claim-of-a-dead-item");
         }
         Ok(has_item.then_some(owner))
     }
 
-    /// The account that the claim names, whether its item exists or not.
+    /// The account for which this unique key is reserved, whether or not the item still exists.
     fn claim_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
         let name = key_claim(place);
         Ok(match self.written(&RowKey::Claim(name.clone())) {

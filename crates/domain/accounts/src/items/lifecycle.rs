@@ -1,4 +1,5 @@
-//! How a purge, a legal hold and a merge affect items. Each changes only inventories.
+//! How a purge, a legal hold and a merge affect items. These change only the accounts' inventories
+//! (item metadata), not the item rows.
 
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, Moving, OnMerge};
@@ -20,7 +21,8 @@ pub(crate) fn update_items<V: View>(
         if planted!("item-outlives-its-purge") {
             return Ok(());
         }
-        // Accounts that were merged into this one belong to the same person.
+        // Also delete the items of accounts that were merged into this one: they belong to the same
+        // person.
         let merged = draft.read_or_default::<kind::Remains>(&after.id)?;
         for id in merged
             .iter()
@@ -42,7 +44,8 @@ pub(crate) fn update_items<V: View>(
     Ok(())
 }
 
-/// Hides the items of a merged account, deletes some, and begins to move others.
+/// Applies each collection's merge policy to the items of a merged account: hides them, deletes
+/// them, or begins to move them.
 pub(crate) fn merge_items<V: View>(
     draft: &mut PlanDraft<'_, V>,
     merged: &AccountId,
@@ -58,7 +61,7 @@ pub(crate) fn merge_items<V: View>(
         // are exempt: a merge ends them, as a restriction does, without the right to write them.
         let is_data = !is_internal && tally.stamp.is_none();
         if tally.items > 0 && is_data && on_merge(config, &name) != OnMerge::SetAside {
-            draft.need_right(Right::MergeItems(name));
+            draft.add_required_right(Right::MergeItems(name));
         }
     }
     draft.clear_items(merged, |collection| {
@@ -122,7 +125,7 @@ fn has_ever_had_items<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> 
 
 fn open_items_unless_moving<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
     draft.load_account_inventory(id)?;
-    Ok(draft.require_not_moving(id)?)
+    Ok(draft.require_no_item_move(id)?)
 }
 
 /// Starts moving items to another account, by scheduling an immediate cleanup of the items of

@@ -12,7 +12,7 @@ use crate::{ItemKey, View};
 /// Maximum number of session keys in the inventory's list of eviction candidates
 /// ([`Tally::logins`]). An account may have more sessions if the collection's item limit was
 /// lowered. They are added when the list has room.
-const LISTED_MAX: usize = 2 * SessionRules::LISTED_MAX as usize;
+const EVICTION_CANDIDATES_MAX: usize = 2 * SessionRules::TRACKED_ITEMS_MAX as usize;
 
 /// Whether this login session is missing from [`Tally::logins`], and that list has room for it.
 pub(super) fn is_untracked_login_session(
@@ -21,7 +21,7 @@ pub(super) fn is_untracked_login_session(
     key: &String,
     item: &Item,
 ) -> bool {
-    is_login_session(rules, item) && tally.logins.len() < LISTED_MAX && !tally.logins.contains(key)
+    is_login_session(rules, item) && tally.logins.len() < EVICTION_CANDIDATES_MAX && !tally.logins.contains(key)
 }
 
 fn is_login_session(rules: &Collection, item: &Item) -> bool {
@@ -67,7 +67,7 @@ impl<V: View> PlanDraft<'_, V> {
         let others = others.map(|listed| ItemKey::new(account, &ItemPlace::new(&place.collection, listed)));
         let mut candidates = Vec::new();
         for other in others.collect::<Vec<_>>() {
-            let live = self.item_or_hidden(&other)?;
+            let live = self.item_unless_surely_expired(&other)?;
             // An expired session has `None` as its start, so it sorts first.
             candidates.push((
                 live.and_then(|item| item.session).map(|session| session.start),

@@ -99,7 +99,7 @@ pub fn find_inventory<V: View>(
 ) -> Result<Found<Inventory>, V::Error> {
     let id = stored_id(view, id)?.unwrap_or_else(|| id.clone());
     if !id.is_realm()
-        && let Err(refusal) = require_usable(view.account_header(&id)?.map(|account| account.value.state()))
+        && let Err(refusal) = require_usable_account(view.account_header(&id)?.map(|account| account.value.state()))
     {
         return Ok(Found::Refused(refusal));
     }
@@ -113,7 +113,7 @@ pub fn find_inventory<V: View>(
 }
 
 /// Refuses an account that is absent, purged or merged.
-pub(crate) fn require_usable(state: Option<AccountState>) -> Result<(), Refusal> {
+pub(crate) fn require_usable_account(state: Option<AccountState>) -> Result<(), Refusal> {
     match state {
         None => Err(Refusal::AccountNotFound),
         Some(AccountState::Deleted) => Err(Refusal::AccountPurged),
@@ -135,7 +135,7 @@ pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_cloc
         && inventory.has(&place.collection, item, log_clock)
 }
 
-/// The copy that a legal hold keeps of an item.
+/// The copy of a replaced or removed item that is kept under a legal hold, with its address.
 pub fn legal_hold_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
     let key = format!("{}/{}/{}", place.collection, place.key, item.revision);
     // The caller has removed the item, so the copy does not count against the writer's quota.

@@ -58,8 +58,8 @@ pub(crate) fn keep_session<V: View>(draft: &mut PlanDraft<'_, V>, after: &Accoun
     }
     if let Some(session) = draft.item(&key)? {
         reached!("sessions.kept");
-        draft.require_not_moving(&after.id)?;
-        draft.reopen_items(after);
+        draft.require_no_item_move(&after.id)?;
+        draft.refresh_ended_sessions(after);
         draft.replace_item(&key, Some(session))?;
     }
     Ok(())

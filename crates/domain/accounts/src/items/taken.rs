@@ -5,11 +5,13 @@ use holdfast_types::{AccountId, Item, ItemPlace};
 use crate::lookup::stored_id;
 use crate::{ItemAction, ItemKey, ItemStepResults, StepPath, Transaction, View, kind};
 
-/// The items that a transaction has taken. `None`: one of the copies is gone.
+/// The items that a transaction has taken (read and deleted). `None`: one of the copies kept for
+/// retries no longer exists.
 type TakenItems = Option<Vec<(ItemKey, Item)>>;
 
-/// The items that a transaction has taken. `account` and `done` come from its request record. The
-/// original etag and expiry are returned only if the take was the whole request.
+/// The items that a transaction has taken (read and deleted). `account` and `done` come from its
+/// request record. The original etag and expiry are returned only if the take was the whole
+/// request.
 ///
 /// # Errors
 /// If a row cannot be read.

@@ -24,7 +24,7 @@ const CLEANUP_DELAY_MS_PER_ITEM: u64 = 10;
 #[derive(Default)]
 pub(crate) struct WorkingSet {
     /// Boxed, because a `BTreeMap` node allocates eleven values, and most plans need only one.
-    accounts: BTreeMap<AccountId, Box<OpenInventory>>,
+    accounts: BTreeMap<AccountId, Box<LoadedInventory>>,
     items: BTreeMap<ItemKey, Option<Item>>,
     written: BTreeSet<ItemKey>,
     held_bytes: u64,
@@ -35,7 +35,7 @@ pub(crate) struct WorkingSet {
 }
 
 /// An inventory that the plan has read, with its account and its pending changes.
-struct OpenInventory {
+struct LoadedInventory {
     /// The account before the plan, perhaps without its personal data.
     account: Option<Account>,
     stored: Option<Inventory>,
@@ -62,7 +62,7 @@ impl<V: View> PlanDraft<'_, V> {
                 .is_some_and(|stored| stored.end_sessions(self.ctx.realm, account.as_ref()));
             let mut inventory = stored.clone().unwrap_or_default();
             inventory.revision += 1;
-            let opened = OpenInventory {
+            let opened = LoadedInventory {
                 account,
                 stored,
                 inventory,
@@ -75,9 +75,10 @@ impl<V: View> PlanDraft<'_, V> {
         Ok(self.working_set.accounts[id].account.as_ref())
     }
 
-    /// Reopens the inventory for the updated account. The plan must not have written its items yet.
-    pub(super) fn reopen_items(&mut self, after: &Account) {
-        let (realm, opened) = (self.ctx.realm, self.open_entry(&after.id));
+    /// Re-checks which sessions have ended, now that the account has changed to `after`. The plan
+    /// must not have written the account's items yet.
+    pub(super) fn refresh_ended_sessions(&mut self, after: &Account) {
+        let (realm, opened) = (self.ctx.realm, self.loaded_inventory_mut(&after.id));
         opened.inventory.revision -= 1;
         opened.has_ended_sessions |= opened.inventory.end_sessions(realm, Some(after));
         opened.inventory.revision += 1;
@@ -91,12 +92,12 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// The inventory for modification. The plan will write it.
     pub(crate) fn inventory_mut(&mut self, id: &AccountId) -> &mut Inventory {
-        let opened = self.open_entry(id);
+        let opened = self.loaded_inventory_mut(id);
         opened.is_changed = true;
         &mut opened.inventory
     }
 
-    fn open_entry(&mut self, id: &AccountId) -> &mut OpenInventory {
+    fn loaded_inventory_mut(&mut self, id: &AccountId) -> &mut LoadedInventory {
         let opened = self.working_set.accounts.get_mut(id);
         opened.expect("an inventory is opened before it is used")
     }
@@ -104,7 +105,7 @@ impl<V: View> PlanDraft<'_, V> {
     /// The number of items that count against a collection's limit, before the plan and now. If the
     /// collection evicts, login sessions are not counted.
     pub(crate) fn item_counts(&self, id: &AccountId, collection: &str) -> (u64, u64) {
-        let OpenInventory {
+        let LoadedInventory {
             stored, inventory, ..
         } = &*self.working_set.accounts[id];
         let rules = self.ctx.realm.config.collections.get(collection);
@@ -117,7 +118,7 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// Rejects the request with a retryable error while this account's items are being moved.
-    pub(crate) fn require_not_moving(&self, id: &AccountId) -> Result<(), Rejection> {
+    pub(crate) fn require_no_item_move(&self, id: &AccountId) -> Result<(), Rejection> {
         match self.inventory(id).moving {
             Some(_) => Err(Rejection::ItemsMoving),
             None => Ok(()),
@@ -136,16 +137,16 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// An item, if it exists.
     pub(crate) fn item(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
-        self.item_with_grace(key, 0)
+        self.item_with_expiry_grace(key, 0)
     }
 
-    /// An item, if it exists or would reappear if the log clock were set back.
-    pub(crate) fn item_or_hidden(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
-        self.item_with_grace(key, self.ctx.doubt.unconfirmed_ms)
+    /// An item, if it is live, or has expired only according to a log clock that may be ahead.
+    pub(crate) fn item_unless_surely_expired(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
+        self.item_with_expiry_grace(key, self.ctx.doubt.unconfirmed_ms)
     }
 
     /// An item, if it had not yet expired `ms` milliseconds before the log clock.
-    fn item_with_grace(&mut self, key: &ItemKey, ms: u64) -> OpResult<Option<Item>, V> {
+    fn item_with_expiry_grace(&mut self, key: &ItemKey, ms: u64) -> OpResult<Option<Item>, V> {
         let row = self.item_row(key)?;
         let inventory = self.inventory(&key.account);
         let item =
@@ -172,13 +173,13 @@ impl<V: View> PlanDraft<'_, V> {
     /// have set aside.
     fn is_under_legal_hold(&mut self, key: &ItemKey, item: &Item) -> OpResult<bool, V> {
         let has_holds = |account: Option<&Account>| account.is_some_and(|one| !one.legal_holds.is_empty());
-        let OpenInventory {
+        let LoadedInventory {
             account, inventory, ..
         } = &*self.working_set.accounts[&key.account];
         let merge = account.as_ref().and_then(|account| account.merge.as_ref());
-        // The survivor's legal holds cover a deleted item only if it is a token that the merge has
-        // hidden, because only such items can be deleted through the survivor. Any other deleted
-        // item was deleted by the merge itself.
+        // A deleted item is covered by the surviving account's legal holds only if it is a token
+        // that the merge has hidden. Only such items can be deleted through the survivor. Any other
+        // deleted item was deleted by the merge itself.
         let rules = self.ctx.realm.config.collections.get(&key.place.collection);
         let is_token = rules.is_some_and(|rules| {
             rules.may_have_tokens() && rules.on_merge == holdfast_types::OnMerge::SetAside
@@ -250,7 +251,7 @@ impl<V: View> PlanDraft<'_, V> {
             tally.claimed += u64::from(new.is_claimed);
         }
         if account.is_realm() {
-            self.index_expiry(place, old, new.as_ref());
+            self.update_expiry_index(place, old, new.as_ref());
         } else if let Some(new) = &new
             // A session normally expires by its own deadline. In a full collection, schedule a
             // cleanup as well, because that deadline may have been computed from a wrong clock.
@@ -287,7 +288,7 @@ impl<V: View> PlanDraft<'_, V> {
         let rules = &self.ctx.realm.config.collections[&place.collection];
         let inventory = self.inventory(account);
         let stamp = self.stamp_as_read(&RowKey::Inventory(account.clone()));
-        // Retention counts the inventory's last use as a use of the account.
+        // Retention rules count a write of the inventory as activity of the account.
         let last_use = inventory.last_use(stamp.unwrap_or_default());
         let is_unused = last_use.plus(ACCOUNT_USE_RESOLUTION_MS) <= new.update_time
             && !planted!("slide-hides-from-retention");
@@ -334,7 +335,8 @@ impl<V: View> PlanDraft<'_, V> {
     pub(crate) fn is_at_item_limit(&self, id: &AccountId) -> bool {
         self.inventory(id).collections.iter().any(|(name, tally)| {
             let rules = self.ctx.realm.config.collections.get(name);
-            // A login evicts listed sessions itself, and needs no cleanup.
+            // If all items are listed as login sessions, a new login evicts one itself, so no
+            // cleanup is needed to make room.
             let is_listed = tally.items <= tally.logins.len() as u64;
             let is_full =
                 |rules: &Collection| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max;
@@ -342,7 +344,8 @@ impl<V: View> PlanDraft<'_, V> {
         })
     }
 
-    /// Whether the cleanup of expired items is delayed because the log clock is unconfirmed.
+    /// Whether the removal of expired items is delayed, because the log clock may be ahead or has
+    /// been set back.
     pub(crate) fn is_cleanup_late(&self, id: &AccountId) -> bool {
         let (doubt, now) = (self.ctx.doubt, self.ctx.log_clock);
         let is_late =
@@ -380,18 +383,18 @@ impl<V: View> PlanDraft<'_, V> {
             .is_some_and(|rules| rules.feed)
         {
             let place = key.place.clone();
-            self.open_entry(&key.account)
+            self.loaded_inventory_mut(&key.account)
                 .changes
                 .push(ItemChange { place, deleted });
         }
     }
 
-    /// Writes the items, their inventories and their deadlines, and returns their events. `after`
-    /// is the request's account after the plan.
-    pub(crate) fn close_items(&mut self, after: &Account) -> Vec<ChangeEvent> {
+    /// Adds the pending writes of items, inventories and deadlines to the plan, and returns their
+    /// change events. `after` is the request's account after the plan.
+    pub(crate) fn flush_item_writes(&mut self, after: &Account) -> Vec<ChangeEvent> {
         let mut opened = Vec::from_iter(&self.working_set.accounts);
         let has_deleted =
-            |one: &OpenInventory| one.inventory.collections.values().any(|tally| tally.deleted > 0);
+            |one: &LoadedInventory| one.inventory.collections.values().any(|tally| tally.deleted > 0);
         opened.retain(|(_, one)| one.is_changed && one.has_ended_sessions && has_deleted(one));
         for id in Vec::from_iter(opened.into_iter().map(|(id, _)| id.clone())) {
             self.schedule_cleanup(&id, self.ctx.now);
@@ -416,17 +419,17 @@ impl<V: View> PlanDraft<'_, V> {
         }
         let changed = accounts.into_iter().filter(|(_, opened)| opened.is_changed);
         changed
-            .filter_map(|(id, opened)| self.close_inventory(id, *opened, after))
+            .filter_map(|(id, opened)| self.flush_inventory(id, *opened, after))
             .collect()
     }
 
-    fn close_inventory(
+    fn flush_inventory(
         &mut self,
         id: AccountId,
-        opened: OpenInventory,
+        opened: LoadedInventory,
         after: &Account,
     ) -> Option<ChangeEvent> {
-        let OpenInventory {
+        let LoadedInventory {
             account,
             stored,
             mut inventory,
@@ -479,8 +482,8 @@ impl<V: View> PlanDraft<'_, V> {
         })
     }
 
-    /// Purges do not redact the events of realm items, so these events omit any reason that may be
-    /// about an account.
+    /// The actor to record in an item event. Purging an account does not redact the events of
+    /// realm-owned items, so these events omit any reason that may be about an account.
     fn actor_for(&self, owner: &AccountId) -> Actor {
         let mut actor = self.request.actor.clone();
         if owner.is_realm()

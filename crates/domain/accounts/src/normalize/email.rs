@@ -68,7 +68,7 @@ fn local_part(local: &str, case_insensitive: bool) -> Result<String, String> {
         if text::mixes_scripts(word) {
             return Err(MIXED_SCRIPTS.into());
         }
-        readable.push_str(&text::in_latin_letters(word.to_owned()));
+        readable.push_str(&text::to_latin_homoglyphs(word.to_owned()));
     }
     Ok(readable)
 }

@@ -28,7 +28,7 @@ use crate::{IdentifierRef, NewIdentifier};
 pub(crate) use email::is_same_mailbox;
 pub use phone::is_region;
 pub(crate) use searched::{is_in_script_without_spaces, national_digits, phone_digits, searchable, words};
-pub(crate) use version1::{form_as_typed, other_forms};
+pub(crate) use version1::{legacy_form_as_typed, other_legacy_forms};
 
 /// The version of these rules. Increase it when any accepted input gets another canonical form,
 /// also because of new phone or Unicode tables.
@@ -119,7 +119,7 @@ pub(crate) fn canonicalize_new(
             {
                 Ok(number)
             }
-            // Older rules may have misread the spelling as this number.
+            // Keep the exported number if older rules misread the spelling as that number.
             _ => legacy_form(new, config)
                 .map(|before| read.unwrap_or(before))
                 .ok_or_else(|| InvalidField {
@@ -134,7 +134,8 @@ pub(crate) fn canonicalize_new(
     read.or_else(|wrong| legacy_form(new, config).ok_or(wrong))
 }
 
-/// The exported canonical form, if older rules produce it from the spelling.
+/// The canonical form given in an export, if older normalisation rules produce it from the
+/// identifier's spelling.
 fn legacy_form(new: &NewIdentifier, config: &RealmConfig) -> Option<CanonicalIdentifier> {
     let exported = new.canonical.as_ref()?;
     version1::canonicalize(new.kind, &new.value, config)
@@ -160,13 +161,13 @@ pub(crate) fn is_same(stored: &Identifier, named: &CanonicalIdentifier, config: 
 }
 
 /// Whether the canonical form was produced by older rules.
-pub(crate) fn is_legacy(canonical: &CanonicalIdentifier) -> bool {
+pub(crate) fn is_legacy_form(canonical: &CanonicalIdentifier) -> bool {
     canonical.normalizer < NORMALIZER_VERSION
 }
 
 /// The canonical form of a stored identifier under today's rules.
 pub(crate) fn current_form(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
-    match is_legacy(&stored.canonical) {
+    match is_legacy_form(&stored.canonical) {
         true => version1::current_form(stored, config),
         false => stored.canonical.clone(),
     }

@@ -4,7 +4,7 @@
 //! chats, and let their phones correct them. So the text may contain invisible characters,
 //! full-width letters, capitals, curly quotes or digits of another script. [`fold`] removes all
 //! these differences. It follows Unicode's `NFKC_Casefold` and goes a little further.
-//! [`mixes_scripts`] and [`in_latin_letters`] handle letters of different alphabets that look
+//! [`mixes_scripts`] and [`to_latin_homoglyphs`] handle letters of different alphabets that look
 //! alike.
 //!
 //! Other letters that resemble each other stay different. Unicode's skeletons (UTS #39) would also
@@ -103,10 +103,10 @@ fn fold_once(text: &str, fold_case: bool) -> String {
         if c == DOT_ABOVE && has_dot {
             continue;
         }
-        const CLASS_ABOVE: u8 = 230;
+        const COMBINING_CLASS_ABOVE: u8 = 230;
         match canonical_combining_class(c) {
             0 => has_dot = CodePointSetData::new::<SoftDotted>().contains(c),
-            CLASS_ABOVE => has_dot = false,
+            COMBINING_CLASS_ABOVE => has_dot = false,
             _ => {}
         }
         folded.push(fold_confusable(c));
@@ -206,7 +206,7 @@ pub(super) fn mixes_scripts(word: &str) -> bool {
 
 /// Replaces all letters of a folded text by Latin ones, if each of them looks like a Latin letter.
 /// A reader cannot tell the Cyrillic `сосо` from the Latin `coco`.
-pub(super) fn in_latin_letters(text: String) -> String {
+pub(super) fn to_latin_homoglyphs(text: String) -> String {
     if text.is_ascii() {
         return text;
     }
@@ -226,7 +226,7 @@ fn latin_homoglyph(c: char) -> Option<char> {
 }
 
 /// Replaces all Latin letters by Cyrillic ones, if each of them looks like a Cyrillic letter.
-pub(super) fn in_cyrillic_letters(text: &str) -> Option<String> {
+pub(super) fn to_cyrillic_homoglyphs(text: &str) -> Option<String> {
     let twin = |c: char| {
         if !c.is_ascii_alphabetic() {
             return Some(c);

@@ -61,7 +61,7 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
                 .into(),
         );
     }
-    Ok(text::in_latin_letters(name))
+    Ok(text::to_latin_homoglyphs(name))
 }
 
 const BAD_CHARACTERS: &str = "a username may contain only letters, digits and ASCII punctuation, and no spaces, symbols or invisible characters";

@@ -18,7 +18,7 @@ pub(crate) fn change_identifiers<'a, V: View>(
 ) -> OpResult<AccountEffect, V> {
     let changes = draft.check.validate_changes(change);
     draft.check.finish()?;
-    let before = super::read_changeable(draft, change.etag.as_deref())?;
+    let before = super::read_account_to_change(draft, change.etag.as_deref())?;
     let mut after = before.clone();
     after.identifiers = apply_changes(draft, changes, &before)?;
     Ok(AccountEffect::new(
@@ -59,7 +59,7 @@ pub(super) fn apply_changes<'a, V: View>(
             }
             CheckedChange::Move { from, moved, index } => {
                 let moved = take_identifier(draft, from, &moved, index)?;
-                list.push_moved(moved, index, now);
+                list.push_moved_identifier(moved, index, now);
             }
         }
     }

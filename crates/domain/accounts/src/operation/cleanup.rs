@@ -11,8 +11,8 @@ use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::items::{earliest, needs_cleanup};
 use crate::{ItemKey, Tidy, View};
 
-/// The delay between two cleanups of a full collection whose items cannot be removed until the log
-/// clock is confirmed.
+/// How long to wait before retrying the cleanup of a full collection whose expired items cannot be
+/// removed yet, because the log clock may be ahead.
 const CLEANUP_RETRY_MS: u64 = 10_000;
 
 pub(crate) fn clean_up_items<V: View>(
@@ -88,7 +88,7 @@ fn move_item<V: View>(
     to: &AccountId,
 ) -> OpResult<bool, V> {
     let there = ItemKey::new(to, &key.place);
-    if draft.item_or_hidden(&there)?.is_some() {
+    if draft.item_unless_surely_expired(&there)?.is_some() {
         return Ok(false);
     }
     reached!("items.moved");
@@ -107,7 +107,8 @@ fn finish_cleanup<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId, destina
     let inventory = draft.inventory_mut(id);
     inventory.due = None;
     let has_deleted = inventory.collections.values().any(|tally| tally.deleted > 0);
-    // An item that has expired only by the unconfirmed log clock is kept until that is confirmed.
+    // The log clock may be ahead. An item that has expired only by that clock is kept until the
+    // time is confirmed.
     let soonest = inventory.soonest.and_then(|time| match time <= now {
         true => earliest(Some(time.plus(unconfirmed_ms)), look_again),
         false => Some(time),

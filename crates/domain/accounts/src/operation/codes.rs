@@ -8,7 +8,7 @@ use holdfast_types::{
 };
 
 use super::credentials::set_password;
-use super::undelete::require_undeletable;
+use super::undelete::require_reversible_deletion;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::VERIFICATION_CODES_MAX;
@@ -42,16 +42,16 @@ pub(super) fn create_code<'a, V: View>(
     let (identifier, pending) = match listed {
         Some(listed) => (listed.canonical, pending.replaces.map(|_| pending)),
         None if may_add_identifier(draft, new.purpose)? => {
-            let wanted = to_verified(&pending, &new.method);
+            let wanted = to_verified_identifier(&pending, &new.method);
             (
-                draft.check.validate_pending(&wanted)?.named.canonical,
+                draft.check.validate_pending_identifier(&wanted)?.named.canonical,
                 Some(pending),
             )
         }
         None => return Err(OperationError::Refused(IDENTIFIER_NOT_FOUND)),
     };
-    let mut codes = draft.read_planned::<kind::VerificationCodes>(&account.id)?;
-    evict_if_full(&mut codes, realm, new.purpose, draft.ctx.safe_time());
+    let mut codes = draft.read_with_pending_writes::<kind::VerificationCodes>(&account.id)?;
+    evict_code_if_full(&mut codes, realm, new.purpose, draft.ctx.safe_time());
     let code = verification_code(realm, &draft.request.caller, &account.id, &new.seed);
     codes.push(VerificationCode {
         hash: hash_of_code(&code),
@@ -64,8 +64,8 @@ pub(super) fn create_code<'a, V: View>(
         generation: realm.code_generation,
     });
     store_codes(draft, &account.id, codes);
-    if new.purpose.lets_in() {
-        draft.need_right(Right::LetIn);
+    if new.purpose.grants_access() {
+        draft.add_required_right(Right::LetIn);
     }
     Ok(AccountEffect::about(
         ChangeKind::VerificationRequested,
@@ -76,25 +76,25 @@ pub(super) fn create_code<'a, V: View>(
 
 /// The account, if its state allows a code with this purpose.
 fn account_for_code<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
-    let account = super::read_existing(draft)?;
+    let account = super::read_existing_account(draft)?;
     match account.deletion {
-        Some(_) if purpose == CodePurpose::Return => require_undeletable(&account, draft.ctx.safe_time())?,
+        Some(_) if purpose == CodePurpose::Return => require_reversible_deletion(&account, draft.ctx.safe_time())?,
         _ => super::require_changeable(&account)?,
     }
     Ok(account)
 }
 
 /// Whether a code with this purpose may target an identifier that the account lacks. That is
-/// forbidden if the code also grants access and the account already has an owner.
+/// forbidden if the code also grants access and the account already has credentials.
 fn may_add_identifier<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<bool, V> {
-    Ok(purpose.adds_identifier() && (!purpose.lets_in() || draft.credentials()?.is_empty()))
+    Ok(purpose.adds_identifier() && (!purpose.grants_access() || draft.credentials()?.is_empty()))
 }
 
 /// If the account has a verified identifier, a code that grants access may not go to an unverified
 /// one. That identifier may be mistyped, or belong to someone else.
 fn require_trusted_address(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
     let has_owner = account.identifiers.iter().any(|one| one.verification.is_some());
-    match purpose.lets_in() && has_owner && to.verification.is_none() {
+    match purpose.grants_access() && has_owner && to.verification.is_none() {
         true => Err(IDENTIFIER_NOT_FOUND),
         false => Ok(()),
     }
@@ -103,7 +103,7 @@ fn require_trusted_address(account: &Account, to: &Identifier, purpose: CodePurp
 /// Evicts old codes instead of refusing new ones: anyone can request codes, so a refusal could lock
 /// the owner out. Invalid codes stay while there is room, so that a late redemption fails with the
 /// right reason.
-fn evict_if_full(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: CodePurpose, log_clock: Millis) {
+fn evict_code_if_full(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: CodePurpose, log_clock: Millis) {
     if codes.len() >= VERIFICATION_CODES_MAX {
         let worth = |at: &usize| {
             (
@@ -131,7 +131,8 @@ pub(super) fn redeem<V: View>(
         set_password(draft, *id, hash)?;
     }
     if !planted!("older-code-survives") {
-        // Each address of an account must be verified separately.
+        // Redeeming a code invalidates the others with the same purpose. Plain verification codes
+        // for other addresses stay valid, because each address must be verified separately.
         let is_alike = |other: &VerificationCode| {
             code.purpose != CodePurpose::Verify || other.identifier == code.identifier
         };
@@ -153,7 +154,7 @@ fn consume_code<V: View>(
     account: &Account,
     redemption: &Redemption,
 ) -> OpResult<VerificationCode, V> {
-    let mut codes = draft.read_planned::<kind::VerificationCodes>(&account.id)?;
+    let mut codes = draft.read_with_pending_writes::<kind::VerificationCodes>(&account.id)?;
     let is_it = |stored: &&mut VerificationCode| {
         is_code(stored, &redemption.code) && stored.purpose == redemption.purpose
     };
@@ -164,7 +165,7 @@ fn consume_code<V: View>(
     if code.use_time.is_some() {
         return Err(OperationError::Refused(Refusal::VerificationCodeUsed));
     }
-    if !code.purpose.adds_identifier() && find_by_hash(draft.ctx.realm, account, code.identifier).is_none() {
+    if !code.purpose.adds_identifier() && find_identifier_by_hash(draft.ctx.realm, account, code.identifier).is_none() {
         return Err(OperationError::Refused(IDENTIFIER_NOT_FOUND));
     }
     if !code.is_valid(draft.ctx.realm, draft.ctx.log_clock) {
@@ -186,12 +187,12 @@ fn verified_identifiers<V: View>(
     let mut list = IdentifierList::of(&account.identifiers);
     let replaced = code.pending.as_ref().and_then(|pending| pending.replaces);
     let replaced = replaced
-        .map(|hash| find_by_hash(realm, account, hash).ok_or(IDENTIFIER_NOT_FOUND))
+        .map(|hash| find_identifier_by_hash(realm, account, hash).ok_or(IDENTIFIER_NOT_FOUND))
         .transpose()?;
     if let Some(old) = replaced {
-        list.remove_claimed(&old.canonical.claim_bytes());
+        list.remove_by_claim_bytes(&old.canonical.claim_bytes());
     }
-    match (find_by_hash(realm, account, code.identifier), &code.pending) {
+    match (find_identifier_by_hash(realm, account, code.identifier), &code.pending) {
         (Some(own), _) => {
             require_trusted_address(account, own, code.purpose)?;
             let proof = Verification {
@@ -201,8 +202,8 @@ fn verified_identifiers<V: View>(
             list.verify(&own.canonical, &proof);
         }
         (None, Some(pending)) if may_add_identifier(draft, code.purpose)? => {
-            let new = to_verified(pending, &code.method);
-            let wanted = draft.check.validate_pending(&new)?;
+            let new = to_verified_identifier(pending, &code.method);
+            let wanted = draft.check.validate_pending_identifier(&new)?;
             // The realm's rules may have changed, so that the spelling now means a different phone
             // number than the one that received the code.
             if !has_hash(realm, &wanted.named.canonical, code.identifier) {
@@ -216,7 +217,7 @@ fn verified_identifiers<V: View>(
 }
 
 /// The account's identifier that has this hash.
-fn find_by_hash<'a>(realm: &Realm, account: &'a Account, hash: [u8; 32]) -> Option<&'a Identifier> {
+fn find_identifier_by_hash<'a>(realm: &Realm, account: &'a Account, hash: [u8; 32]) -> Option<&'a Identifier> {
     let mut identifiers = account.identifiers.iter();
     identifiers.find(|one| has_hash(realm, &one.canonical, hash))
 }
@@ -226,7 +227,7 @@ fn has_hash(realm: &Realm, identifier: &CanonicalIdentifier, hash: [u8; 32]) -> 
 }
 
 /// Converts a pending identifier into a verified one to add.
-fn to_verified(pending: &PendingIdentifier, method: &str) -> NewIdentifier {
+fn to_verified_identifier(pending: &PendingIdentifier, method: &str) -> NewIdentifier {
     NewIdentifier {
         kind: pending.kind,
         issuer: pending.issuer.clone(),

@@ -13,7 +13,7 @@ use holdfast_types::{
 };
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
-use crate::limits::{CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT, DECISIONS_MAX};
+use crate::limits::{CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT_PER_PURPOSE, CONSENT_DECISIONS_MAX};
 use crate::{ChangeKind, NewConsent, NewSecrets, Row, RowKey, View, kind};
 
 pub(super) fn record_decision<V: View>(
@@ -38,7 +38,7 @@ pub(super) fn record_decision<V: View>(
         check.require(text.len() <= CONSENT_TEXT_BYTES_MAX, field, too_long);
     }
     check.finish()?;
-    let before = super::read_existing(draft)?;
+    let before = super::read_existing_account(draft)?;
     // A merge by release 0.3.0 may have left keys for withdrawn purposes.
     destroy_withdrawn_keys(draft, id, &mut consents);
     match &new.key {
@@ -55,8 +55,8 @@ pub(super) fn record_decision<V: View>(
         }
         None => {
             destroy_keys(draft, id, &mut consents, |key| key.purpose == new.purpose);
-            // A backup may contain a key that the current state has lost through a restore, or by
-            // discarding its secrets.
+            // Record the withdrawal for all keys of the purpose. A backup may still contain a key
+            // that the current state has lost, through a restore or because secrets were discarded.
             if draft.has(Feature::RequestsInLedger) || draft.has_discarded_secrets()? {
                 draft.log_erasure(Erasure::Withdrawn {
                     accounts: vec![id.clone()],
@@ -76,7 +76,7 @@ pub(super) fn record_decision<V: View>(
     add_decision(&mut consents, decision);
     // The limit applies only to grants: a withdrawal must always succeed.
     if new.key.is_some() {
-        super::check_count_limit(DECISIONS_MAX, "consents", consents.decisions.len())?;
+        super::check_count_limit(CONSENT_DECISIONS_MAX, "consents", consents.decisions.len())?;
     }
     store_consents(draft, id, consents);
     Ok(AccountEffect::new(
@@ -138,7 +138,7 @@ pub(super) fn replace_consents<V: View>(
     };
     for decision in decisions {
         add_decision(&mut after, decision);
-        super::check_count_limit(DECISIONS_MAX, "consents", after.decisions.len())?;
+        super::check_count_limit(CONSENT_DECISIONS_MAX, "consents", after.decisions.len())?;
     }
     for purpose in &withdrawn {
         destroy_keys(draft, id, &mut after, |key| key.purpose == *purpose);
@@ -169,10 +169,10 @@ pub(super) fn replace_consents<V: View>(
             .as_ref()
             .filter(|_| after.keys_for(&purpose).is_empty())
         {
-            after.keys.push(derived_key(seed, purpose));
+            after.keys.push(derive_purpose_key(seed, purpose));
         }
     }
-    super::check_count_limit(DECISIONS_MAX, "consents", after.keys.len())?;
+    super::check_count_limit(CONSENT_DECISIONS_MAX, "consents", after.keys.len())?;
     if after != before {
         store_consents(draft, id, after);
     }
@@ -204,7 +204,7 @@ fn destroy_withdrawn_keys<V: View>(
 }
 
 /// A new key. The seed is never stored, so the key cannot be derived again.
-fn derived_key(seed: &Secret<[u8; 32]>, purpose: String) -> PurposeKey {
+fn derive_purpose_key(seed: &Secret<[u8; 32]>, purpose: String) -> PurposeKey {
     let (mut id, mut key) = ([0; 8], [0; 32]);
     let mut bytes = blake3::Hasher::new_keyed(&seed.0)
         .update(purpose.as_bytes())
@@ -245,7 +245,7 @@ fn add_decision(consents: &mut Consents, mut new: Decision) {
     // clock may have been ahead.
     new.time = all.last().map_or(new.time, |last| new.time.max(last.time));
     let is_alike = |one: &Decision| one.purpose == new.purpose && one.origin == new.origin;
-    if all.iter().filter(|one| is_alike(one)).count() >= DECISIONS_KEPT
+    if all.iter().filter(|one| is_alike(one)).count() >= DECISIONS_KEPT_PER_PURPOSE
         && let Some(oldest) = all.iter().position(is_alike)
     {
         all.remove(oldest);
@@ -271,11 +271,11 @@ pub(super) fn merge_consents<V: View>(
     all.keys.extend(moved.keys);
     all.decisions.extend(moved.decisions);
     all.decisions.sort_by_key(|one| one.time);
-    super::check_count_limit(DECISIONS_MAX, "consents", all.decisions.len().max(all.keys.len()))?;
+    super::check_count_limit(CONSENT_DECISIONS_MAX, "consents", all.decisions.len().max(all.keys.len()))?;
     destroy_withdrawn_keys(draft, survivor, &mut all);
     for purpose in granted_purposes(&all) {
         if let Some(seed) = key_seed.filter(|_| !has_own_key(&all, &purpose)) {
-            all.keys.push(derived_key(seed, purpose));
+            all.keys.push(derive_purpose_key(seed, purpose));
         }
     }
     store_consents(draft, merged, Consents::default());
@@ -314,7 +314,8 @@ pub(super) fn unmerge_consents<V: View>(
         back.keys.push(PurposeKey { origin, ..key });
     }
     for (account, mut consents) in [(merged, back), (survivor, rest)] {
-        // A withdrawal by either account has destroyed the keys of both.
+        // A withdrawal by either account during the merge destroyed the keys of both. So record it
+        // for an account that would otherwise have consent but no key.
         for withdrawal in joint.iter().rev().filter(|one| !one.is_granted) {
             if consents.is_granted(&withdrawal.purpose) && consents.keys_for(&withdrawal.purpose).is_empty() {
                 let origin = Origin::new();

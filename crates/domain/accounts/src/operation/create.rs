@@ -20,12 +20,12 @@ pub(crate) fn create<'a, V: View>(
         }
         return Err(OperationError::Refused(Refusal::AccountExists));
     }
-    refuse_other_spellings(draft)?;
+    check_id_spellings_unused(draft)?;
     create_account(draft, new, identifiers)
 }
 
 /// Refuses a new account if its id is in use in another spelling.
-pub(super) fn refuse_other_spellings<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
+pub(super) fn check_id_spellings_unused<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
     for spelling in draft.request.account.other_spellings() {
         if draft.account_by_id(&spelling)?.is_some() {
             return Err(OperationError::Refused(Refusal::AccountExists));
@@ -48,7 +48,7 @@ pub(super) fn create_account<V: View>(
     let identifiers = list.finish(draft, &[])?;
     match new.secrets {
         Some(_) => super::imported_secrets::store(draft, new, true)?,
-        None => super::imported_credentials::add_imported(draft, &new.credentials),
+        None => super::imported_credentials::add_imported_credentials(draft, &new.credentials),
     }
     Ok(AccountEffect::new(
         ChangeKind::Created,

@@ -21,19 +21,19 @@ pub(crate) fn add_credential<V: View>(
         .check
         .validate_credential(&new.display_name, Some(&new.value));
     draft.check.finish()?;
-    let account = super::read_changeable(draft, etag)?;
+    let account = super::read_account_to_change(draft, etag)?;
     let mut credentials = draft.credentials()?;
     let exists = |other: &Credential| other.id == id || other.value.excludes(&new.value);
     if credentials.iter().any(exists) {
         return Err(OperationError::Refused(Refusal::CredentialExists));
     }
     super::check_count_limit(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
-    credentials.push(to_credential(id, new, draft.ctx.now, false));
+    credentials.push(build_credential(id, new, draft.ctx.now, false));
     Ok(write_changes(draft, account, credentials))
 }
 
-/// A credential that is added now.
-pub(super) fn to_credential(
+/// Builds the stored record of a credential that is added now.
+pub(super) fn build_credential(
     id: CredentialId,
     new: &NewCredential,
     now: Millis,
@@ -66,7 +66,7 @@ pub(crate) fn replace_credential<V: View>(
     } = replacement;
     draft.check.validate_credential(display_name, value.as_ref());
     draft.check.finish()?;
-    let account = super::read_changeable(draft, None)?;
+    let account = super::read_account_to_change(draft, None)?;
     let mut credentials = draft.credentials()?;
     let at = credentials
         .iter()
@@ -131,7 +131,7 @@ pub(super) fn set_password<V: View>(
                 display_name: String::new(),
                 value,
             };
-            credentials.push(to_credential(id, &new, draft.ctx.now, false));
+            credentials.push(build_credential(id, &new, draft.ctx.now, false));
         }
     }
     let account = &draft.request.account;
@@ -148,7 +148,7 @@ pub(crate) fn revoke_credential<V: View>(
     etag: Option<&str>,
 ) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let account = super::read_changeable(draft, etag)?;
+    let account = super::read_account_to_change(draft, etag)?;
     let mut credentials = draft.credentials()?;
     let before = credentials.len();
     credentials.retain(|credential| credential.id != id);

@@ -11,7 +11,7 @@ pub(crate) fn delete<V: View>(
     etag: Option<&str>,
 ) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let before = super::read_changeable(draft, etag)?;
+    let before = super::read_account_to_change(draft, etag)?;
     let now = draft.ctx.now;
     let purge_time = now.plus(draft.ctx.realm.config.deletion_grace_ms);
     let mut after = before.clone();

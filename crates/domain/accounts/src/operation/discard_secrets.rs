@@ -9,12 +9,12 @@ use holdfast_types::{Account, AccountState, ExpiryIndex, ItemPlace, Refusal, Res
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, ItemKey, Lost, RowKey, View};
 
-/// The code of the restriction.
+/// The code of the restriction that suspends an account whose secrets were discarded.
 pub(super) const SECRETS_LOST: &str = "secrets_lost";
 
 pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: Lost) -> OpResult<AccountEffect, V> {
     if draft.request.account.is_realm() {
-        empty_inventory(draft)?;
+        clear_inventory(draft)?;
         return Ok(AccountEffect::none(Account::of_realm()));
     }
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
@@ -27,7 +27,7 @@ pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: Lost) -> OpRe
             draft.delete(RowKey::Consents(before.id.clone()));
             (Some(ChangeKind::Updated), false)
         }
-        Lost::Items => (None, empty_inventory(draft)?),
+        Lost::Items => (None, clear_inventory(draft)?),
     };
     if matches!(before.state(), AccountState::Deleted | AccountState::Merged) {
         return Ok(AccountEffect::none(before));
@@ -38,15 +38,16 @@ pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: Lost) -> OpRe
         ..Restriction::default()
     };
     let mut after = before.clone();
-    let is_restricted = may_be_a_factor && super::restriction::add_or_extend(&mut after, restriction);
+    let is_restricted = may_be_a_factor && super::restriction::add_or_extend_restriction(&mut after, restriction);
     Ok(match is_restricted.then_some(ChangeKind::Updated).or(kind) {
         Some(kind) => AccountEffect::new(kind, Some(before), after).with_reason("the root key was lost"),
         None => AccountEffect::none(before),
     })
 }
 
-/// Returns whether the account had items, or was about to get some from a merge.
-fn empty_inventory<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<bool, V> {
+/// Removes all items from the account's inventory. Returns whether the account had items, or was
+/// about to get some from a merge.
+fn clear_inventory<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<bool, V> {
     let id = &draft.request.account;
     draft.load_account_inventory(id)?;
     let inventory = draft.inventory_mut(id);

@@ -24,7 +24,7 @@ pub(crate) fn expire<V: View>(draft: &mut PlanDraft<'_, V>, step: &Expire) -> Op
                 }
                 draft.set_item(&key, None)?;
             }
-            item => draft.index_expiry(&key.place, None, item.as_ref()),
+            item => draft.update_expiry_index(&key.place, None, item.as_ref()),
         }
     }
     Ok(AccountEffect::none(Account::of_realm()))

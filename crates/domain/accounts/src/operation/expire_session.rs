@@ -18,7 +18,7 @@ pub(crate) fn expire_session<V: View>(
     let key = ItemKey::new(&draft.request.account, place);
     let row = draft.item_row(&key)?;
     let account = draft.load_account_inventory(&key.account)?.cloned();
-    draft.require_not_moving(&key.account)?;
+    draft.require_no_item_move(&key.account)?;
     match row.filter(|item| item.due() == Some(deadline)) {
         // The session was ended or shortened after the scan.
         None => draft.move_session_deadline(&key, [Some(deadline), None]),
@@ -28,7 +28,7 @@ pub(crate) fn expire_session<V: View>(
                 && !planted!("deadline-ends-a-session-that-slid")
             {
                 reached!("sessions.deadline-moved");
-                draft.postpone_session(&key, item);
+                draft.postpone_session_deadline(&key, item);
             } else {
                 reached!("sessions.removed-at-its-deadline");
                 draft.set_item(&key, None)?;

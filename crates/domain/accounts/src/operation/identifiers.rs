@@ -3,7 +3,7 @@
 use holdfast_types::Refusal;
 
 use super::codes;
-use crate::availability::quarantine_forms;
+use crate::availability::forms_checked_for_quarantine;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::{ChangeKind, Claim, ClaimState, IdentifierOperation, IdentifierRef, RowKey, View};
 
@@ -18,8 +18,8 @@ pub(crate) fn run_identifier_operation<'a, V: View>(
     }
 }
 
-/// Deletes the quarantined claim. The account to which the identifier belonged gets an entry in the
-/// change log, even if only its tombstone is left.
+/// Ends an identifier's quarantine by deleting its claim. The account that had the identifier gets
+/// an entry in the change log, even if only its tombstone is left.
 fn release<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     identifier: &'a IdentifierRef,
@@ -33,7 +33,7 @@ fn release<'a, V: View>(
             && matches!(claim.state, ClaimState::Quarantined { until } if safe_time < until)
     };
     let mut is_released = false;
-    for form in quarantine_forms(identifier, &named.canonical, draft.ctx.realm) {
+    for form in forms_checked_for_quarantine(identifier, &named.canonical, draft.ctx.realm) {
         // Read each claim without a guard first, and guard only those that are released. Another
         // claim can become quarantined for this account only if the account changes, and the plan
         // has a guard on the account.

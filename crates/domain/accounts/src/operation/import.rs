@@ -5,7 +5,7 @@ use holdfast_types::{Account, AccountState, Refusal};
 
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
-use crate::operation::create::{create_account, refuse_other_spellings};
+use crate::operation::create::{create_account, check_id_spellings_unused};
 use crate::operation::patch::patch;
 use crate::{ChangeKind, ImportEdit, ImportMode, NewAccount, View};
 
@@ -21,7 +21,7 @@ pub(crate) fn import<'a, V: View>(
         if mode == ImportMode::Patch || edit.etag.is_some() {
             return Err(OperationError::Refused(Refusal::AccountNotFound));
         }
-        refuse_other_spellings(draft)?;
+        check_id_spellings_unused(draft)?;
         return create_account(draft, new, identifiers);
     };
     match mode {
@@ -39,7 +39,7 @@ pub(crate) fn import<'a, V: View>(
     if mode == ImportMode::Patch {
         return patch(draft, new, &edit.remove_attributes, identifiers, found);
     }
-    super::imported_credentials::update_imported(draft, &new.credentials)?;
+    super::imported_credentials::update_imported_credentials(draft, &new.credentials)?;
     let now = draft.ctx.now;
     let mut had = IdentifierList::of(&found.identifiers);
     let mut list = IdentifierList::default();

@@ -7,14 +7,14 @@
 use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
 use super::check_count_limit;
-use super::credentials::{replace_value, store, to_credential};
+use super::credentials::{replace_value, store, build_credential};
 use crate::draft::{OpResult, PlanDraft};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::{has_same_secrets, is_retired};
 use crate::{ImportedCredential, View, kind};
 
 /// Stores the credentials of a new account.
-pub(super) fn add_imported<V: View>(draft: &mut PlanDraft<'_, V>, imported: &[ImportedCredential]) {
+pub(super) fn add_imported_credentials<V: View>(draft: &mut PlanDraft<'_, V>, imported: &[ImportedCredential]) {
     if !imported.is_empty() {
         let credentials = merge_imported(&[], imported, |_| false, draft.ctx.now);
         let account = &draft.request.account;
@@ -23,7 +23,7 @@ pub(super) fn add_imported<V: View>(draft: &mut PlanDraft<'_, V>, imported: &[Im
 }
 
 /// Stores the credentials of an account that exists. Returns whether they changed anything.
-pub(super) fn update_imported<V: View>(
+pub(super) fn update_imported_credentials<V: View>(
     draft: &mut PlanDraft<'_, V>,
     imported: &[ImportedCredential],
 ) -> OpResult<bool, V> {
@@ -60,7 +60,7 @@ fn merge_imported(
         if before.iter().any(is_stored) || is_outdated(&new.value) {
             continue;
         }
-        match replaced_index(before, imported, at) {
+        match replaced_credential_index(before, imported, at) {
             Some(place) if before[place].imported => {
                 replace_value(&mut after[place], new.value.clone(), now, true);
                 if !new.display_name.is_empty() {
@@ -68,14 +68,14 @@ fn merge_imported(
                 }
             }
             Some(place) if before[place].value.excludes(&new.value) => {}
-            _ => after.push(to_credential(*id, new, now, true)),
+            _ => after.push(build_credential(*id, new, now, true)),
         }
     }
     after
 }
 
 /// The position of the credential that the imported one at position `at` replaces.
-fn replaced_index(before: &[Credential], imported: &[ImportedCredential], at: usize) -> Option<usize> {
+fn replaced_credential_index(before: &[Credential], imported: &[ImportedCredential], at: usize) -> Option<usize> {
     let value = &imported[at].new.value;
     if let CredentialValue::Passkey(_) = value {
         return before.iter().position(|one| one.value.excludes(value));

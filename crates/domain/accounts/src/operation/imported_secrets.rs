@@ -4,9 +4,9 @@
 
 use holdfast_types::{Credential, CredentialValue, LoginActivity};
 
-use super::credentials::{replace_value, to_credential};
+use super::credentials::{replace_value, build_credential};
 use crate::draft::{OpResult, PlanDraft};
-use crate::secrets::{has_same_secrets, max_counters, raise_replay_counters, secret_replay_counters};
+use crate::secrets::{has_same_secrets, highest_replay_counters, raise_replay_counters, secret_replay_counters};
 use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
 
 /// Writes the rows that differ. If the account `is_new`, no stored rows are read.
@@ -47,10 +47,10 @@ fn merge_credentials(
     let mut has: Vec<_> = new
         .credentials
         .iter()
-        .map(|one| to_credential(one.id, &one.new, ctx.now, false))
+        .map(|one| build_credential(one.id, &one.new, ctx.now, false))
         .collect();
     if !had.is_empty() {
-        let highest = max_counters(
+        let highest = highest_replay_counters(
             secret_replay_counters(ctx.realm, had).chain(secret_replay_counters(ctx.realm, &has)),
         );
         raise_replay_counters(ctx.realm, &mut has, &highest);
@@ -85,7 +85,8 @@ fn update_credential(ctx: &Context<'_>, old: &Credential, new: &Credential) -> C
         new.details.backup_state = new.details.backup_state.or(old.details.backup_state);
         new.details.user_verified = new.details.user_verified.max(old.details.user_verified);
     }
-    // Release 0.4.0 copied hashes without their labels.
+    // Release 0.4.0 copied hashes without scheme labels such as `{bcrypt}`. Keep the stored hash if
+    // only the label differs.
     if let (CredentialValue::PasswordHash(old), CredentialValue::PasswordHash(new)) = (&old.value, &mut value)
         && old.0 == hash::unlabelled(&new.0)
     {
@@ -99,7 +100,8 @@ fn update_credential(ctx: &Context<'_>, old: &Credential, new: &Credential) -> C
 }
 
 /// Combines stored and imported login activity, keeping the newer attempts. Logins produce no
-/// change events, so a source that follows the realm may know only earlier ones.
+/// change events, so a source database that is kept in sync from those events may lack recent
+/// logins.
 fn merge_login_activity(stored: &LoginActivity, new: &LoginActivity) -> LoginActivity {
     let mut later = stored.clone();
     for (last, new_last) in [

@@ -12,10 +12,10 @@ pub(super) fn place_hold<V: View>(
     draft: &mut PlanDraft<'_, V>,
     case_reference: &str,
 ) -> OpResult<AccountEffect, V> {
-    draft.check.validate_new_case("case_reference", case_reference);
+    draft.check.validate_new_case_reference("case_reference", case_reference);
     draft.check.finish()?;
     // A legal hold can also be placed on an account that is pending deletion.
-    let before = super::read_existing(draft)?;
+    let before = super::read_existing_account(draft)?;
     let mut after = before.clone();
     let holds = &mut after.legal_holds;
     holds.retain(|hold| !hold.is_for(draft.ctx.realm, case_reference));
@@ -34,9 +34,9 @@ pub(super) fn lift_hold<V: View>(
     draft: &mut PlanDraft<'_, V>,
     case_reference: &str,
 ) -> OpResult<AccountEffect, V> {
-    draft.check.validate_case("case_reference", case_reference);
+    draft.check.validate_case_reference("case_reference", case_reference);
     draft.check.finish()?;
-    let before = super::read_existing(draft)?;
+    let before = super::read_existing_account(draft)?;
     let mut after = before.clone();
     after
         .legal_holds

@@ -11,7 +11,7 @@ pub(crate) fn run_lifecycle<V: View>(
     match change {
         Lifecycle::AddRestriction(new) => restriction::add(draft, new),
         Lifecycle::RemoveRestriction { code, etag } => restriction::remove(draft, code, etag.as_deref()),
-        Lifecycle::EndRestrictions { deadline } => restriction::remove_expired(draft, *deadline),
+        Lifecycle::EndRestrictions { deadline } => restriction::remove_expired_restrictions(draft, *deadline),
         Lifecycle::EndSessions { .. } => end_sessions(draft),
         Lifecycle::PlaceLegalHold { case_reference } => legal_hold::place_hold(draft, case_reference),
         Lifecycle::LiftLegalHold { case_reference } => legal_hold::lift_hold(draft, case_reference),
@@ -24,7 +24,7 @@ pub(crate) fn run_lifecycle<V: View>(
 
 fn end_sessions<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let account = super::read_existing(draft)?;
+    let account = super::read_existing_account(draft)?;
     draft.end_sessions(&account.id);
     Ok(AccountEffect::new(
         ChangeKind::Updated,

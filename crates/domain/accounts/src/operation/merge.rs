@@ -25,7 +25,7 @@ use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, it
 
 /// If the survivor has a legal hold when the merge becomes final, the undo data is kept. The hold
 /// is checked again after this many milliseconds.
-const HOLD_RECHECK_MS: u64 = 86_400_000;
+const LEGAL_HOLD_RECHECK_MS: u64 = 86_400_000;
 
 pub(super) fn merge<V: View>(
     draft: &mut PlanDraft<'_, V>,
@@ -39,8 +39,8 @@ pub(super) fn merge<V: View>(
         let violation = FieldViolation::new("merged_account", otherwise);
         return Err(OperationError::Rejected(Rejection::Invalid(vec![violation])));
     }
-    let survivor = super::read_changeable(draft, None)?;
-    let other = read_mergeable(draft, &merged)?;
+    let survivor = super::read_account_to_change(draft, None)?;
+    let other = read_account_to_merge(draft, &merged)?;
     let mut all_remains = draft.read_or_default::<kind::Remains>(&survivor.id)?;
     check_count_limit(MERGES_MAX, "merges", all_remains.len() + 1)?;
     items::merge_items(draft, &other.id, &survivor.id)?;
@@ -49,15 +49,16 @@ pub(super) fn merge<V: View>(
     let mut remains = Remains {
         account: other.clone(),
         credentials: Vec::new(),
-        activity: draft.read_planned::<kind::Activity>(&other.id)?,
+        activity: draft.read_with_pending_writes::<kind::Activity>(&other.id)?,
         moved: Moved::default(),
     };
     move_credentials(draft, &survivor.id, &mut remains)?;
     move_fields(&mut after, &mut remains);
     let own = restriction_codes(&survivor.restrictions);
     for earlier in &mut all_remains {
-        // Forget restrictions from earlier merges that were lifted since. The same code now means a
-        // different restriction.
+        // Drop restrictions that an earlier merge moved here and that were lifted since. If the
+        // same code appears again, it is a different restriction and must not move back with that
+        // merge.
         earlier.moved.restrictions.retain(|code| own.contains(code));
         record_moved_restrictions(
             &mut earlier.moved.restrictions_as_moved,
@@ -83,7 +84,7 @@ pub(super) fn merge<V: View>(
 }
 
 /// Reads the account to merge into the survivor, and refuses if it cannot be merged.
-fn read_mergeable<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<Account, V> {
+fn read_account_to_merge<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<Account, V> {
     let forbidden = |obstacle| Err(OperationError::Refused(Refusal::MergeForbidden(obstacle)));
     let Some(account) = draft.account_by_id(id)? else {
         return forbidden(MergeObstacle::NotFound);
@@ -149,7 +150,7 @@ fn move_fields(survivor: &mut Account, remains: &mut Remains) {
     other.restrictions = kept;
     remains.moved.restrictions = restriction_codes(&moved);
     for one in moved.into_iter().chain(other.restrictions.clone()) {
-        restriction::add_or_extend(survivor, one);
+        restriction::add_or_extend_restriction(survivor, one);
     }
     remains
         .moved
@@ -212,8 +213,8 @@ pub(super) fn undo_merge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Acco
     let mut rest = survivor.clone();
     let mut after = split_merged_account(&mut rest, remains, &mut all_remains, before.update_time);
     store_undo_data(draft, &survivor.id, all_remains);
-    // The survivor's holds also covered the data that goes back. Without them, the data could now
-    // be purged.
+    // The survivor's legal holds also covered the data that returns to the separated account. Copy
+    // them, or that data could now be purged.
     after.legal_holds.clone_from(&rest.legal_holds);
     draft.change_other_account(ChangeKind::MergeUndone, survivor, rest);
     after.identifiers = IdentifierList::of(&after.identifiers).finish(draft, &[])?;
@@ -228,7 +229,7 @@ fn return_credentials<V: View>(
 ) -> OpResult<(), V> {
     let is_moved = |one: &Credential| remains.moved.credentials.contains(&one.id);
     let retired = draft.read_or_default::<kind::Retired>(survivor)?;
-    // The survivor had the same secret, and has replaced or revoked it since.
+    // Do not bring back a secret that the survivor also had, and has since replaced or revoked.
     let is_current = |one: &&Credential| !is_retired(draft.ctx.realm, &one.value, &retired);
     let mut credentials: Vec<Credential> = remains.credentials.iter().filter(is_current).cloned().collect();
     let all = draft.credentials_of(survivor)?.into_iter();
@@ -237,8 +238,8 @@ fn return_credentials<V: View>(
         store_sorted_credentials(draft, survivor, kept);
     }
     credentials.extend(back);
-    // The account has no credentials, but reading them makes it inherit the survivor's retired
-    // secrets.
+    // The merged account has no credentials. Reading them anyway adds it to the accounts that
+    // inherit the survivor's record of replaced and revoked secrets.
     draft.credentials()?;
     if !credentials.is_empty() {
         store_sorted_credentials(draft, &remains.account.id, credentials);
@@ -276,7 +277,8 @@ fn split_merged_account(
     for one in std::mem::take(&mut survivor.restrictions) {
         let goes_back = moved.restrictions.contains(&one.code);
         let mut as_moved = moved.restrictions_as_moved.iter();
-        // Earlier releases did not record the survivor's own restrictions.
+        // Whether a caller set this restriction after the merge. Earlier releases did not record
+        // the survivor's own restrictions, so fall back to the creation time.
         let is_set_anew = match as_moved.find(|then| then.code == one.code) {
             Some(then) => *then != one,
             None => !goes_back && one.create_time >= merge_time,
@@ -292,9 +294,9 @@ fn split_merged_account(
             other.moved.restrictions.insert(one.code.clone());
             survivor.restrictions.push(one.clone());
         }
-        // A restriction that was set during the merge applies to both accounts.
+        // A restriction that was set while the accounts were merged applies to both of them.
         if goes_back || is_set_anew {
-            restriction::add_or_extend(&mut account, one);
+            restriction::add_or_extend_restriction(&mut account, one);
         }
     }
     account
@@ -322,7 +324,7 @@ pub(super) fn finalize_merge<V: View>(
     draft.delete(RowKey::Due(due(deadline)));
     let survivor = draft.account_by_id(&merge.survivor)?;
     if survivor.is_some_and(|survivor| !survivor.legal_holds.is_empty()) {
-        let later = due(draft.ctx.now.plus(HOLD_RECHECK_MS));
+        let later = due(draft.ctx.now.plus(LEGAL_HOLD_RECHECK_MS));
         draft.put(RowKey::Due(later), Row::Due(DueAction::EndMerge));
     } else {
         let mut all_remains = draft.read_or_default::<kind::Remains>(&merge.survivor)?;

@@ -11,7 +11,7 @@ use holdfast_types::{
     Restriction,
 };
 
-use super::create::{build_account, refuse_other_spellings};
+use super::create::{build_account, check_id_spellings_unused};
 use super::restore::{check_times, restore_times};
 use crate::check::IdentifierToAdd;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
@@ -38,7 +38,7 @@ pub(crate) fn mirror<'a, V: View>(
             (_, AccountState::Deleted | AccountState::Merged) => (found.clone(), None),
             (SourceRow::Absent, AccountState::PendingDeletion) if compares => (found.clone(), None),
             (SourceRow::Absent, _) => (mirror_deletion(draft, found)?, None),
-            _ => (mirror_unreadable(draft, found)?, None),
+            _ => (mirror_unreadable_row(draft, found)?, None),
         },
     };
     draft.check.finish()?;
@@ -108,7 +108,7 @@ fn reject_if_source_differs<V: View>(
     beside.extend((found.create_time != after.create_time).then_some("create_time"));
     let mut paths = Vec::from_iter(lacks_a_use.then(|| "credentials".to_owned()));
     for field in event::changed_fields(&beside, Some(found), after) {
-        match differing_parts(draft, &field, found, after)? {
+        match differing_subfields(draft, &field, found, after)? {
             parts if parts.is_empty() => paths.push(field),
             parts => paths.extend(parts.into_iter().map(str::to_owned)),
         }
@@ -122,8 +122,9 @@ fn reject_if_source_differs<V: View>(
     }
 }
 
-/// The parts of a field that the plan would change. Empty if only the whole field can be named.
-fn differing_parts<V: View>(
+/// The subfields of `field` that the plan would change. Empty if differences in this field are
+/// reported only for the field as a whole.
+fn differing_subfields<V: View>(
     draft: &mut PlanDraft<'_, V>,
     field: &str,
     found: &Account,
@@ -160,7 +161,7 @@ fn copy_source_row<'a, V: View>(
     new: &'a NewAccount,
     past: &Past,
 ) -> OpResult<WithRefusal<Account>, V> {
-    let wanted = draft.check.validate_restored(new);
+    let wanted = draft.check.validate_restored_account(new);
     // Attribute names are valid from here on, so they can be part of a violation's path.
     draft.check.finish()?;
     check_times(&mut draft.check, draft.ctx.now, past);
@@ -174,7 +175,7 @@ fn copy_source_row<'a, V: View>(
     );
     draft.check.finish()?;
     match found.map(Account::state) {
-        None => refuse_other_spellings(draft)?,
+        None => check_id_spellings_unused(draft)?,
         Some(AccountState::Deleted) => return Err(Refusal::AccountPurged.into()),
         Some(state @ AccountState::Merged) => return Err(Refusal::StateForbids { state }.into()),
         Some(_) => {}
@@ -196,7 +197,7 @@ fn copy_source_row<'a, V: View>(
 }
 
 /// Claims the wanted identifiers that no other account has. The plan must have no other writes yet,
-/// because a retry discards them.
+/// because each unavailable identifier makes this function discard the writes and start again.
 fn claim_available_identifiers<V: View>(
     draft: &mut PlanDraft<'_, V>,
     had: &[Identifier],
@@ -283,7 +284,7 @@ fn mirror_deletion<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> Op
 
 /// Handles a source row that cannot be imported. The user still exists there, so a pending deletion
 /// must not lead to a purge.
-fn mirror_unreadable<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> OpResult<Account, V> {
+fn mirror_unreadable_row<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> OpResult<Account, V> {
     revoke_credentials(draft, found)?;
     let after = Account {
         deletion: None,
@@ -298,7 +299,7 @@ fn add_restriction(mut account: Account, code: &str, now: Millis) -> Account {
         create_time: now,
         ..Restriction::default()
     };
-    super::restriction::add_or_extend(&mut account, restriction);
+    super::restriction::add_or_extend_restriction(&mut account, restriction);
     account
 }
 

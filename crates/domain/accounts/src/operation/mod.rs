@@ -61,19 +61,19 @@ pub(crate) use undelete::undelete;
 pub(crate) use update::update;
 
 /// The account to change. It must exist, allow changes, and match the caller's etag.
-fn read_changeable<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
-    let account = read_existing(draft)?;
+fn read_account_to_change<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
+    let account = read_existing_account(draft)?;
     require_changeable(&account)?;
     check_etag(draft, account.revision, etag)?;
     Ok(account)
 }
 
 /// The account, if it exists and is neither purged nor merged.
-fn read_existing<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Account, V> {
-    require_existing(draft.account()?)
+fn read_existing_account<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Account, V> {
+    require_existing_account(draft.account()?)
 }
 
-fn require_existing<E>(found: Option<Account>) -> Result<Account, OperationError<E>> {
+fn require_existing_account<E>(found: Option<Account>) -> Result<Account, OperationError<E>> {
     match found {
         None => Err(OperationError::Refused(Refusal::AccountNotFound)),
         Some(account) if account.state() == AccountState::Deleted => {

@@ -66,7 +66,8 @@ pub(super) fn patch<V: View>(
     let mut list = IdentifierList::of(&found.identifiers);
     for wanted in identifiers {
         let before = list.remove(&wanted.named);
-        // Older rules may have let the account have the same identifier twice.
+        // Older normalisation rules may have let the account store two spellings of what is now one
+        // identifier.
         if list.contains(&wanted.named) {
             return Err(OperationError::Refused(Refusal::IdentifierUnavailable {
                 kind: wanted.new.kind,
@@ -77,7 +78,7 @@ pub(super) fn patch<V: View>(
     }
     after.identifiers = list.finish(draft, &found.identifiers)?;
     keep_verify_times(&mut after.identifiers, &found.identifiers, now);
-    let has_new_credentials = super::imported_credentials::update_imported(draft, &item.credentials)?;
+    let has_new_credentials = super::imported_credentials::update_imported_credentials(draft, &item.credentials)?;
     if after != found {
         return Ok(AccountEffect::new(ChangeKind::Updated, Some(found), after));
     }
@@ -106,7 +107,8 @@ fn coerce_type(had: &AttributeValue, new: AttributeValue) -> AttributeValue {
     read.unwrap_or(new)
 }
 
-/// Keeps the time of a verification if the item repeats the verification without a time.
+/// Keeps the stored verification time of an identifier if the imported row repeats the verification
+/// without a time.
 fn keep_verify_times(identifiers: &mut [Identifier], found: &[Identifier], now: Millis) {
     for identifier in identifiers {
         let before = found.iter().find(|one| one.canonical == identifier.canonical);

@@ -22,7 +22,7 @@ pub(crate) fn run_privacy_change<V: View>(
 /// Applies the retention rules. A scan of an earlier state selected the account, so it is checked
 /// again here.
 fn apply_retention<V: View>(draft: &mut PlanDraft<'_, V>, may_delete: bool) -> OpResult<AccountEffect, V> {
-    let (before, ctx) = (super::read_existing(draft)?, draft.ctx);
+    let (before, ctx) = (super::read_existing_account(draft)?, draft.ctx);
     let rules = &ctx.realm.config.retention;
     if may_delete && retention::is_inactive(draft, &before)? {
         return Ok(delete(draft, None)?.with_reason("the account was inactive for too long"));

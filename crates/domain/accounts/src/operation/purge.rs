@@ -16,7 +16,7 @@ use crate::{ChangeKind, DueAction, DueKey, NewAccount, RowKey, View, kind};
 /// Purges an account whose grace period is over.
 pub(crate) fn purge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let before = super::read_existing(draft)?;
+    let before = super::read_existing_account(draft)?;
     let due = DueKey {
         deadline,
         subject: before.id.clone(),
@@ -49,7 +49,7 @@ pub(super) fn purge_now<V: View>(
 ) -> OpResult<AccountEffect, V> {
     draft.check.require_reason(&draft.request.actor.reason);
     draft.check.finish()?;
-    let before = super::read_existing(draft)?;
+    let before = super::read_existing_account(draft)?;
     super::check_etag(draft, before.revision, etag)?;
     if !before.legal_holds.is_empty() {
         reached!("account.purge-blocked-by-a-hold");
@@ -58,7 +58,8 @@ pub(super) fn purge_now<V: View>(
     let now = draft.ctx.now;
     let requested = before.deletion.map(|deletion| deletion.request_time);
     let deletion = Deletion {
-        // The clock of the leader that recorded this time may have been ahead.
+        // Cap the time of the deletion request at now, because the leader that recorded it may have
+        // had a fast clock.
         request_time: requested.map_or(now, |time| time.min(now)),
         purge_time: now,
         purged: true,
@@ -105,6 +106,6 @@ fn erase_data<V: View>(
     draft.credentials()?;
     // These rows are deleted even if they do not exist now: a login could be recorded before this
     // plan is applied, and must not outlive the account.
-    RowKey::beside(&before.id).for_each(|row| draft.delete(row));
+    RowKey::auxiliary_keys(&before.id).for_each(|row| draft.delete(row));
     Ok(AccountEffect::new(ChangeKind::Purged, Some(before), after))
 }

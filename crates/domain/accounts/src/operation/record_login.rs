@@ -1,6 +1,6 @@
 //! RecordLogin and CompleteLogin: store the last logins to an account, which recovery codes, time
 //! steps and passkey signatures they used up, and their sessions. The account's row does not
-//! change, so neither does its etag. The exceptions are a lock after too many failures, and a
+//! change, so neither does its etag. The exceptions are a lockout after too many failures, and a
 //! recovery code during a migration from another database.
 //!
 //! Logins may be reported late, and so out of order.
@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
-use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
+use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_WRITE_INTERVAL_MS, RESTRICTIONS_MAX};
 use crate::{ChangeKind, Context, Login, Row, RowKey, Use, View, kind};
 
 /// The code of the restriction that locks an account after too many failed logins.
@@ -35,7 +35,7 @@ pub(crate) fn record_login<'a, V: View>(
     }
     draft.check.finish()?;
     let id = &draft.request.account;
-    let standing = super::require_existing(draft.account_header(id)?)?;
+    let standing = super::require_existing_account(draft.account_header(id)?)?;
     let state = standing.state();
     if session.is_some() && state != AccountState::Active && !planted!("restricted-account-gets-a-session") {
         return Err(Refusal::StateForbids { state }.into());
@@ -44,7 +44,7 @@ pub(crate) fn record_login<'a, V: View>(
         method: login.method.clone(),
         time: login.time.unwrap_or(draft.ctx.now),
     };
-    let before = draft.read_planned::<kind::Activity>(id)?;
+    let before = draft.read_with_pending_writes::<kind::Activity>(id)?;
     let mut activity = before.clone();
     use_credentials(draft, login, attempt.time, &mut activity)?;
     // An attempt with a time in the future would keep failures from being counted until then.
@@ -60,12 +60,12 @@ pub(crate) fn record_login<'a, V: View>(
     if activity != before {
         draft.put(RowKey::Activity(id.clone()), Row::Activity(activity));
     }
-    // During a migration, the other database must not accept this code again, so it needs a change
-    // event to follow.
+    // During a live migration, using a recovery code must produce a change event, so that the other
+    // database learns of it and does not accept the code again.
     let is_followed = draft.ctx.realm.config.mirror.is_some()
         && (login.used.as_ref()).is_some_and(|used| matches!(used.what, Use::RecoveryCode { .. }));
     let effect = if is_too_many {
-        let account = super::read_existing(draft)?;
+        let account = super::read_existing_account(draft)?;
         match with_lockout(draft.ctx, &account) {
             Some(restricted) => {
                 AccountEffect::new(ChangeKind::Updated, Some(account), restricted).with_reason(LOCKOUT_REASON)
@@ -73,7 +73,7 @@ pub(crate) fn record_login<'a, V: View>(
             None => AccountEffect::none(account),
         }
     } else if is_followed {
-        let account = super::read_existing(draft)?;
+        let account = super::read_existing_account(draft)?;
         AccountEffect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
     } else {
         AccountEffect::none(standing)
@@ -100,8 +100,8 @@ fn with_lockout(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     let restriction = Restriction {
         code: LOCKED_OUT.into(),
         create_time: ctx.now,
-        // Restrictions expire by `Context::safe_time`, which lags while the log clock is
-        // unconfirmed. That lag must not extend a lockout.
+        // Restrictions expire by `Context::safe_time`, which lags while the log clock may be ahead.
+        // That lag must not make a lockout last longer.
         expire_time: Some(
             ctx.now
                 .minus(ctx.doubt.unconfirmed_ms)
@@ -110,7 +110,7 @@ fn with_lockout(ctx: &Context<'_>, account: &Account) -> Option<Account> {
         actor: LOCKOUT_ACTOR.into(),
         case_reference: String::new(),
     };
-    super::restriction::add_or_extend(&mut restricted, restriction).then_some(restricted)
+    super::restriction::add_or_extend_restriction(&mut restricted, restriction).then_some(restricted)
 }
 
 /// Marks the credentials that a login has used. Refuses the login if one was used up before.
@@ -130,7 +130,7 @@ fn use_credentials<V: View>(
         super::check_etag(draft, credential.revision, used.etag.as_deref())?;
         let value = credential.value.clone();
         consume_credential(draft, credential, used.what, time)?;
-        let is_recent = |last: Millis| time < last.plus(LOGIN_RESOLUTION_MS);
+        let is_recent = |last: Millis| time < last.plus(LOGIN_WRITE_INTERVAL_MS);
         if credential.value == value && credential.last_use_time.is_some_and(is_recent) {
             continue;
         }
@@ -255,6 +255,6 @@ fn record_attempt(activity: &mut LoginActivity, succeeded: bool, attempt: LoginA
 /// time.
 fn is_recent_duplicate(attempt: &LoginAttempt, last: Option<&LoginAttempt>) -> bool {
     last.is_some_and(|last| {
-        last.method == attempt.method && attempt.time < last.time.plus(LOGIN_RESOLUTION_MS)
+        last.method == attempt.method && attempt.time < last.time.plus(LOGIN_WRITE_INTERVAL_MS)
     })
 }

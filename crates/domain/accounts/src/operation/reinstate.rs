@@ -13,7 +13,7 @@ pub(super) fn reinstate<V: View>(
     draft: &mut PlanDraft<'_, V>,
     later: &Reinstatement,
 ) -> OpResult<AccountEffect, V> {
-    let before = super::read_existing(draft)?;
+    let before = super::read_existing_account(draft)?;
     let mut after = before.clone();
     after.deletion = later.deletion.unwrap_or(before.deletion);
     let holds = &mut after.legal_holds;
@@ -32,7 +32,7 @@ pub(super) fn reinstate<V: View>(
     }
     holds.sort_by(|one, other| one.case_reference.cmp(&other.case_reference));
     for one in &later.restrictions {
-        restriction::add_or_extend(&mut after, one.clone());
+        restriction::add_or_extend_restriction(&mut after, one.clone());
     }
     let has_revoked = !later.revoked.is_empty();
     if has_revoked {
@@ -43,7 +43,7 @@ pub(super) fn reinstate<V: View>(
     if !later.removed.is_empty() {
         let mut list = IdentifierList::of(&before.identifiers);
         for one in &later.removed {
-            list.remove_claimed(&one.claim_bytes());
+            list.remove_by_claim_bytes(&one.claim_bytes());
         }
         after.identifiers = list.finish(draft, &before.identifiers)?;
     }

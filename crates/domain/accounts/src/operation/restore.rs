@@ -24,11 +24,11 @@ pub(crate) fn restore<'a, V: View>(
     past: &Past,
 ) -> OpResult<AccountEffect, V> {
     let now = draft.ctx.now;
-    let identifiers = draft.check.validate_restored(new);
+    let identifiers = draft.check.validate_restored_account(new);
     // Attribute names are valid from here on, so they can be part of a violation's path.
     draft.check.finish()?;
     check_times(&mut draft.check, now, past);
-    draft.check.validate_holds(&past.legal_holds);
+    draft.check.validate_legal_holds(&past.legal_holds);
     draft.check.validate_actors(&past.restriction_actors);
     if let Some(deletion) = &past.deletion {
         check_deletion(&mut draft.check, past, deletion);
@@ -126,8 +126,8 @@ pub(super) fn check_times(check: &mut Check<'_>, now: Millis, past: &Past) {
     }
 }
 
-/// Checks that a deletion fits the account. Its times may come from different leaders, whose clocks
-/// differ. So the deletion may be slightly older than the account.
+/// Checks that a deletion's times are consistent with the account's. The times may come from
+/// different leaders, whose clocks differ. So the deletion may be slightly older than the account.
 fn check_deletion(check: &mut Check<'_>, past: &Past, deletion: &Deletion) {
     let Deletion {
         request_time,

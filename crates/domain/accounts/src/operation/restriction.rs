@@ -17,7 +17,7 @@ pub(super) fn add<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewRestriction) -
         .etag
         .as_deref()
         .filter(|_| !planted!("etag-of-restriction-ignored"));
-    let before = read_restrictable(draft, etag)?;
+    let before = read_account_to_restrict(draft, etag)?;
     let now = draft.ctx.now;
     let mut after = before.clone();
     upsert(
@@ -44,7 +44,7 @@ pub(super) fn remove<V: View>(
 ) -> OpResult<AccountEffect, V> {
     draft.check.validate_restriction_code(code);
     draft.check.finish()?;
-    let before = read_restrictable(draft, etag)?;
+    let before = read_account_to_restrict(draft, etag)?;
     let mut after = before.clone();
     after.restrictions.retain(|restriction| restriction.code != code);
     if after.restrictions.len() == before.restrictions.len() {
@@ -56,21 +56,21 @@ pub(super) fn remove<V: View>(
 /// The account to restrict. A pending deletion is no obstacle if the caller sends the etag, and so
 /// knows of it. The caller can then restrict the account before undeleting it, so that it is never
 /// active in between.
-fn read_restrictable<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
+fn read_account_to_restrict<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
     if etag.is_none() {
-        return super::read_changeable(draft, None);
+        return super::read_account_to_change(draft, None);
     }
-    let account = super::read_existing(draft)?;
+    let account = super::read_existing_account(draft)?;
     super::check_etag(draft, account.revision, etag)?;
     Ok(account)
 }
 
-pub(super) fn remove_expired<V: View>(
+pub(super) fn remove_expired_restrictions<V: View>(
     draft: &mut PlanDraft<'_, V>,
     deadline: Millis,
 ) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let before = super::read_existing(draft)?;
+    let before = super::read_existing_account(draft)?;
     let due = DueKey {
         deadline,
         subject: before.id.clone(),
@@ -108,8 +108,9 @@ fn upsert(account: &mut Account, new: Restriction) {
 }
 
 /// Adds a restriction, unless the account has one with this code that lasts at least as long.
-/// Returns whether it did. Only a caller that names a restriction may shorten it.
-pub(super) fn add_or_extend(account: &mut Account, new: Restriction) -> bool {
+/// Returns whether it did. It never shortens a restriction: only a request for that specific
+/// restriction may.
+pub(super) fn add_or_extend_restriction(account: &mut Account, new: Restriction) -> bool {
     // A restriction without an expiry outlasts all others.
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     let mut stands = account.restrictions.iter();

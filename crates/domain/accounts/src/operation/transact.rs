@@ -15,17 +15,17 @@ use holdfast_types::{Account, AccountId, AccountState, FieldViolation, ItemObsta
 use self::steps::StepResults;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::evaluate::check_limits;
-use crate::items::require_usable;
+use crate::items::require_usable_account;
 use crate::{
     ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, PartResult, Transaction, View, record_bytes,
 };
 
 /// The maximum bytes that one transaction may replace or delete under a legal hold. The copies are
 /// part of its log entry, which delays all other writes.
-const HELD_BYTES_MAX: usize = 2 * 1024 * 1024;
+const LEGAL_HOLD_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The maximum bytes that one transaction may rewrite, because a large log entry delays all other
-/// writes. It counts values that it takes or whose expiry it changes, and the records of the
-/// accounts that its parts update.
+/// writes. This counts the values that the transaction takes (reads and deletes) or whose expiry it
+/// changes, and the account records that it updates.
 const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 pub(crate) fn transact<'a, V: View>(
@@ -47,7 +47,7 @@ pub(crate) fn transact<'a, V: View>(
     for key in std::mem::take(&mut progress.logins) {
         draft.evict_sessions_for(&key)?;
     }
-    super::check_count_limit(HELD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
+    super::check_count_limit(LEGAL_HOLD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
     // Limits are checked after all steps, so that a transaction may add one item and delete
     // another.
     for_each_part(&parties, |party| {
@@ -76,9 +76,9 @@ pub(crate) fn transact<'a, V: View>(
     // Create the account last, so that an invalid invitation does not reveal which identifiers are
     // in use.
     let effect = if let Some((party, new)) = creation {
-        super::create(draft, new).map_err(|stop| party.tag_refusal(stop))?
+        super::create(draft, new).map_err(|stop| party.add_part_to_refusal(stop))?
     } else if transaction.changes_account() {
-        let before = super::read_changeable(draft, None)?;
+        let before = super::read_account_to_change(draft, None)?;
         let mut after = before.clone();
         let mut kind = ChangeKind::Updated;
         if let Some(update) = &transaction.update {
@@ -112,7 +112,8 @@ fn participants<'t, V: View>(
     }
     let mut parties: Vec<AccountPart<'_>> = Vec::with_capacity(transaction.parts.len());
     for (at, part) in (0..).zip(&transaction.parts) {
-        // Only the stored ids show that two spellings of a UUID are one account.
+        // Compare the ids as they are stored, because two spellings of a UUID may name the same
+        // account.
         let id = draft.stored_id(part.account.as_ref().unwrap_or(&draft.request.account))?;
         if let Some(first) = parties.iter().position(|party| party.id == id) {
             let why = format!("is the account of parts[{first}]; give each account one part");
@@ -131,11 +132,11 @@ fn find_owner<V: View>(draft: &mut PlanDraft<'_, V>, step: &ItemStep) -> OpResul
         return Ok(AccountId::realm());
     }
     if let Some(owner) = draft.key_owner(&step.place)? {
-        draft.require_not_moving(&owner)?;
+        draft.require_no_item_move(&owner)?;
         let is_visible = !draft.inventory(&owner).is_set_aside
             && draft.item(&ItemKey::new(&owner, &step.place))?.is_some();
-        // A delete also applies to hidden keys, because an undone merge or a clock correction would
-        // bring them back.
+        // A delete also applies to an item that is currently hidden, because undoing a merge or
+        // setting the log clock back would make it visible again.
         if is_visible || step.action == ItemAction::Delete {
             return Ok(owner);
         }
@@ -151,7 +152,7 @@ fn for_each_part<E>(
 ) -> Result<(), OperationError<E>> {
     parties
         .iter()
-        .try_for_each(|party| stage(party).map_err(|stop| party.tag_refusal(stop)))
+        .try_for_each(|party| stage(party).map_err(|stop| party.add_part_to_refusal(stop)))
 }
 
 /// One account, and what a transaction does in it.
@@ -181,7 +182,7 @@ impl<'t> AccountPart<'t> {
     }
 
     /// Adds this part's position to a refusal.
-    fn tag_refusal<E>(&self, stop: OperationError<E>) -> OperationError<E> {
+    fn add_part_to_refusal<E>(&self, stop: OperationError<E>) -> OperationError<E> {
         match (stop, self.part) {
             (OperationError::Refused(refusal), Some(part)) => {
                 let refusal = Box::new(refusal);
@@ -219,9 +220,10 @@ impl<'t> AccountPart<'t> {
         }
         let (standing, transaction) = (self.account_header(draft)?, self.transaction);
         let state = standing.state();
-        // A merged account is accepted only when deleting a key that the merge has set aside.
+        // A merged account is accepted only for deleting, by its unique key, an item that the merge
+        // has hidden.
         if !(transaction.by_key && state == AccountState::Merged) {
-            require_usable(Some(state))?;
+            require_usable_account(Some(state))?;
         }
         if transaction.needs_active && state != AccountState::Active {
             return Err(Refusal::StateForbids { state }.into());
@@ -242,20 +244,20 @@ impl<'t> AccountPart<'t> {
             super::require_changeable(standing)?;
         }
         let current = standing.revision;
-        draft.require_not_moving(&self.id)?;
+        draft.require_no_item_move(&self.id)?;
         match super::check_etag(draft, current, transaction.etag.as_deref()) {
-            // Only a refusal can name its part, so use a refusal instead of a rejection. Callers
-            // see the same error.
+            // Only a refusal can say which part of the transaction failed, so report a stale etag
+            // as a refusal instead of a rejection. Callers see the same error.
             Err(_) if self.part.is_some() => return Err(Refusal::EtagAhead { current }.into()),
             checked => checked?,
         }
         for (index, step, key) in self.steps() {
             if step.condition != ItemCondition::Any {
-                // A logout must also end a session that has expired only by the unconfirmed log
-                // clock.
+                // A logout must also delete a session that looks expired, because the log clock may
+                // be ahead and be set back later.
                 let item = match (&step.action, &step.condition) {
                     (ItemAction::Delete, ItemCondition::Present | ItemCondition::Etag(_)) => {
-                        draft.item_or_hidden(key)?
+                        draft.item_unless_surely_expired(key)?
                     }
                     _ => draft.item(key)?,
                 };

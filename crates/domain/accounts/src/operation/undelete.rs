@@ -11,8 +11,8 @@ pub(crate) fn undelete<V: View>(
     etag: Option<&str>,
 ) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let before = super::read_existing(draft)?;
-    require_undeletable(&before, draft.ctx.safe_time())?;
+    let before = super::read_existing_account(draft)?;
+    require_reversible_deletion(&before, draft.ctx.safe_time())?;
     super::check_etag(draft, before.revision, etag)?;
     let mut after = before.clone();
     after.deletion = None;
@@ -20,7 +20,7 @@ pub(crate) fn undelete<V: View>(
 }
 
 /// Once the purge is due, it may happen at any time. So a deletion can be undone only before then.
-pub(super) fn require_undeletable(account: &Account, safe_time: Millis) -> Result<(), Refusal> {
+pub(super) fn require_reversible_deletion(account: &Account, safe_time: Millis) -> Result<(), Refusal> {
     match account.deletion {
         Some(deletion) if safe_time < deletion.purge_time => return Ok(()),
         Some(_) => reached!("account.undelete-too-late"),

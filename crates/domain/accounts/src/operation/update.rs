@@ -8,7 +8,7 @@ use crate::{ChangeKind, Update, View};
 pub(crate) fn update<V: View>(draft: &mut PlanDraft<'_, V>, update: &Update) -> OpResult<AccountEffect, V> {
     draft.check.validate_update(update);
     draft.check.finish()?;
-    let before = super::read_changeable(draft, update.etag.as_deref())?;
+    let before = super::read_account_to_change(draft, update.etag.as_deref())?;
     let mut after = before.clone();
     apply_field_updates(draft, update, &mut after);
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))

@@ -23,8 +23,8 @@ pub struct Transaction {
     pub identifiers: Option<ChangeIdentifiers>,
     /// The steps. All their conditions are checked before the first action.
     pub steps: Vec<ItemStep>,
-    /// Whether the single step names no account: its item belongs to the realm, or has a unique
-    /// key.
+    /// Whether the transaction's only step addresses an item by key, without an account. The item
+    /// then belongs to the realm, or has a unique key.
     pub by_key: bool,
     /// The per-account parts of a multi-account transaction. The other fields are empty then.
     pub parts: Vec<Part>,
@@ -131,7 +131,7 @@ pub enum StepPath {
 }
 
 impl StepPath {
-    /// The position in `writes`.
+    /// The step's position in the request's list `writes`, if it is in that list.
     pub(crate) fn write(self) -> Option<usize> {
         match self {
             StepPath::Write(at) => Some(at),
@@ -226,11 +226,11 @@ pub enum SessionAction {
     /// The session with this ID ends. The leader finds its key with a scan, because the rules read
     /// only single rows.
     End {
-        /// The session's ID. `None`: the caller's text is not a valid ID.
+        /// The session's ID. `None`: the caller sent a malformed ID.
         id: Option<SessionId>,
-        /// The key that the scan has found.
+        /// The key under which the leader's scan found the session.
         key: Option<String>,
-        /// The revision of the inventory that the scan has seen.
+        /// The revision of the account's inventory when the leader scanned for the session.
         revision: u64,
     },
 }
@@ -267,8 +267,8 @@ impl ItemAction {
     pub fn feature(&self, path: StepPath, by_key: bool) -> Feature {
         let is_alone = path == StepPath::Alone;
         match self {
-            // Until the upgrade is finalized, a slide writes the row in the previous release's
-            // format.
+            // Extending a session needs only `Sessions`: until a rolling upgrade is finalized, the
+            // row is written in the previous release's format.
             Self::Session(SessionAction::Slide(_)) => Feature::Sessions,
             Self::Session(_) | Self::Put { is_login: true, .. } => Feature::WholeSessions,
             Self::Put { stamp: Some(_), .. } => Feature::Sessions,
@@ -293,7 +293,7 @@ pub enum Expiry {
     At(Millis),
     /// This many milliseconds after the request takes effect.
     After(u64),
-    /// Never.
+    /// The item never expires.
     Never,
 }
 
@@ -313,7 +313,7 @@ impl Expiry {
 /// evaluation reads only single rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tidy {
-    /// The revision of the inventory that the scan has seen.
+    /// The revision of the account's inventory at the time of the scan.
     pub revision: u64,
     /// The scan began after this item. `None`: it began at the first item.
     pub after: Option<ItemPlace>,
@@ -328,12 +328,12 @@ pub struct Tidy {
 /// A batch of results from a scan of the expiry index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expire {
-    /// The revision of the inventory that the scan has seen.
+    /// The revision of the realm's inventory at the time of the scan.
     pub revision: u64,
-    /// The first entry of the whole index at that revision.
+    /// The earliest entry of the whole expiry index at `revision`.
     pub first: Option<Stamp>,
     /// The entries that are due.
     pub entries: Vec<ExpiryKey>,
-    /// Whether the scan stopped before the last due entry. Only set in the scan's last step.
+    /// Whether more entries are due than the scan has read. Only set in the scan's last batch.
     pub has_more: bool,
 }

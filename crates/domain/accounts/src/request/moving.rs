@@ -7,7 +7,8 @@ use super::{NewAccount, Past};
 /// Makes an account equal to its source, or compares the two.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Mirroring {
-    /// The generation that the realm's mirror must have. `None`: only compare.
+    /// The version of the realm's migration setting (`Mirror::generation`) that this request is
+    /// for. `None`: only compare, and write nothing.
     pub generation: Option<u64>,
     /// The account's row in the source database.
     pub row: SourceRow,
@@ -16,7 +17,7 @@ pub struct Mirroring {
 /// What the source of a mirror has for an account.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SourceRow {
-    /// The account exists. Only the times in its `Past` are used.
+    /// The source has the account. Of its `Past`, only the times are used.
     Present(Box<(NewAccount, Past)>),
     /// The source has no such user.
     Absent,
@@ -24,7 +25,7 @@ pub enum SourceRow {
     Unreadable,
 }
 
-/// What an export with secrets has, besides [`NewAccount::credentials`].
+/// The additional data in an export with secrets, besides [`NewAccount::credentials`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewSecrets {
     /// The times of the credentials, in their order.
@@ -33,7 +34,8 @@ pub struct NewSecrets {
     pub activity: LoginActivity,
     /// Consent decisions in any order, and purpose keys.
     pub consents: Consents,
-    /// Random seed for missing purpose keys. It is not part of the request digest.
+    /// Random seed for the encryption keys of consented purposes that have no key yet. It is not
+    /// part of the request digest.
     pub key_seed: Option<Secret<[u8; 32]>>,
 }
 

@@ -18,7 +18,7 @@ pub enum Privacy {
     /// Re-applies a purge after a restore, regardless of the account's legal holds. An account that
     /// did not exist yet gets a tombstone.
     PurgeAgain,
-    /// Re-applies the destruction of this purpose key after a restore.
+    /// After a restore, destroys this consent purpose's encryption key again.
     WithdrawAgain(PurposeKeyId),
     /// After a restore, re-applies the deletion, holds and other changes that came later.
     Reinstate(Reinstatement),
@@ -26,7 +26,8 @@ pub enum Privacy {
     GiveUp(Lost),
 }
 
-/// The changes to an account after the restored point in time.
+/// The changes made to an account after the point in time of a restore, which the restore
+/// re-applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reinstatement {
     /// The account's deletion. `None`: unchanged. `Some(None)`: it was undone.
@@ -55,7 +56,7 @@ pub enum Lost {
 /// A consent decision to record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewConsent {
-    /// The purpose.
+    /// The name of the purpose that the person decides about.
     pub purpose: String,
     /// For a grant: the key that the account gets if it has none. It is random, and not part of the
     /// request digest. `None`: a withdrawal.

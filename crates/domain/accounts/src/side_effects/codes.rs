@@ -14,7 +14,7 @@ use crate::{Row, RowKey, View, kind};
 /// Invalidates the codes that a change of the account's record makes obsolete. A deletion or
 /// undeletion invalidates all. Adding or removing an identifier invalidates its codes, so a code
 /// does not work again when its address is added back.
-pub(super) fn invalidate_after_change<V: View>(
+pub(super) fn invalidate_on_account_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: &Account,
     after: &Account,
@@ -46,10 +46,10 @@ pub(super) fn invalidate_after_change<V: View>(
     })
 }
 
-/// Invalidates the codes that a new or revoked password makes obsolete: the person whom the owner
-/// wants to lock out may have any of them. `first` is set if the account had no password. It is
-/// then signing up, and its addresses still have to be verified.
-pub(super) fn invalidate_after_password<V: View>(
+/// Invalidates the verification codes that a new or revoked password makes obsolete, because an
+/// intruder may hold any of them. `first` is the account if this is its first password. The user is
+/// then signing up, so codes that only verify its unverified addresses stay valid.
+pub(super) fn invalidate_on_password_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: &AccountId,
     first: Option<&Account>,
@@ -78,10 +78,10 @@ pub(crate) fn invalidate_codes<V: View>(
     account: &AccountId,
     is_obsolete: impl Fn(&VerificationCode) -> bool,
 ) -> OpResult<(), V> {
-    // A code that has expired only by the unconfirmed log clock would be valid again if the clock
-    // were set back.
+    // Use the time that has certainly passed. The log clock may be ahead, and a code that only
+    // looks expired would be valid again once the clock is set back.
     let safe_time = draft.ctx.safe_time();
-    let mut codes = draft.read_planned::<kind::VerificationCodes>(account)?;
+    let mut codes = draft.read_with_pending_writes::<kind::VerificationCodes>(account)?;
     let mut has_ended = false;
     for code in codes
         .iter_mut()

@@ -8,7 +8,7 @@ use holdfast_types::{Account, AccountState, CaseId, Erasure, Feature, Millis};
 use crate::draft::{OpResult, PlanDraft};
 use crate::{Operation, Privacy, View, kind};
 
-pub(super) fn add_entries<V: View>(
+pub(super) fn add_ledger_entries<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: Option<&Account>,
     after: &Account,

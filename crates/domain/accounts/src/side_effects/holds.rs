@@ -11,14 +11,14 @@ use holdfast_types::{Account, Feature, LegalHold};
 use crate::draft::PlanDraft;
 use crate::{HeldKey, Right, Row, RowKey, View};
 
-pub(super) fn keep_revisions<V: View>(
+pub(super) fn preserve_held_revisions<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: Option<&Account>,
     after: &mut Account,
 ) {
     let had = before.map_or(&[][..], |before| &before.legal_holds);
     if had != after.legal_holds {
-        draft.need_right(Right::Hold);
+        draft.add_required_right(Right::Hold);
     }
     let copy = before.filter(|_| draft.has(Feature::HeldRevisions));
     for hold in &mut after.legal_holds {
@@ -27,7 +27,7 @@ pub(super) fn keep_revisions<V: View>(
             .find(|old| old.is_for(draft.ctx.realm, &hold.case_reference));
         hold.kept_revision = earlier.and_then(|old| old.kept_revision.or(copy.map(|copy| copy.revision)));
     }
-    let (kept, keeps) = (kept_revisions(had), kept_revisions(&after.legal_holds));
+    let (kept, keeps) = (held_revision_numbers(had), held_revision_numbers(&after.legal_holds));
     let key = |revision| {
         let account = after.id.clone();
         RowKey::Held(HeldKey { account, revision })
@@ -40,6 +40,6 @@ pub(super) fn keep_revisions<V: View>(
     }
 }
 
-fn kept_revisions(holds: &[LegalHold]) -> BTreeSet<u64> {
+fn held_revision_numbers(holds: &[LegalHold]) -> BTreeSet<u64> {
     holds.iter().filter_map(|hold| hold.kept_revision).collect()
 }

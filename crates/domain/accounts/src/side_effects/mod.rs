@@ -41,23 +41,24 @@ pub(crate) fn add_credential_effects<V: View>(
     if effect.after.state() == AccountState::Deleted {
         return Ok(());
     }
-    // Undoing a merge only returns an account's own credentials to it.
+    // Undoing a merge needs no right to grant access, because it only returns an account's own
+    // credentials to it.
     let is_undo = effect.kind == Some(ChangeKind::MergeUndone);
     for change in &changes {
         let had: Vec<_> = secrets(&change.before).collect();
         if !is_undo && secrets(&change.after).any(|secret| !had.contains(&secret)) {
-            draft.need_right(Right::LetIn);
+            draft.add_required_right(Right::LetIn);
         }
         sessions::end_on_credential_change(draft, change);
         let is_new = effect.before.is_none() || (is_undo && change.account == effect.after.id);
         let old = find_password(&change.before);
         let is_rehash = |new: &Credential| change.before.iter().any(|old| new.is_rehash_of(old));
         if !is_new && old != find_password(&change.after) && !change.after.iter().any(is_rehash) {
-            codes::invalidate_after_password(draft, &change.account, old.is_none().then_some(&effect.after))?;
-            reset_failures(draft, &change.account)?;
+            codes::invalidate_on_password_change(draft, &change.account, old.is_none().then_some(&effect.after))?;
+            reset_login_failures(draft, &change.account)?;
         }
     }
-    usage::carry_replay_counters(draft, effect, changes)
+    usage::propagate_replay_counters(draft, effect, changes)
 }
 
 /// Adds the side effects of a change of an account's record.
@@ -67,10 +68,10 @@ pub(crate) fn add_account_effects<V: View>(
     before: Option<&Account>,
     after: &mut Account,
 ) -> OpResult<(), V> {
-    sessions::update_end_time(draft, kind, before, after);
-    deadlines::update_rows(draft, before, after);
-    holds::keep_revisions(draft, before, after);
-    erasures::add_entries(draft, before, after)?;
+    sessions::update_sessions_ended_time(draft, kind, before, after);
+    deadlines::update_deadline_rows(draft, before, after);
+    holds::preserve_held_revisions(draft, before, after);
+    erasures::add_ledger_entries(draft, before, after)?;
     draft.add_usage(
         Payer::Realm,
         usage_of(after) - before.map(usage_of).unwrap_or_default(),
@@ -80,10 +81,10 @@ pub(crate) fn add_account_effects<V: View>(
     };
     draft.protective_bytes += protective_bytes(after).cast_signed() - protective_bytes(before).cast_signed();
     items::update_items(draft, before, after)?;
-    codes::invalidate_after_change(draft, before, after)?;
+    codes::invalidate_on_account_change(draft, before, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);
     if is_locked(before) && !is_locked(after) {
-        reset_failures(draft, &after.id)?;
+        reset_login_failures(draft, &after.id)?;
     }
     Ok(())
 }
@@ -96,8 +97,8 @@ fn find_password(credentials: &[Credential]) -> Option<&Secret<String>> {
 }
 
 /// Resets the count of failed logins. Otherwise one typing error could lock the account again.
-fn reset_failures<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId) -> OpResult<(), V> {
-    let activity = draft.read_planned::<kind::Activity>(account)?;
+fn reset_login_failures<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId) -> OpResult<(), V> {
+    let activity = draft.read_with_pending_writes::<kind::Activity>(account)?;
     if activity.failures > 0 {
         let activity = LoginActivity {
             failures: 0,

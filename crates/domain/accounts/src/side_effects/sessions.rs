@@ -10,8 +10,8 @@ use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
 use crate::{ChangeKind, Operation, View};
 
-/// Ends the account's sessions if a secret that may have started one was removed, or if the request
-/// asks for it.
+/// Ends the account's sessions if a secret that may have been used to log in was removed, or if the
+/// request asks for it.
 pub(super) fn end_on_credential_change<V: View>(draft: &mut PlanDraft<'_, V>, change: &CredentialChange) {
     let stays = |old: &Credential| match &old.value {
         CredentialValue::PasswordHash(_) if planted!("new-password-keeps-sessions") => true,
@@ -41,7 +41,7 @@ pub(super) fn end_on_credential_change<V: View>(draft: &mut PlanDraft<'_, V>, ch
 
 /// Sets [`Account::sessions_ended_ms`]. Nothing else does, so no operation that rebuilds an
 /// account can bring back an earlier value.
-pub(super) fn update_end_time<V: View>(
+pub(super) fn update_sessions_ended_time<V: View>(
     draft: &PlanDraft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,

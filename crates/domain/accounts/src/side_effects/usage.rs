@@ -12,10 +12,10 @@ use holdfast_types::{Credential, Feature, RetiredSecret};
 use crate::draft::{AccountEffect, CredentialChange, OpResult, PlanDraft};
 use crate::limits::RETIRED_SECRETS_MAX;
 use crate::operation::store_credentials;
-use crate::secrets::{max_counters, raise_replay_counters, secret_replay_counters};
+use crate::secrets::{highest_replay_counters, raise_replay_counters, secret_replay_counters};
 use crate::{ChangeKind, Row, RowKey, View, kind};
 
-pub(super) fn carry_replay_counters<V: View>(
+pub(super) fn propagate_replay_counters<V: View>(
     draft: &mut PlanDraft<'_, V>,
     effect: &AccountEffect,
     changes: Vec<CredentialChange>,
@@ -45,7 +45,7 @@ pub(super) fn carry_replay_counters<V: View>(
     let mut retired: Vec<RetiredSecret> = stored.values().flatten().copied().collect();
     let credentials = changes.iter().flat_map(|change| [&change.before, &change.after]);
     let known = credentials.flat_map(|credentials| secret_replay_counters(realm, credentials));
-    let highest = max_counters(known.chain(retired.iter().copied()));
+    let highest = highest_replay_counters(known.chain(retired.iter().copied()));
     let live: BTreeSet<_> = changes
         .iter()
         .flat_map(|change| fingerprints(&change.after))

@@ -79,7 +79,7 @@ pub(crate) fn verify_rows<T: Tables>(
     tables: &T,
 ) -> Result<(), ApplyError<T::Error>> {
     let mut one_by_one = Overlay::on(tables);
-    // These numbers stand in for log indexes, so that the events keep their order.
+    // Each change gets an increasing fake log index, so that the change events keep their order.
     for (number, change) in (1..).zip(&sequenced.evaluated) {
         let reply = apply_mutation(
             state,

@@ -8,11 +8,13 @@ use super::RowKind;
 pub enum Fate {
     /// The purge deletes the row, or removes the personal data from it.
     Deleted,
-    /// Cleanup deletes the row after the purge. Erasure compaction waits for that.
+    /// The background cleanup of items deletes the row after the purge. Erasure compaction waits
+    /// until that has happened.
     Tidied,
     /// The row's free text is redacted before erasure compaction.
     Redacted,
-    /// The row contains only a keyed hash, or no account, and is deleted when it expires.
+    /// The row contains only a keyed hash, or does not refer to an account. It is deleted when it
+    /// expires.
     Expires,
     /// Erasure compaction removes the row from a node's files.
     Rewritten,
@@ -21,7 +23,8 @@ pub enum Fate {
 }
 
 impl RowKind {
-    /// The row's fate, and whether a personal data export includes its content.
+    /// What a purge of the account does to the row, and whether a personal data export includes the
+    /// row's content.
     pub const fn privacy(self) -> (Fate, bool) {
         use RowKind::*;
         match self {

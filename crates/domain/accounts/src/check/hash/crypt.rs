@@ -36,7 +36,7 @@ pub(super) fn violation(text: &str) -> Option<&'static str> {
         return Some(NOT_A_HASH);
     }
     let fields: Vec<&str> = rest.split('$').collect();
-    let ends_with = |length| fields.last().is_some_and(|end| is_encoded(end, length));
+    let ends_with = |length| fields.last().is_some_and(|end| looks_like_encoded_bytes(end, length));
     let (is_whole, otherwise) = match scheme {
         "2a" | "2b" | "2x" | "2y" => {
             let is_whole = matches!(fields[..], [_, end] if end.len() == BCRYPT_CHARACTERS);
@@ -123,7 +123,7 @@ fn is_setting(field: &str) -> bool {
 
 /// Whether a text has at least this length, and only characters of encoded bytes. The encodings are
 /// hexadecimal and all kinds of Base64. SCRAM has a list of hashes such as `sha-1=…,sha-256=…`.
-fn is_encoded(text: &str, length_min: usize) -> bool {
+fn looks_like_encoded_bytes(text: &str, length_min: usize) -> bool {
     let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"+/=._-,".contains(&b);
     text.len() >= length_min && text.bytes().all(is_allowed)
 }

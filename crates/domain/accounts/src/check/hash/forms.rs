@@ -34,11 +34,11 @@ pub(super) const HASH_FORMATS: &[(&str, &str, SuffixRule)] = &[
     ("sha256-crypt", r"\$5\$", Crypt),
     ("sha512-crypt", r"\$6\$", Crypt),
     ("passlib bcrypt-sha256", r"\$bcrypt-sha256\$", Is(r"(?:v=2,t=2b,r=|2[ab],)\d+\$<C>{22}\$<C>{31}")),
-    // PHP applications.
+    // Hash formats of PHP applications.
     ("phpass", r"\$[PH]\$", Is(r"<C>{31}")),
     ("Drupal", r"U?\$S\$", Is(r"<C>{52}")),
     ("WordPress", r"\$wp\$", Is(r"2[aby]\$\d\d\$<C>{53}")),
-    // Django.
+    // Hash formats of Django.
     ("Django PBKDF2", r"pbkdf2_sha1\$", Is(r"\d+\$<S>+\$<B>{27}=")),
     ("Django PBKDF2", r"pbkdf2_sha256\$", Is(r"\d+\$<S>+\$<B>{43}=")),
     ("Django PBKDF2", r"pbkdf2_sha512\$", Is(r"\d+\$<S>+\$<B>{86}==")),
@@ -53,7 +53,7 @@ pub(super) const HASH_FORMATS: &[(&str, &str, SuffixRule)] = &[
     // Werkzeug, which Flask uses.
     ("Werkzeug PBKDF2", r"pbkdf2:", Is(r"sha1:\d+\$<S>+\$<H>{40}|sha224:\d+\$<S>+\$<H>{56}|sha256:\d+\$<S>+\$<H>{64}|sha384:\d+\$<S>+\$<H>{96}|sha512:\d+\$<S>+\$<H>{128}")),
     ("Werkzeug scrypt", r"scrypt:", Is(r"\d+:\d+:\d+\$<S>+\$<H>{128}")),
-    // Spring Security.
+    // Hash formats of Spring Security.
     ("Spring scrypt", r"\{scrypt(?:@SpringSecurity_v5_8)?\}|\$s0\$", Is(r"\$?<H>{5,6}\$<B>+=*\$(?:<B>{43}=|<B>{86}==)")),
     ("Spring scrypt", r"\$<H>{1,2}0801\$", Crypt),
     ("Spring PBKDF2", r"\{pbkdf2\}", Is(r"<H>{80}")),
@@ -98,7 +98,8 @@ pub(super) const HASH_FORMATS: &[(&str, &str, SuffixRule)] = &[
 /// Replaces the abbreviations in a pattern.
 pub(super) fn expand_pattern(pattern: &str) -> String {
     [
-        // The parameters and salt of an import's format, and one digit of its hash.
+        // In a hash that an import assembled from separate fields: the parameters, the salt, and
+        // the first digit of the digest.
         ("<PARTS>", r"(?:(?:salt|pw)=<S>+\$)?<B>*\$<B>"),
         // One or more bytes in padded Base64.
         ("<BYTES>", "(?:<B>{4})*(?:<B>{4}|<B>{3}=|<B>{2}==)"),

@@ -2,10 +2,11 @@
 //!
 //! These identifiers keep their canonical values and claims. A lookup must find them in any
 //! spelling that people type today, and other accounts must not take them. So lookups and new
-//! claims also check the forms that the old rules gave to the same identifier ([`form_as_typed`],
-//! [`other_forms`]). The old rules misread some phone numbers as numbers of other people, so an old
-//! canonical value counts only if [`current_form`] confirms it. In a realm that never had such
-//! identifiers ([`Realm::oldest_normalizer`]), only today's forms are checked.
+//! claims also check the forms that the old rules gave to the same identifier
+//! ([`legacy_form_as_typed`], [`other_legacy_forms`]). The old rules misread some phone numbers as
+//! numbers of other people, so an old canonical value counts only if [`current_form`] confirms it.
+//! In a realm that never had such identifiers ([`Realm::oldest_normalizer`]), only today's forms
+//! are checked.
 //!
 //! This module and its two libraries can be removed once no account has an identifier with
 //! `normalizer_version` 1. An export shows that field for each identifier.
@@ -65,10 +66,10 @@ fn may_have_old_forms(realm: &Realm) -> bool {
     realm.oldest_normalizer <= VERSION
 }
 
-/// The old form of the typed spelling, if it differs from today's and the realm may have it. With
-/// this form, owners who type the same as before find the same account, even if another account has
-/// the same identifier under today's rules.
-pub(crate) fn form_as_typed(
+/// The canonical form that version 1 gave to the typed spelling, if it differs from the current
+/// form and the realm may have stored it. With this form, owners who type the same as before find
+/// the same account, even if another account has the same identifier under today's rules.
+pub(crate) fn legacy_form_as_typed(
     value: &str,
     today: &CanonicalIdentifier,
     realm: &Realm,
@@ -85,9 +86,9 @@ pub(crate) fn form_as_typed(
     }
 }
 
-/// The old forms of other common spellings of an identifier, if they differ from today's form and
-/// the realm may have them.
-pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<CanonicalIdentifier> {
+/// The canonical forms that version 1 gave to other common spellings of an identifier. Only those
+/// that differ from the current form are returned, and only if the realm may have stored them.
+pub(crate) fn other_legacy_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<CanonicalIdentifier> {
     if !may_have_old_forms(realm) {
         return Vec::new();
     }
@@ -100,10 +101,10 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
         IdentifierKind::Username => {
             let rewrites = [
                 with_sharp_s,
-                dotless_i,
+                with_dotless_i,
                 cyrillic_spelling,
-                final_sigma,
-                final_yeh,
+                with_final_sigma,
+                with_dotless_final_yeh,
                 persian_spelling,
                 urdu_spelling,
                 with_alternate_urdu_heh,
@@ -116,11 +117,11 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
         IdentifierKind::Email => {
             let (local, domain) = today.text.rsplit_once('@').unwrap_or_default();
             let rewrites = [
-                full_width,
+                to_full_width,
                 with_sharp_s,
                 cyrillic_spelling,
-                final_sigma,
-                final_yeh,
+                with_final_sigma,
+                with_dotless_final_yeh,
                 persian_spelling,
                 urdu_spelling,
                 with_alternate_urdu_heh,
@@ -145,7 +146,7 @@ pub(crate) fn other_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<Can
 }
 
 /// Japanese keyboards type Latin letters and digits in full width.
-fn full_width(text: &str) -> String {
+fn to_full_width(text: &str) -> String {
     let wide = |c: char| match c {
         _ if c.is_ascii_alphanumeric() => char::from_u32(c as u32 + 0xfee0).unwrap_or(c),
         _ => c,
@@ -157,21 +158,21 @@ fn with_sharp_s(text: &str) -> String {
     text.replace("ss", "ß")
 }
 
-fn dotless_i(text: &str) -> String {
+fn with_dotless_i(text: &str) -> String {
     text.replace('i', "ı")
 }
 
 fn cyrillic_spelling(text: &str) -> String {
-    text::in_cyrillic_letters(text).unwrap_or_else(|| text.to_owned())
+    text::to_cyrillic_homoglyphs(text).unwrap_or_else(|| text.to_owned())
 }
 
 /// At the end of a word, Greek uses a different small sigma.
-fn final_sigma(text: &str) -> String {
+fn with_final_sigma(text: &str) -> String {
     replace_word_final(text, 'σ', 'ς')
 }
 
 /// Some Arabic words end with a yeh without dots, and some keyboards always type it without dots.
-fn final_yeh(text: &str) -> String {
+fn with_dotless_final_yeh(text: &str) -> String {
     replace_word_final(text, 'ي', 'ى')
 }
 
@@ -185,7 +186,7 @@ fn replace_word_final(text: &str, usual: char, last: char) -> String {
     rewritten
 }
 
-/// Romanian letters as newer keyboards type them.
+/// Converts Romanian letters to the forms with a comma below, which newer keyboards type.
 fn with_comma_below(text: &str) -> String {
     let newer = |c: char| match c {
         'ş' => 'ș',
@@ -197,7 +198,7 @@ fn with_comma_below(text: &str) -> String {
     text.chars().map(newer).collect()
 }
 
-/// Arabic letters and the digits beside them, as typed on keyboards in Iran.
+/// Converts Arabic letters, and the digits beside them, to those typed on keyboards in Iran.
 fn persian_spelling(text: &str) -> String {
     localize_digits(text, '۰').replace('ي', "ی").replace('ك', "ک")
 }
@@ -213,7 +214,7 @@ fn with_alternate_urdu_heh(text: &str) -> String {
     persian_spelling(text).replace('ه', "ھ")
 }
 
-/// The digits beside Arabic letters, as typed on Arabic keyboards.
+/// Converts the digits beside Arabic letters to those typed on Arabic keyboards.
 fn arabic_spelling(text: &str) -> String {
     localize_digits(text, '٠')
 }

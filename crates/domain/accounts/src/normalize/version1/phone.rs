@@ -64,9 +64,9 @@ fn has_known_form(number: &phonenumber::PhoneNumber) -> bool {
         })
 }
 
-/// The built-in tables, with space for more compiled regular expressions. By default the library
-/// caches a hundred. If numbers of a dozen countries alternate, each number then compiles its
-/// country's expressions again, which takes 2 ms instead of 5 µs.
+/// The library's built-in phone number metadata, with a larger cache of compiled regular
+/// expressions. By default the library caches a hundred. If numbers of a dozen countries alternate,
+/// each number then compiles its country's expressions again, which takes 2 ms instead of 5 µs.
 fn database() -> &'static Database {
     static ENLARGED_DATABASE: LazyLock<&Database> = LazyLock::new(|| {
         if let Ok(mut cache) = DATABASE.cache().lock() {

@@ -1,8 +1,8 @@
 //! Names the subfields in which an account's list differs from the source database's, such as
 //! `credentials.display_name`.
 //!
-//! An operator may accept the loss of a part for all users. So a part's name must never cover more
-//! than it says. If in doubt, the whole list is named.
+//! An operator may choose to ignore a subfield's differences for all users. So a subfield's name
+//! must never hide other differences. If in doubt, the whole list is named.
 
 use holdfast_types::{Credential, CredentialKind, Decision, Identifier, Millis, Restriction};
 
@@ -119,8 +119,8 @@ pub(super) fn diff_identifiers(stored: &[Identifier], source: &[Identifier]) -> 
 
 pub(super) fn diff_restrictions(stored: &[Restriction], source: &[Restriction]) -> Vec<&'static str> {
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
-    // A restriction that the account has for another reason is no substitute, because it may be
-    // lifted.
+    // Another restriction that the account already has cannot stand in for a missing one, because
+    // it may be lifted independently.
     let is_kept = |one: &Restriction| {
         let stands_in =
             |other: &&Restriction| other.code == one.code || stored.iter().all(|any| any.code != other.code);

@@ -59,7 +59,7 @@ pub(super) fn authorize_write<V: View>(
     // eviction order.
     let has_limits = || collection_rules(draft, &key.place).session_rules != SessionRules::default();
     if old.is_none() || (stamp.is_some() && has_limits()) {
-        draft.need_right(Right::LetIn);
+        draft.add_required_right(Right::LetIn);
     }
     let session = if let Some(stamp) = stamp {
         let account = draft
@@ -170,7 +170,7 @@ pub(super) fn run_action<V: View>(
         SessionAction::Rotate { key: new_key, value } => {
             let to = ItemKey::new(&key.account, &ItemPlace::new(&key.place.collection, new_key));
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
-            if draft.item_or_hidden(&to)?.is_some() || draft.key_owner(&to.place)?.is_some() {
+            if draft.item_unless_surely_expired(&to)?.is_some() || draft.key_owner(&to.place)?.is_some() {
                 return Err(refused(ItemObstacle::KeyUnavailable).into());
             }
             rotate_session_key(draft, [key, &to], old, value.as_ref())?
@@ -211,10 +211,10 @@ fn rotate_session_key<V: View>(
     reached!("sessions.rotated-by-one-call");
     // Rotation needs the right to grant access, because the caller chooses the new key and so knows
     // the session's token.
-    draft.need_right(Right::LetIn);
+    draft.add_required_right(Right::LetIn);
     let mut new = extend_session(draft, &to.place, old, draft.ctx.now);
     if let Some(value) = value {
-        (new.value, new.payer) = (value.clone(), steps::quota_caller(draft));
+        (new.value, new.payer) = (value.clone(), steps::caller_charged_for_quota(draft));
     }
     if planted!("rotation-starts-anew") {
         let start = draft.ctx.doubt.era.at(draft.ctx.now);
@@ -241,14 +241,16 @@ fn end_session<V: View>(
             .and_then(|item| item.session)
             .is_some_and(|session| session.id == id)
     {
-        // A logout must also end a session that has expired only by the unconfirmed log clock.
-        let is_live = draft.item_or_hidden(&key)?.is_some();
+        // A logout must also delete a session that looks expired, because the log clock may be
+        // ahead and be set back later.
+        let is_live = draft.item_unless_surely_expired(&key)?.is_some();
         if is_live {
             draft.set_item(&key, None)?;
         }
         return Ok(is_live);
     }
-    // The session's key may have been rotated since the scan.
+    // The session is not at the scanned key. If the items have changed since the scan, it may have
+    // got a new key, so the scan must be repeated.
     if draft.inventory(account).revision != revision + 1 && !planted!("rotation-escapes-an-end") {
         reached!("sessions.scan-outdated");
         return Err(Rejection::ScanOutdated.into());

@@ -14,7 +14,8 @@ use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemStepResult
 #[derive(Default)]
 pub(super) struct StepResults {
     pub(super) done: ItemStepResults,
-    /// The bytes that are rewritten although the request does not contain them.
+    /// The stored bytes that the transaction writes again although the request does not contain
+    /// them, such as a value whose expiry changes.
     pub(super) rewritten_bytes: u64,
     pub(super) removed_sessions: sessions::RemovedSessions,
     /// The sessions that logins have created, which may evict others.
@@ -52,7 +53,7 @@ pub(super) fn run_step<V: View>(
 ) -> OpResult<(), V> {
     let (refused, done) = (|obstacle| Refusal::Item { index, obstacle }, &mut progress.done);
     if needs_claim(draft, step)
-        && draft.item_or_hidden(key)?.is_none()
+        && draft.item_unless_surely_expired(key)?.is_none()
         && draft.key_owner(&key.place)?.is_some()
     {
         reached!("items.key-unavailable");
@@ -73,7 +74,7 @@ pub(super) fn run_step<V: View>(
         ItemAction::Update { value, expiry } => {
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             let end = match expiry {
-                Expiry::Default => ItemExpiry::kept_on_update(draft, &key.place, &old),
+                Expiry::Default => ItemExpiry::after_value_update(draft, &key.place, &old),
                 _ => ItemExpiry::of(draft, &key.place, *expiry),
             };
             done.expire_time = end.time;
@@ -94,7 +95,7 @@ pub(super) fn run_step<V: View>(
             if step.path != StepPath::Alone {
                 done.counters.push(done.number);
             }
-            let kept = old.map(|old| ItemExpiry::kept_on_update(draft, &key.place, &old));
+            let kept = old.map(|old| ItemExpiry::after_value_update(draft, &key.place, &old));
             let end = kept.unwrap_or_else(|| ItemExpiry::of(draft, &key.place, *expiry));
             done.expire_time = end.time;
             put_item(
@@ -121,7 +122,7 @@ pub(super) fn run_step<V: View>(
 }
 
 fn delete_item<V: View>(draft: &mut PlanDraft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
-    if draft.item_or_hidden(key)?.is_some() {
+    if draft.item_unless_surely_expired(key)?.is_some() {
         draft.set_item(key, None)?;
         draft.add_item_event(key, true);
     }
@@ -208,7 +209,7 @@ impl ItemExpiry {
 
     /// The expiry of an item after an update of its value: the old expiry, capped at the
     /// collection's maximum lifetime from now.
-    fn kept_on_update<V: View>(draft: &PlanDraft<'_, V>, place: &ItemPlace, item: &Item) -> Self {
+    fn after_value_update<V: View>(draft: &PlanDraft<'_, V>, place: &ItemPlace, item: &Item) -> Self {
         let rules = draft.ctx.realm.config.collections.get(&place.collection);
         if let Some(ms) = rules.and_then(Collection::ttl_max_ms)
             && item.expire_time.is_none_or(|time| time > draft.ctx.now.plus(ms))
@@ -236,7 +237,7 @@ fn put_item<V: View>(
         expire_time: end.time,
         counted_from: end.counted_from,
         origin: draft.item(key)?.and_then(|old| old.origin),
-        payer: quota_caller(draft),
+        payer: caller_charged_for_quota(draft),
         is_claimed: has_unique_keys(draft, &key.place),
         session,
     };
@@ -246,7 +247,7 @@ fn put_item<V: View>(
 }
 
 /// The request's caller, if its values count against a quota.
-pub(super) fn quota_caller<V: View>(draft: &PlanDraft<'_, V>) -> Option<String> {
+pub(super) fn caller_charged_for_quota<V: View>(draft: &PlanDraft<'_, V>) -> Option<String> {
     let caller = draft.request.caller.as_str();
     let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
     has_limit.then(|| caller.to_owned())
@@ -291,8 +292,8 @@ pub(super) fn check_limits<V: View>(
         return Ok(());
     };
     let (before, after) = draft.item_counts(&key.account, name);
-    // An unconfirmed log clock delays the removal of expired sessions, but must not block new
-    // sessions, so the limit is doubled meanwhile.
+    // While the log clock may be ahead, the removal of expired sessions is delayed. That must not
+    // block new sessions, so the limit is doubled meanwhile.
     let room = 1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_cleanup_late(&key.account));
     if let ItemAction::Put {
         value,
@@ -304,7 +305,7 @@ pub(super) fn check_limits<V: View>(
         if let (Expiry::At(time), Some(limit)) = (expiry, rules.ttl_max_ms())
             && *time > draft.ctx.now.plus(limit)
         {
-            draft.need_right(Right::Exceed {
+            draft.add_required_right(Right::Exceed {
                 what: "ttl_ms",
                 limit,
                 actual: time.0 - draft.ctx.now.0,
@@ -312,14 +313,14 @@ pub(super) fn check_limits<V: View>(
         }
         let (limit, actual) = (u64::from(rules.value_bytes_max), value.as_bytes().len() as u64);
         if actual > limit {
-            draft.need_right(Right::Exceed {
+            draft.add_required_right(Right::Exceed {
                 what: "value_bytes",
                 limit,
                 actual,
             });
         }
         if after > before.max(rules.items_max) {
-            draft.need_right(Right::Exceed {
+            draft.add_required_right(Right::Exceed {
                 what: "items",
                 limit: rules.items_max,
                 actual: after,
