@@ -30,7 +30,7 @@ use crate::trace::Trace;
 /// node can have.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 /// The node name in errors of a call whose batch was never sent, because its runtime stopped.
-const UNSENT_NODE_NAME: &str = "the client's queue";
+const NO_NODE_PLACEHOLDER: &str = "the client's queue";
 
 impl Client {
     /// A clone with its own batches, which batches even a lone call. An ordinary client sends a
@@ -102,7 +102,7 @@ impl<R> BatchableCall<'_, R> {
             reply,
         });
         let replied = tokio::time::timeout(limit, replied).await;
-        let address = node.get().map_or(UNSENT_NODE_NAME, String::as_str);
+        let address = node.get().map_or(NO_NODE_PLACEHOLDER, String::as_str);
         let answer = match replied {
             Ok(Ok(reply)) => reply?,
             // This status has no error details, so the call's outcome counts as unknown.
@@ -128,7 +128,8 @@ impl Batcher {
         }
     }
 
-    /// Routes reads to these nearby nodes. Changes still share their batches with earlier clones.
+    /// Routes reads to these nearby nodes. Writes are still batched together with those of the
+    /// client's earlier clones.
     pub(crate) fn route_reads_to(&mut self, endpoints: &Endpoints, nearby: Arc<NearbyNodes>) {
         self.reads = Lane::new(BatchRouter::new(endpoints.clone(), Some(nearby)));
     }

@@ -140,7 +140,7 @@ impl Call<'_> {
             if unknown && self.effect == Effect::Plain {
                 break error;
             }
-            if self.endpoints.identity().renews_token_after(&error)
+            if self.endpoints.identity().clear_token_if_expired(&error)
                 && !std::mem::replace(&mut is_renewed, true)
             {
                 continue;
@@ -189,7 +189,7 @@ impl Call<'_> {
         self.endpoints.identity().learn_cluster_id(&answer);
         let response = answer.map_err(|status| FailedAttempt { address, status })?;
         if let Some(leader) = metadata_text(response.metadata(), LEADER_HINT) {
-            self.endpoints.note_leader_hint(leader);
+            self.endpoints.handle_leader_hint(leader);
         }
         Ok(response.into_inner())
     }
@@ -223,7 +223,7 @@ impl Call<'_> {
             Effect::Plain => {}
             Effect::Once { request_id, drawn } => {
                 error.request_id.clone_from(request_id);
-                if is_conclusive(&error.reason) {
+                if is_final_for_request_id(&error.reason) {
                     return;
                 }
                 error.metadata.remove(THIS_CALL_KEY);
@@ -308,12 +308,12 @@ pub(crate) fn no_response(address: &str, limit: Duration) -> Status {
 
 /// Whether an error with this reason is the final result for the request ID, even if the outcome of
 /// earlier attempts is unknown.
-fn is_conclusive(reason: &str) -> bool {
+fn is_final_for_request_id(reason: &str) -> bool {
     Reason::from_str_name(&format!("REASON_{reason}")).is_some_and(settles)
 }
 
-/// The message about clock skew if the cluster refused a new request ID. IDs contain the time of
-/// this machine's clock.
+/// The message to show if the cluster refused a new request ID because of clock skew. Request IDs
+/// contain a timestamp from this machine's clock.
 fn clock_skew_message(metadata: &BTreeMap<String, String>) -> Option<String> {
     let ms = |key: &str| metadata.get(key)?.parse::<u64>().ok();
     let (drawn, now) = (ms("birth_ms")?, ms("now_ms")?);
@@ -334,15 +334,16 @@ pub(crate) fn record_failure(
     address: &str,
 ) -> bool {
     if let Some(leader) = hint.filter(|leader| canonical_address(leader) != address) {
-        // If this node cannot serve the request, try the hinted address without probing it first.
+        // A leader hint is normally probed first. But if the failed node cannot serve the request
+        // at all, use the hinted address at once.
         if !is_node_specific(error) && error.reason != DISK_FULL {
-            endpoints.note_leader_hint(leader);
+            endpoints.handle_leader_hint(leader);
         } else if endpoints.set_leader(leader) && !endpoints.avoids_leader {
             return true;
         }
     }
-    // Try another node after a transport error, which has no reason. Do so also after a retryable
-    // error of a follower read, because another follower may be less busy or less behind.
+    // Try another node after a transport error, which has an empty `reason`. Do so also after a
+    // retryable error of a follower read, because another follower may be less busy or less behind.
     let is_local = error.reason.is_empty() || endpoints.avoids_leader;
     if error.code == Code::Unavailable || (is_local && error.is_retryable()) {
         endpoints.mark_failed(address);

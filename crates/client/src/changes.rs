@@ -24,7 +24,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// After a stream has moved away from the leader, it stays on its node for at least this long, even
 /// if that node is the leader again. Without a healthy follower, it would otherwise move after each
 /// message.
-const LEAVE_LEADER_INTERVAL: Duration = Duration::from_secs(60);
+const NODE_SWITCH_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// The interval at which a resuming stream asks its token source again.
 const TOKEN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -43,7 +43,7 @@ fn retry_if_unimplemented(status: Status) -> Status {
 }
 
 /// Whether the token source returned no token, or an expired one.
-fn lacks_token(error: &ClientError) -> bool {
+fn is_token_unavailable(error: &ClientError) -> bool {
     (error.code == Code::Unauthenticated && error.reason.is_empty()) || error.reason == TOKEN_EXPIRED
 }
 
@@ -131,7 +131,7 @@ impl Watch {
                         return Err(release_too_old("the node", "send secrets"));
                     }
                     self.request.start = Some(Start::Cursor(message.cursor.clone()));
-                    if message.from_leader && self.may_leave_leader() {
+                    if message.from_leader && self.begin_node_switch_if_allowed() {
                         self.stream = None;
                     }
                     return Ok(message);
@@ -141,7 +141,7 @@ impl Watch {
                     self.stream = None;
                     let mut error = ClientError::from_status(&status);
                     error.outcome = Outcome::NotApplied;
-                    if !self.client.shared.followers.identity().renews_token_after(&error)
+                    if !self.client.shared.followers.identity().clear_token_if_expired(&error)
                         && !error.is_retryable()
                     {
                         return Err(error);
@@ -189,7 +189,7 @@ impl Watch {
         let began = Instant::now();
         loop {
             let error = match self.open().await {
-                Err(error) if lacks_token(&error) => error,
+                Err(error) if is_token_unavailable(&error) => error,
                 ended => return ended,
             };
             if began.elapsed() + TOKEN_RETRY_INTERVAL >= limit {
@@ -201,10 +201,10 @@ impl Watch {
     }
 
     /// Whether the stream should move from the leader to another node. If so, records the time.
-    fn may_leave_leader(&mut self) -> bool {
+    fn begin_node_switch_if_allowed(&mut self) -> bool {
         let waits = self
             .left_leader
-            .is_some_and(|left| left.elapsed() < LEAVE_LEADER_INTERVAL);
+            .is_some_and(|left| left.elapsed() < NODE_SWITCH_INTERVAL_MIN);
         if waits || self.client.shared.followers.len() < 2 {
             return false;
         }

@@ -33,9 +33,9 @@ const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
-    /// `None`: each call is sent alone.
+    /// Batches concurrent calls. `None`: each call is sent alone.
     pub(crate) batcher: Option<Batcher>,
-    /// `None`: reads go to the leader.
+    /// The nearby nodes that serve reads. `None`: reads go to the leader.
     pub(crate) nearby: Option<Arc<NearbyNodes>>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     /// ports.
     pub(crate) admin_connector: Connector,
     pub(crate) accounts: Endpoints,
-    /// The addresses of `accounts` again, for calls that followers should answer.
+    /// The same addresses as in `accounts`, but routed to prefer followers.
     pub(crate) followers: Endpoints,
     pub(crate) admin: Option<Endpoints>,
 }
@@ -149,7 +149,7 @@ impl Client {
     /// background when that is due.
     fn nearby(&self) -> Option<&NearbyNodes> {
         let nearby = self.nearby.as_deref()?;
-        if nearby.claim_list_refresh() {
+        if nearby.begin_refresh_if_due() {
             tokio::spawn(self.clone().refresh_node_list());
         }
         Some(nearby)

@@ -190,7 +190,7 @@ impl Endpoints {
 
     /// Handles a leader hint. A configured address is accepted at once, any other only after it has
     /// answered a probe.
-    pub(crate) fn note_leader_hint(&self, address: &str) {
+    pub(crate) fn handle_leader_hint(&self, address: &str) {
         let mut state = self.lock();
         if self.pinned || state.leader.as_deref() == Some(address) {
             return;
@@ -217,7 +217,7 @@ impl Endpoints {
             return false;
         };
         let (mut node, mut request) = (NodeServiceClient::new(channel), Request::new(ListNodesRequest {}));
-        // Without a token, skip the probe. The next call reports why there is none.
+        // If no bearer token is available, skip the probe. The next call reports the token error.
         if self.identity().add_to(request.metadata_mut()).is_err() {
             return false;
         }

@@ -135,7 +135,8 @@ impl ClientError {
 }
 
 /// The prefix of the error message if a node aborted the TLS handshake because of this client's
-/// certificate. Other nodes are still tried, because that node may be misconfigured.
+/// certificate. The client still tries other nodes, because only the refusing node may be
+/// misconfigured.
 const CERT_REFUSED_PREFIX: &str = "the node does not accept this client";
 
 /// The TLS alerts with which a node rejects a client certificate, and their explanations.

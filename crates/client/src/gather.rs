@@ -77,8 +77,8 @@ impl Gather {
             .map(|account| v1::Account { name, ..account }))
     }
 
-    /// Reads one item. Returns `None` if it or its account does not exist. `-` stands for the
-    /// realm, or for the account that has a unique key.
+    /// Reads one item. Returns `None` if it or its account does not exist. The account ID `-` means
+    /// the realm itself, or the account that has the key in a collection with unique keys.
     pub async fn get_item(
         &self,
         account_id: &str,

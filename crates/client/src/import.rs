@@ -259,8 +259,8 @@ impl Import {
             return self.open().await;
         };
         let room = !self.source_ended && self.window.has_room(self.options.window);
-        // Receive results first: they make space in the window, and an item read earlier would have
-        // to wait anyway.
+        // Prefer receiving results to reading new items: results make space in the window, and a
+        // new item would have to wait for them anyway.
         tokio::select! {
             biased;
             answer = connection.results.message() => {
@@ -463,7 +463,7 @@ impl Import {
     async fn back_off_or_fail(&mut self, mut error: ClientError) -> Result<(), ClientError> {
         if let Some(Connection { address, .. }) = self.connection.take() {
             let accounts = &self.client.shared.accounts;
-            if accounts.identity().renews_token_after(&error) {
+            if accounts.identity().clear_token_if_expired(&error) {
                 return Ok(());
             } else if error.reason == DISK_FULL {
                 accounts.mark_failed(&address);

@@ -69,7 +69,7 @@ impl Client {
         let effect = fill_defaults(request, options);
         if R::METHOD.is_on_client_port() {
             if let Some(nearby) = self.nearby.as_ref().filter(|_| effect != Effect::Read) {
-                nearby.note_change();
+                nearby.record_write();
             }
             Ok((self.call(options, effect), self.batcher.as_ref()))
         } else {

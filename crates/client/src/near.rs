@@ -20,25 +20,26 @@ use crate::endpoints::{Endpoints, Target, canonical_address};
 use crate::transport::Connector;
 
 /// How often the list of nodes is refreshed.
-const LIST_AGE_MAX: Duration = Duration::from_secs(30);
+const NODE_LIST_TTL: Duration = Duration::from_secs(30);
 /// How often the list is refreshed while no nearby node is healthy, because one may have been added
 /// or replaced.
-const LIST_AGE_MAX_UNHEALTHY: Duration = Duration::from_secs(2);
+const UNHEALTHY_NODE_LIST_TTL: Duration = Duration::from_secs(2);
 /// How long a node that has failed or is slow gets no reads.
 const EXCLUSION_PERIOD: Duration = Duration::from_secs(5);
-/// A node is slow if it takes this many times as long as the fastest one, and [`SLOW_MARGIN`] more.
-const SLOW_FACTOR: u32 = 3;
-const SLOW_MARGIN: Duration = Duration::from_millis(10);
+/// A node is slow if it takes this many times as long as the fastest one, and [`SLOW_NODE_MARGIN`]
+/// more.
+const SLOW_NODE_FACTOR: u32 = 3;
+const SLOW_NODE_MARGIN: Duration = Duration::from_millis(10);
 /// A node counts as unresponsive once calls have waited this much longer than the slow threshold.
 const UNRESPONSIVE_MARGIN: Duration = Duration::from_millis(500);
 
-/// A change costs the leader as much as this many reads, beyond what it costs a follower.
+/// The extra load that one write puts on the leader compared with a follower, measured in reads.
 const READS_PER_CHANGE: usize = 5;
 /// The cap on a node's excess load over the least busy node, in reads, so that a burst is soon
 /// forgotten.
 const EXCESS_LOAD_MAX: usize = 1_000;
 /// A node is chosen after being skipped this many times, to keep its latency measurement current.
-const SKIPS_MAX: usize = 32;
+const CONSECUTIVE_SKIPS_MAX: usize = 32;
 
 /// The caller's location, named as in the settings `node.zone` and `node.region`. An empty name
 /// means unset. Without a region, the region of the zone's nodes is used.
@@ -55,7 +56,7 @@ pub(crate) struct NearbyNodes {
     pub(crate) caller: Near,
     pub(crate) spreads: bool,
     connector: Connector,
-    /// The changes that are not yet counted as the leader's work.
+    /// The number of this client's writes that have not yet been added to the leader's load.
     changes: AtomicUsize,
     state: Mutex<BalancerState>,
     /// Whether the first attempt to fetch the list of nodes has ended.
@@ -148,13 +149,13 @@ impl NearbyNodes {
     }
 
     /// Whether the list of nodes is due for a refresh. If so, records the time of the request.
-    pub(crate) fn claim_list_refresh(&self) -> bool {
+    pub(crate) fn begin_refresh_if_due(&self) -> bool {
         let mut state = self.state.lock();
         let is_in_need = state.nodes.iter().all(|node| node.health.rests_until.is_some());
         let age_max = if is_in_need {
-            LIST_AGE_MAX_UNHEALTHY
+            UNHEALTHY_NODE_LIST_TTL
         } else {
-            LIST_AGE_MAX
+            NODE_LIST_TTL
         };
         let is_due = state.asked.is_none_or(|asked| asked.elapsed() >= age_max);
         if is_due {
@@ -218,8 +219,8 @@ impl NearbyNodes {
         }
     }
 
-    /// Counts a change as work for the leader.
-    pub(crate) fn note_change(&self) {
+    /// Counts a write as load on the leader.
+    pub(crate) fn record_write(&self) {
         if self.spreads {
             self.changes.fetch_add(1, Ordering::Relaxed);
         }
@@ -264,7 +265,7 @@ impl NearbyNodes {
         // all callers.
         let node = candidates.into_iter().min_by_key(|node| {
             let is_late = node.health.may_be_frozen(now, slow);
-            (is_late, node.load.passes <= SKIPS_MAX, node.load.lead)
+            (is_late, node.load.passes <= CONSECUTIVE_SKIPS_MAX, node.load.lead)
         })?;
         node.load.lead += reads;
         node.load.passes = 0;
@@ -305,7 +306,7 @@ impl BalancerState {
     /// Excludes slow nodes for a while, and returns the latency above which a node counts as slow.
     fn exclude_slow_nodes(&mut self, now: Instant) -> Duration {
         let fastest = self.nodes.iter().filter_map(|node| node.health.latency()).min();
-        let slow = fastest.unwrap_or_default() * SLOW_FACTOR + SLOW_MARGIN;
+        let slow = fastest.unwrap_or_default() * SLOW_NODE_FACTOR + SLOW_NODE_MARGIN;
         for health in self.nodes.iter_mut().map(|node| &mut node.health) {
             health.rests_until.take_if(|until| *until <= now);
             let is_silent = health.unanswered_time(now) > slow + UNRESPONSIVE_MARGIN;
@@ -438,7 +439,7 @@ mod tests {
     fn reads_per_node(nearby: &NearbyNodes, batches: usize, changes_per_batch: usize) -> [usize; 3] {
         let mut picked = Vec::new();
         for reads in [10, 50].into_iter().cycle().take(batches) {
-            (0..changes_per_batch).for_each(|_| nearby.note_change());
+            (0..changes_per_batch).for_each(|_| nearby.record_write());
             picked.push((nearby.pick(Some("a:1"), false, reads).unwrap().0.address, reads));
         }
         ["a:1", "a:2", "b:1"].map(|node| picked.iter().filter(|to| to.0 == node).map(|to| to.1).sum())
@@ -461,7 +462,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_with_many_changes_is_still_measured_and_soon_has_its_share_again() {
         let nearby = nearby_in("a", true);
-        let [leader, ..] = reads_per_node(&nearby, 10 * (SKIPS_MAX + 1), 100);
+        let [leader, ..] = reads_per_node(&nearby, 10 * (CONSECUTIVE_SKIPS_MAX + 1), 100);
         assert!((100..=500).contains(&leader), "{leader}");
         let [leader, second, _] = reads_per_node(&nearby, 1_000, 0);
         assert!(second - leader <= EXCESS_LOAD_MAX + 100, "{leader} {second}");

@@ -17,7 +17,7 @@ use crate::error::{ClientError, Outcome};
 
 /// How long a check waits for the write that slides the session's expiry.
 const SLIDE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// A node of release 0.6.0 cannot slide sessions, so the client extends a session in use this many
+/// A node of release 0.6.0 has no sliding expiry, so the client extends a session in use this many
 /// times per lifetime.
 const EXTENSIONS_PER_LIFETIME: u32 = 10;
 
@@ -150,7 +150,7 @@ impl Sessions {
         Ok(Some(checked))
     }
 
-    /// Slides a session's expiry if that is due, and then returns the new expiry.
+    /// Extends a session's idle timeout if that is due, and then returns the new expiry.
     async fn slide(
         &self,
         item: &mut v1::Item,
@@ -352,7 +352,8 @@ impl Sessions {
                     ..self.kept(token)
                 });
             }
-            // A node of release 0.6.0 would ignore `required`.
+            // The session has no ID, so the node runs release 0.6.0, which would ignore
+            // `KeptSession.required`.
             Some(_) => (
                 Code::FailedPrecondition,
                 "UPGRADE_UNFINISHED",
@@ -365,8 +366,9 @@ impl Sessions {
         Err(error)
     }
 
-    /// Returns a `kept_session`, which a credential change does not end. The change takes effect
-    /// even if the session has already ended, so prefer [`Sessions::required`].
+    /// Builds the `kept_session` field of a credential change: the session that the change does not
+    /// end. The change takes effect even if that session has already ended, so prefer
+    /// [`Sessions::required`].
     pub fn kept(&self, token: &str) -> v1::KeptSession {
         v1::KeptSession {
             collection: self.collection.clone(),

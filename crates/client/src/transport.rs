@@ -108,8 +108,8 @@ pub(crate) fn could_not_connect(status: &Status) -> bool {
     causes.any(|error| error.is::<tonic::ConnectError>() || is_connect_timeout(error))
 }
 
-/// tonic's `ConnectError` misses its own timeout for connecting, which a frozen node causes in the
-/// TLS handshake. No other I/O error of a connection comes from a timer.
+/// Whether tonic's connect timeout expired, as when a node freezes during the TLS handshake. tonic
+/// does not report that as a `ConnectError`. No other I/O error of a connection comes from a timer.
 #[cfg(not(madsim))]
 fn is_connect_timeout(error: &(dyn std::error::Error + 'static)) -> bool {
     let inner = error.downcast_ref().and_then(std::io::Error::get_ref);

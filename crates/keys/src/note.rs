@@ -12,20 +12,20 @@ use crate::DataKey;
 
 /// The size of the largest note that [`verify`] accepts.
 pub const NOTE_BYTES_MAX: usize = 1 << 20;
-/// The specification's number for Ed25519.
+/// The algorithm ID of Ed25519 in the signed note specification.
 const ED25519_ALGORITHM_ID: u8 = 1;
 const SIGNATURE_START: &str = "\u{2014} ";
 
-/// Why a note was not accepted.
+/// Why a signed note (a text with its signatures) failed verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoteError {
     /// The verifier key is malformed.
     #[error("the key is not valid: {0}")]
     BadKey(&'static str),
-    /// The bytes do not have the form of a note.
+    /// The bytes are not in the signed note format.
     #[error("this is not a signed note: {0}")]
     Malformed(&'static str),
-    /// A program has stored the note in another form, such as with other line ends.
+    /// The signed note was reformatted after signing, for example with different line endings.
     #[error("it was saved {0}, which changes the signed bytes; use the original file")]
     Converted(&'static str),
     /// The note has no signature of this key.

@@ -30,7 +30,8 @@ impl ReceiptKey {
         Some(verifier_key.strip_prefix(NAME_PREFIX)?.split_once('+')?.0)
     }
 
-    /// The key of this cluster: the same one if the cluster has made it, or else a derived one.
+    /// Returns this key if the cluster `cluster_id` created it. Otherwise that cluster is a
+    /// restored copy, and gets a key derived from this one.
     pub fn for_cluster(self, cluster_id: &str) -> Self {
         if self.name.strip_prefix(NAME_PREFIX) == Some(cluster_id) {
             return self;

@@ -93,7 +93,7 @@ impl BatchRouter {
         }
     }
 
-    fn lacks_batches(&self, address: &str) -> bool {
+    fn lacks_batch_support(&self, address: &str) -> bool {
         let mut unsupported = self.unsupported.lock();
         unsupported.retain(|_, until| Instant::now() < *until);
         unsupported.contains_key(address)
@@ -128,7 +128,7 @@ impl BatchExchange<'_> {
     /// unbatched.
     async fn run(&mut self, target: Target, calls: Vec<v1::BatchedCall>) -> Result<(), Option<Status>> {
         let (route, identity) = (self.route, self.route.endpoints.identity());
-        if route.lacks_batches(&target.address) {
+        if route.lacks_batch_support(&target.address) {
             return Err(None);
         }
         let mut request = Request::new(v1::BatchRequest { calls });
@@ -151,14 +151,14 @@ impl BatchExchange<'_> {
     }
 
     fn deliver(&mut self, answers: Vec<v1::BatchedAnswer>) {
-        // Record a success here. Each failed call updates the node's health and handles its leader
-        // hint itself.
+        // The node answered, so record the batch as a success. A call that failed updates the
+        // node's health and handles its leader hint itself.
         if let Some(near) = self.near.take() {
             near.record_result(false);
         }
         let names_leader = |answer: &&v1::BatchedAnswer| answer.code == 0 && !answer.leader.is_empty();
         if let Some(answer) = answers.iter().rfind(names_leader) {
-            self.route.endpoints.note_leader_hint(&answer.leader);
+            self.route.endpoints.handle_leader_hint(&answer.leader);
         }
         for answer in answers {
             if let Some(reply) = self.replies.get_mut(answer.index as usize).and_then(Option::take) {

@@ -101,7 +101,8 @@ impl Lane {
     }
 }
 
-/// The task that waits for a free slot, and then sends all queued calls as one batch.
+/// The task that waits until another batch may be in flight, and then sends all queued calls as one
+/// batch.
 struct BatchSender {
     lane: Arc<Lane>,
     has_taken: bool,

@@ -25,7 +25,8 @@ const WINDOW_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(super) struct Window {
     items: VecDeque<PendingItem>,
     bytes: usize,
-    /// The largest message that the service accepts, once it has refused one.
+    /// The service's message size limit. It is known only after the service has refused a message
+    /// as too large.
     message_bytes_max: Option<usize>,
     /// The service's results for the items up to this index have expired.
     forgotten_through: u64,
@@ -112,8 +113,8 @@ impl Window {
         batches
     }
 
-    /// Creates the result of the oldest item if the service cannot, and removes the item from the
-    /// window.
+    /// If the service cannot return a result for the oldest item (too large, or its result has
+    /// expired), creates one locally and removes the item from the window.
     pub(super) fn take_local_result(&mut self) -> Option<v1::ImportItemResult> {
         let oldest = self.items.front()?;
         let (code, reason, message) = self.local_rejection(oldest)?;

@@ -18,7 +18,7 @@ use super::text::INPUT_BYTES_MAX;
 
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of another program's error text in a message.
-const QUOTE_CHARACTERS_MAX: usize = 300;
+const QUOTED_ERROR_CHARS_MAX: usize = 300;
 
 /// Runs the command, and returns its standard output. `words` is not empty.
 pub(super) async fn run(words: &[String], timeout: Duration) -> Result<Zeroizing<Vec<u8>>, SourceError> {
@@ -107,7 +107,7 @@ pub(super) fn redact_output(text: &str) -> String {
     let words: Vec<&str> = words
         .map(|word| if could_be_secret(word) { "[hidden]" } else { word })
         .collect();
-    words.join(" ").chars().take(QUOTE_CHARACTERS_MAX).collect()
+    words.join(" ").chars().take(QUOTED_ERROR_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

@@ -42,7 +42,8 @@ pub fn add_version(path: &Path) -> Result<String, RootKeyError> {
         text::read(path)?;
         // Replace the target of a symbolic link, not the link.
         let path = path.canonicalize().map_err(write_error)?;
-        // Without the lock, one of two commands at the same time would lose its version.
+        // Lock the directory. Otherwise two concurrent commands could overwrite each other's new
+        // key version.
         let directory = File::open(directory_of(&path)).map_err(write_error)?;
         directory.lock().map_err(write_error)?;
         let content = text::read(&path)?;

@@ -36,7 +36,7 @@ use versions::Versions;
 use crate::{DataKey, Wrapped};
 
 /// The first byte of a data key that is wrapped by a root key from a file or a command.
-const WRAPPED_BY_VERSION: u8 = 1;
+const WRAPPED_BY_LOCAL_KEY: u8 = 1;
 /// The first byte of a data key that a Vault or OpenBao transit server has wrapped.
 const WRAPPED_BY_TRANSIT: u8 = 2;
 
@@ -67,10 +67,10 @@ impl RootKeys {
             if source.transit_token_file.is_none() {
                 continue;
             }
-            let renewed = match OpenSource::from_source(source).await {
+            let renewed = match OpenedKeySource::from_source(source).await {
                 #[cfg(not(madsim))]
-                Ok(OpenSource::Transit(transit)) => transit.renew(source.shown()).await,
-                Ok(OpenSource::Versions(_)) => continue,
+                Ok(OpenedKeySource::Transit(transit)) => transit.renew(source.shown()).await,
+                Ok(OpenedKeySource::Versions(_)) => continue,
                 Err(cause) => Err(cause),
             };
             let failed = |cause| RootKeyError::new("cannot renew the token", [(source.shown(), cause)]);
@@ -85,7 +85,7 @@ impl RootKeys {
     /// If the source cannot be read or refuses.
     pub async fn wrap(&self, keys: &[DataKey]) -> Result<Vec<Wrapped>, RootKeyError> {
         let failed = |cause| RootKeyError::new("cannot use the root key", [(self.current.shown(), cause)]);
-        let opened = OpenSource::from_source(&self.current).await.map_err(failed)?;
+        let opened = OpenedKeySource::from_source(&self.current).await.map_err(failed)?;
         let mut wrapped = Vec::with_capacity(keys.len());
         for key in keys {
             wrapped.push(opened.wrap(key).await.map_err(failed)?);
@@ -122,7 +122,7 @@ impl RootKeys {
 /// A root key source during one call of [`RootKeys::unwrap`]. It is opened at most once.
 struct LazySource<'s> {
     source: &'s RootKeySource,
-    opened: Option<Result<OpenSource, SourceError>>,
+    opened: Option<Result<OpenedKeySource, SourceError>>,
 }
 
 impl<'s> LazySource<'s> {
@@ -137,8 +137,8 @@ impl<'s> LazySource<'s> {
             ))
         };
         match (wrapped.first(), self.source.transit_url.is_some()) {
-            (Some(&WRAPPED_BY_VERSION), false) | (Some(&WRAPPED_BY_TRANSIT), true) => {}
-            (Some(&WRAPPED_BY_VERSION), true) => {
+            (Some(&WRAPPED_BY_LOCAL_KEY), false) | (Some(&WRAPPED_BY_TRANSIT), true) => {}
+            (Some(&WRAPPED_BY_LOCAL_KEY), true) => {
                 return Err(other_kind("a root key from a file or a command"));
             }
             (Some(&WRAPPED_BY_TRANSIT), false) => return Err(other_kind("a transit server")),
@@ -146,7 +146,7 @@ impl<'s> LazySource<'s> {
         }
         let opened = match self.opened.take() {
             Some(opened) => opened,
-            None => OpenSource::from_source(self.source).await,
+            None => OpenedKeySource::from_source(self.source).await,
         };
         let opened = self.opened.insert(opened).as_ref().map_err(SourceError::clone)?;
         let key = opened.unwrap(wrapped).await;
@@ -180,31 +180,31 @@ fn validate_transit(_source: &RootKeySource) -> Option<(&'static str, String)> {
     None
 }
 
-enum OpenSource {
+enum OpenedKeySource {
     Versions(Versions),
     #[cfg(not(madsim))]
     Transit(Box<transit::Transit>),
 }
 
-impl OpenSource {
+impl OpenedKeySource {
     async fn from_source(source: &RootKeySource) -> Result<Self, SourceError> {
         if let Some((field, why)) = source.problems().first() {
             return Err(SourceError::permanent(format!("{field}: {why}")));
         }
         #[cfg(madsim)]
-        return simulated::read(source).map(OpenSource::Versions);
+        return simulated::read(source).map(OpenedKeySource::Versions);
         #[cfg(not(madsim))]
         match &source.command {
             Some(words) => {
-                text::parse(&command::run(words, command::COMMAND_TIMEOUT).await?).map(OpenSource::Versions)
+                text::parse(&command::run(words, command::COMMAND_TIMEOUT).await?).map(OpenedKeySource::Versions)
             }
             None => {
                 let source = source.clone();
                 let opening = tokio::task::spawn_blocking(move || match &source.file {
-                    Some(file) => text::parse(&text::read(file)?).map(OpenSource::Versions),
+                    Some(file) => text::parse(&text::read(file)?).map(OpenedKeySource::Versions),
                     None => transit::Transit::new(&source)
                         .map(Box::new)
-                        .map(OpenSource::Transit),
+                        .map(OpenedKeySource::Transit),
                 });
                 let ended = |_| SourceError::transient("the reading was interrupted");
                 opening.await.map_err(ended)?
@@ -214,17 +214,17 @@ impl OpenSource {
 
     async fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
         match self {
-            OpenSource::Versions(versions) => versions.wrap(key),
+            OpenedKeySource::Versions(versions) => versions.wrap(key),
             #[cfg(not(madsim))]
-            OpenSource::Transit(transit) => transit.wrap(key).await,
+            OpenedKeySource::Transit(transit) => transit.wrap(key).await,
         }
     }
 
     async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
         match self {
-            OpenSource::Versions(versions) => versions.unwrap(wrapped),
+            OpenedKeySource::Versions(versions) => versions.unwrap(wrapped),
             #[cfg(not(madsim))]
-            OpenSource::Transit(transit) => transit.unwrap(wrapped).await,
+            OpenedKeySource::Transit(transit) => transit.unwrap(wrapped).await,
         }
     }
 }

@@ -71,8 +71,8 @@ impl RootKeySource {
         problems
     }
 
-    /// The interval between two checks. It is longer for a command, whose service may charge per
-    /// call.
+    /// The interval between two checks that the root key is usable. It is longer for a command,
+    /// which may call a key service that bills per request.
     pub(super) fn check_every(&self) -> Duration {
         let default_s = if self.command.is_some() { 300 } else { 10 };
         Duration::from_secs(self.check_every_s.unwrap_or(default_s))

@@ -1,8 +1,8 @@
 //! The text of a key file, which a key command prints as well.
 //!
 //! Each line has a version and 64 hexadecimal digits. Digits alone are version 1, and `#` begins a
-//! comment. Byte order marks, UTF-16, any line ends and any spaces are accepted. A message names a
-//! line only by its number, because a broken line is most of a key.
+//! comment. Byte order marks, UTF-16, any line ends and any spaces are accepted. Error messages
+//! give only a line's number, because even a malformed line may reveal most of a key.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};

@@ -103,7 +103,7 @@ impl Transit {
             .redirect(reqwest::redirect::Policy::none())
             .timeout(REQUEST_TIMEOUT);
         if let Some(file) = &source.transit_ca_file {
-            builder = builder.tls_certs_only(read_setting("transit_ca_file", file, parse_ca_certificates)?);
+            builder = builder.tls_certs_only(read_configured_file("transit_ca_file", file, parse_ca_certificates)?);
         } else if address.engine.starts_with("http:") {
             // Plain HTTP needs no CAs, so do not require the system to have any.
             builder = builder.tls_certs_only([]);
@@ -113,7 +113,7 @@ impl Transit {
             SourceError::permanent(format!("{why}; set transit_ca_file to the server's CA"))
         })?;
         let token = source.transit_token_file.as_ref();
-        let token = token.map(|file| read_setting("transit_token_file", file, token_header));
+        let token = token.map(|file| read_configured_file("transit_token_file", file, token_header));
         let token = token.transpose()?;
         Ok(Transit {
             address,
@@ -125,7 +125,7 @@ impl Transit {
     pub(super) async fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
         let plain = Zeroizing::new(BASE64_STANDARD.encode(key.bytes()));
         let ciphertext = self.call_engine("encrypt", "plaintext", &plain).await?.ciphertext;
-        let version = version_of(&ciphertext).ok_or_else(not_transit_error)?;
+        let version = version_of(&ciphertext).ok_or_else(unexpected_response_error)?;
         let wrapped = Wrapped {
             root_key: format!("transit key {}, version {version}", self.address.key),
             bytes: [&[WRAPPED_BY_TRANSIT], ciphertext.as_bytes()].concat(),
@@ -133,7 +133,7 @@ impl Transit {
         // Verify by unwrapping: a token that may only encrypt would lock the cluster out at its
         // next start.
         if self.unwrap(&wrapped.bytes).await? != *key {
-            return Err(not_transit_error());
+            return Err(unexpected_response_error());
         }
         Ok(wrapped)
     }
@@ -149,7 +149,7 @@ impl Transit {
         let plain = Zeroizing::new(data.await?.plaintext);
         let plain = Zeroizing::new(BASE64_STANDARD.decode(&*plain).unwrap_or_default());
         let bytes = <[u8; 32]>::try_from(plain.as_slice());
-        bytes.map(DataKey::from).map_err(|_| not_transit_error())
+        bytes.map(DataKey::from).map_err(|_| unexpected_response_error())
     }
 
     async fn call_engine(
@@ -165,7 +165,7 @@ impl Transit {
             .body(serde_json::json!({ field: value }).to_string());
         let (status, answer) = self.send(request).await?;
         if status.is_success() {
-            return answer.data.ok_or_else(not_transit_error);
+            return answer.data.ok_or_else(unexpected_response_error);
         }
         let said = answer.errors.join("; ").replace(value, "[hidden]");
         Err(status_error(operation, status, &redact_output(&said)))
@@ -187,7 +187,7 @@ impl Transit {
         if !status.is_success() {
             return Err(SourceError::transient(refused("lookup-self", status, &answer)));
         }
-        let data = answer.data.ok_or_else(not_transit_error)?;
+        let data = answer.data.ok_or_else(unexpected_response_error)?;
         Ok(Token {
             source,
             lifetime_s: data.creation_ttl,
@@ -207,7 +207,7 @@ impl Transit {
         let mut body = Zeroizing::new(Vec::with_capacity(4096));
         while let Some(chunk) = response.chunk().await.map_err(connection_error)? {
             if body.len() + chunk.len() > text::INPUT_BYTES_MAX {
-                return Err(not_transit_error());
+                return Err(unexpected_response_error());
             }
             body.extend_from_slice(&chunk);
         }
@@ -218,7 +218,7 @@ impl Transit {
     }
 }
 
-fn read_setting<T>(
+fn read_configured_file<T>(
     field: &str,
     file: &Path,
     parse: fn(&[u8]) -> Result<T, SourceError>,
@@ -251,7 +251,7 @@ fn version_of(ciphertext: &str) -> Option<u32> {
     ciphertext.split(':').nth(1)?.strip_prefix('v')?.parse().ok()
 }
 
-fn not_transit_error() -> SourceError {
+fn unexpected_response_error() -> SourceError {
     SourceError::permanent("its answer is not that of a transit engine; correct transit_url")
 }
 

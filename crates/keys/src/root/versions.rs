@@ -1,6 +1,6 @@
 //! The numbered versions of a root key that this process can read.
 //!
-//! A wrapped key is the byte [`WRAPPED_BY_VERSION`], the version in four bytes, the root key's
+//! A wrapped key is the byte [`WRAPPED_BY_LOCAL_KEY`], the version in four bytes, the root key's
 //! fingerprint in four bytes, and the sealed key. The fingerprint tells a wrong key file from
 //! changed bytes.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use zeroize::Zeroizing;
 
-use super::{SourceError, WRAPPED_BY_VERSION};
+use super::{SourceError, WRAPPED_BY_LOCAL_KEY};
 use crate::data_key::{DataKey, PlaintextKind, Wrapped};
 
 const FINGERPRINT_CONTEXT: &str = "holdfast 2026 root key fingerprint v1";
@@ -28,7 +28,7 @@ impl Versions {
     pub(super) fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
         let (version, root) = self.newest()?;
         let header = [
-            &[WRAPPED_BY_VERSION][..],
+            &[WRAPPED_BY_LOCAL_KEY][..],
             &version.to_be_bytes(),
             &fingerprint(root).to_be_bytes(),
         ]

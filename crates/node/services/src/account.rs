@@ -43,14 +43,14 @@ impl AccountService for Service {
         &self,
         request: Request<v1::GetAccountRequest>,
     ) -> Result<Response<Served<v1::GetAccountResponse>>, Status> {
-        self.point_read_as(request, Encoded::served).await
+        self.point_read_encoded(request, Encoded::served).await
     }
 
     async fn batch_get_accounts(
         &self,
         request: Request<v1::BatchGetAccountsRequest>,
     ) -> Result<Response<Served<v1::BatchGetAccountsResponse>>, Status> {
-        self.read_as(request, Encoded::served).await
+        self.read_encoded(request, Encoded::served).await
     }
 
     type ImportAccountsStream = import::ImportStream;

@@ -26,9 +26,9 @@ use prost::Message;
 
 use super::account::RESPONSE_BYTES_MAX;
 
-/// The most by which a record can be older than the timestamp of its row, which is the time of
-/// batching. Usually the difference is less than a second.
-const RECORD_AGE_MS_MAX: u64 = 600_000;
+/// Audit records are stored in batches, one row per batch. This is the most by which a record can
+/// predate its row's timestamp. Usually it is less than a second.
+const BATCHING_DELAY_MS_MAX: u64 = 600_000;
 
 /// Reads one page of audit records.
 pub(super) async fn read_page(
@@ -79,8 +79,8 @@ pub(super) async fn read_page(
     Ok(answer)
 }
 
-/// Whether callers may still read the reason in a record. It is free text, which may name the
-/// person although it should not. So it is left out once the account is purged or merged, as in the
+/// Whether callers may still read the `reason` of an audit record. It is free text, and could
+/// contain personal data. So it is left out once the account is purged or merged, as in the
 /// account's history. The purge itself keeps its reason.
 fn may_show_reason(
     shard: &Shard,
@@ -101,7 +101,8 @@ fn may_show_reason(
     };
     let found = find_account(&RowView::new(view.clone(), realm), &id);
     let found = found.map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    // If the call succeeded, an absent account was purged with an earlier realm of this name.
+    // If the audited call succeeded, its account existed. If the account is absent now, it was
+    // purged along with an earlier realm of the same name.
     let has_failed = !call.error.is_empty();
     Ok(found.map_or(has_failed, |account| {
         !matches!(
@@ -132,7 +133,7 @@ impl<'v> MergedRows<'v> {
         let of_kind = |kind| {
             let place = match start.map(|start| start.place) {
                 None => AuditPosition {
-                    time: Millis(filter.until.0.saturating_add(RECORD_AGE_MS_MAX)),
+                    time: Millis(filter.until.0.saturating_add(BATCHING_DELAY_MS_MAX)),
                     node: NodeId::MAX,
                     kind,
                 },

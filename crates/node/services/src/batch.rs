@@ -170,13 +170,13 @@ impl OnLeader<Service> for v1::BatchChangeAccountsRequest {
     }
 }
 
-/// Returns the answers, or the first failure that concerns the whole batch. The router or the
-/// caller then retries the batch. The failure says whether the call may have had an effect.
+/// Returns the answers, or the first failure that concerns the whole batch. The forwarding node or
+/// the client then retries the batch. The failure says whether the call may have had an effect.
 pub(super) fn results_or_batch_failure<T>(
     answers: Vec<Result<T, Failure>>,
 ) -> Result<Vec<Result<T, Failure>>, Failure> {
     let mut failures = answers.iter().filter_map(|answer| answer.as_ref().err());
-    let failure = failures.find(|failure| !is_per_change(failure.reason())).cloned();
+    let failure = failures.find(|failure| !is_single_change_error(failure.reason())).cloned();
     let Some(failure) = failure else {
         return Ok(answers);
     };
@@ -191,7 +191,7 @@ pub(super) fn results_or_batch_failure<T>(
 }
 
 /// Whether this reason is specific to one change. Any other reason concerns the whole batch.
-fn is_per_change(reason: Reason) -> bool {
+fn is_single_change_error(reason: Reason) -> bool {
     !matches!(
         reason,
         Reason::NotLeader

@@ -47,7 +47,7 @@ use tonic::{Request, Response, Status};
 
 use self::outbox::Outbox;
 use super::Service;
-use crate::call_group::BatchedContext;
+use crate::call_group::BatchedCallContext;
 use crate::leader_reads;
 use crate::point_reads::{OVERHEAD_BYTES, panic_error};
 
@@ -122,7 +122,7 @@ impl BatchService for Service {
     async fn batch(&self, request: Request<v1::BatchRequest>) -> Result<Response<Self::BatchStream>, Status> {
         let backlog = Backlog::of(request.extensions());
         let admitted = self.call(request, async |message: v1::BatchRequest, call, permit| {
-            let calls = with_handlers(message.calls)?;
+            let calls = assign_handlers(message.calls)?;
             let (outbox, messages) = Outbox::new(self.shard.clone(), backlog.clone(), calls.len());
             let batch = Batch {
                 service: self.clone(),
@@ -144,11 +144,11 @@ impl BatchService for Service {
             };
             Ok((work.boxed(), messages))
         });
-        // The calls start only now, because a failure of the batch itself promises that none has
-        // run.
+        // The calls start only now, after admission, because an error for the whole batch tells the
+        // client that no call has run.
         let (metadata, (mut work, mut messages), extensions) = admitted.await?.into_parts();
-        // The headers are sent with the first responses. Often these are all responses, so no task
-        // is spawned.
+        // The headers are sent with the first responses. Often the whole batch is done by then, and
+        // no task needs to be spawned.
         let first = tokio::select! {
             biased;
             () = &mut work => None,
@@ -164,7 +164,7 @@ impl BatchService for Service {
 }
 
 /// Pairs each call with the index of its handler, or refuses the batch.
-fn with_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(usize, v1::BatchedCall)>, Problem> {
+fn assign_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(usize, v1::BatchedCall)>, Problem> {
     let invalid = |field: &str, why: &str| Problem::invalid(vec![FieldViolation::new(field, why)]);
     if !(1..=BATCH_ITEMS_MAX).contains(&calls.len()) {
         return Err(invalid(
@@ -197,7 +197,7 @@ fn shared_barrier(
         if planted!("batch-skips-its-barrier") {
             return Some(Ok(()));
         }
-        leader_reads::unless_lagging(&shard, reads::read_barrier(&shard, deadline)).await
+        leader_reads::wait_unless_lagging(&shard, reads::read_barrier(&shard, deadline)).await
     })
 }
 
@@ -221,7 +221,7 @@ impl Batch {
         }
         let mut all = pin!(async {
             while running.next().await.is_some() {
-                if self.outbox.take_should_yield() {
+                if self.outbox.take_yield_flag() {
                     // Reads from memory never yield by themselves, so large ones would starve other
                     // callers.
                     tokio::task::yield_now().await;
@@ -304,7 +304,7 @@ impl Batch {
             .wait_for_barrier(needs_barrier(&mut message), call.deadline)
             .await;
         let mut request = Request::new(message);
-        request.extensions_mut().insert(BatchedContext { call, arrival });
+        request.extensions_mut().insert(BatchedCallContext { call, arrival });
         let work = async {
             let answer = reads::after_barrier(passed, handle(&self.service, request)).await;
             let encoded = |response: Response<R>| response.map(|message| message.encode_to_vec().into());
@@ -313,7 +313,7 @@ impl Batch {
         self.run_with_timeout(&[index], queued.timeout, pin!(work)).await;
     }
 
-    /// Waits for the barrier if a read with this deadline needs one.
+    /// Waits for the batch's shared read barrier, if a read with this deadline needs it.
     async fn wait_for_barrier(
         &self,
         is_needed: bool,

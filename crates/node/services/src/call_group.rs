@@ -24,7 +24,7 @@ use super::Service;
 /// The request extension that gives a batched call its context, in place of metadata and a
 /// connection.
 #[derive(Clone)]
-pub(super) struct BatchedContext {
+pub(super) struct BatchedCallContext {
     pub(super) call: Call,
     pub(super) arrival: Arrival,
 }
@@ -124,7 +124,7 @@ impl Service {
             let traces = vec![call.trace.clone()];
             let call_group = CallGroup::begin(&self.calls, method, call, arrival, traces);
             let ended = call_group.scope().run(call_group.run_audited(job)).await;
-            call_group.end_single(ended).await
+            call_group.end_only_call(ended).await
         })
     }
 
@@ -136,7 +136,7 @@ impl Service {
         head: Request<()>,
     ) -> Result<(Call, Arrival), Status> {
         let (metadata, mut extensions, ()) = head.into_parts();
-        if let Some(BatchedContext { call, arrival }) = extensions.remove() {
+        if let Some(BatchedCallContext { call, arrival }) = extensions.remove() {
             return Ok((call, arrival));
         }
         let trace = TraceContext::of_call(&metadata, self.calls.sampling_ratio());
@@ -169,7 +169,7 @@ pub(super) struct CallGroup<'a> {
 }
 
 impl<'a> CallGroup<'a> {
-    /// A group with one call for each trace.
+    /// Starts a group that has one call for each entry of `traces`.
     pub(super) fn begin(
         calls: &'a Arc<Calls>,
         method: &'static Method,
@@ -201,15 +201,16 @@ impl<'a> CallGroup<'a> {
         }
     }
 
-    /// The scope in which the work of these calls must run.
+    /// The tracing scope in which the work of these calls must run.
     pub(super) fn scope(&self) -> CallScope {
         self.observed.scope(&self.call.trace)
     }
 
-    /// The permit for requests of this size, if the method needs one.
+    /// The admission permit for requests of this size, if the method needs one.
     pub(super) fn permit(&self, bytes: usize) -> Result<Option<Permit>, Failure> {
         if !matches!(self.arrival, Arrival::Confirmed(_)) && self.call.deadline.passed() {
-            // For example with `connect-timeout-ms: 0`. Later errors would name other causes.
+            // The deadline has already passed, as with `connect-timeout-ms: 0`. Report that now,
+            // because a later step would fail with a misleading error.
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
         }
         let admit = |work| self.calls.shard.admit(work, bytes);
@@ -222,7 +223,8 @@ impl<'a> CallGroup<'a> {
         access::admit(&self.calls.shard, self.method.callers, &self.call).await
     }
 
-    /// Runs a job with its permit, and records it if the audit log needs that.
+    /// Takes an admission permit, runs the job, and writes an audit record if the method requires
+    /// one.
     async fn run_audited(&self, job: Box<dyn AnyJob + '_>) -> Result<(), Failure> {
         let (calls, method) = (self.calls, self.method);
         let permit = self.permit(job.encoded_len())?;
@@ -275,11 +277,12 @@ impl<'a> CallGroup<'a> {
     }
 
     /// Ends the group's only call. A rate-limit refusal may be delayed, which slows down a flood.
-    pub(super) async fn end_single<T>(mut self, result: Result<T, Failure>) -> Result<Response<T>, Status> {
+    pub(super) async fn end_only_call<T>(mut self, result: Result<T, Failure>) -> Result<Response<T>, Status> {
         let is_limited = matches!(&result, Err(failure) if failure.reason() == Reason::RateShareUsed);
         let answer = self.end(0, result);
         if is_limited {
-            // The permit is already released, and the delay does not count as this node's latency.
+            // The call has ended above, so this delay holds no admission permit and does not count
+            // as this node's latency.
             Box::pin(self.calls.rates.delay_refusal(self.call.deadline)).await;
         }
         answer

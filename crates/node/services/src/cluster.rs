@@ -156,7 +156,7 @@ impl ClusterService for Service {
         self.call(request, async |message, _call, _permit| {
             let (level, actor) = members::set_log_level(message)?;
             let log_level = self.observer.log_level.set(level)?;
-            // Logged at `warn`, so that the line appears at most log levels.
+            // Logged at `warn`, so that the line appears unless only errors are logged.
             tracing::warn!(
                 log_level,
                 actor = actor.actor,

@@ -56,7 +56,7 @@ fn consents_of_person(rows: &RowView, id: &AccountId) -> Result<Consents, Engine
 
 impl Read for v1::ListConsentsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
-        let read = messages::about_account(&self.name, self.consistency, None)?;
+        let read = messages::parse_account_read(&self.name, self.consistency, None)?;
         let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
         let found = fresh.read(|rows| {
             Ok((
@@ -66,7 +66,7 @@ impl Read for v1::ListConsentsRequest {
         });
         let (account, consents) = found.await?;
         if let state @ (None | Some(AccountState::Deleted)) = account.map(|row| row.value.state()) {
-            return Err(Problem::not_readable(state).into());
+            return Err(Problem::account_not_readable(state).into());
         }
         let purposes: BTreeSet<&String> = consents.decisions.iter().map(|one| &one.purpose).collect();
         let granted = purposes

@@ -1,8 +1,8 @@
 //! The registered consumers of changes: AcknowledgeChanges, ListConsumers and DeleteConsumer.
 //!
-//! A consumer's position is stored as a stamp, so that it can be compared with the purges in the
-//! ledger, which have stamps too. Unlike a cursor, a stamp also keeps its meaning in a restored
-//! cluster.
+//! A consumer's position is stored as a log timestamp (`Stamp`), so that it can be compared with
+//! the times of the purges in the erasure ledger. Unlike a cursor, a timestamp also keeps its
+//! meaning in a restored cluster.
 
 mod proof;
 
@@ -30,7 +30,7 @@ use holdfast_wire::v1;
 use super::Service;
 use crate::leader_reads::Read;
 
-/// The most consumers of a realm. A receipt names all of them.
+/// Maximum number of registered change consumers per realm. An erasure receipt lists all of them.
 const CONSUMERS_MAX: usize = 100;
 
 fn to_message(id: String, consumer: Consumer) -> v1::Consumer {
@@ -61,14 +61,15 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
             if before.is_none() {
                 known.require_in_use()?;
                 check_consumer_limit(consumer::all(&**view, number).map_err(unreadable)?.len())?;
-                // Receipts compare the registration time with the times of purges.
+                // Use the log's clock, because erasure receipts compare this registration time with
+                // the times of purges.
                 row.value.create_time_ms = shard.group.state().stamp.millis().0;
             }
             if let Some(cursor) = &cursor {
-                require_own_cursor(shard, number, cursor)?;
+                check_cursor_origin(shard, number, cursor)?;
                 require_owner(calls, call, &row.value)?;
                 let proven =
-                    proof::proven_progress(&**view, &known, &row.value, cursor).map_err(unreadable)?;
+                    proof::confirmed_purge_progress(&**view, &known, &row.value, cursor).map_err(unreadable)?;
                 row.value.acknowledged_stamp = row.value.acknowledged_stamp.max(proven.through.0);
                 missed = proven.missed;
                 call.caller.as_str().clone_into(&mut row.value.caller);
@@ -88,7 +89,7 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
             .change("the consumer", ReadFreshness::Acknowledged(call.deadline), decide)
             .await?;
         let (number, consumer, missed) = changed.value;
-        let gap = missed.map(|missed| describe_gap(&self.consumer, &missed));
+        let gap = missed.map(|missed| describe_missed_purge(&self.consumer, &missed));
         // Logged too, because clients from before 0.4.0 do not show the response's `gap`.
         if let Some(why) = gap.as_ref().filter(|_| changed.is_written) {
             tracing::warn!(realm = %name, why, "a consumer has missed a purge");
@@ -101,7 +102,7 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
     }
 }
 
-fn describe_gap(consumer: &str, missed: &proof::MissedPurge) -> String {
+fn describe_missed_purge(consumer: &str, missed: &proof::MissedPurge) -> String {
     let proof::MissedPurge::Purge(purge) = missed else {
         return format!(
             "the realm was purged before this cluster was restored, so the consumer {consumer} may have accounts that \
@@ -116,7 +117,7 @@ fn describe_gap(consumer: &str, missed: &proof::MissedPurge) -> String {
     )
 }
 
-fn require_own_cursor(shard: &Shard, realm: RealmNumber, cursor: &Cursor) -> Result<(), Rejection> {
+fn check_cursor_origin(shard: &Shard, realm: RealmNumber, cursor: &Cursor) -> Result<(), Rejection> {
     let wrong = if (cursor.cluster, cursor.realm) != (shard.node.token_cluster(), realm) {
         "is of another cluster or realm"
     } else if cursor.position.index > shard.group.applied_index() + 1 {
@@ -139,8 +140,8 @@ fn check_consumer_limit(consumers: usize) -> Result<(), Problem> {
         .fact("actual", consumers + 1))
 }
 
-/// Refuses a caller that does not own the consumer. A receipt must not depend on what one pipeline
-/// claims about another.
+/// Refuses a caller that does not own the consumer. Erasure receipts rely on acknowledgements, so
+/// one caller must not acknowledge for another.
 fn require_owner(calls: &Calls, call: &Call, consumer: &Consumer) -> Result<(), Failure> {
     let (caller, owner) = (call.caller.as_str(), &consumer.caller);
     if owner.is_empty() || owner == caller || rules::enforced(&calls.shard)?.is_none() {
@@ -156,7 +157,7 @@ fn require_owner(calls: &Calls, call: &Call, consumer: &Consumer) -> Result<(), 
 
 impl Read for v1::ListConsumersRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
-        let (realm, freshness) = messages::about_realm(&self.parent, self.consistency)?;
+        let (realm, freshness) = messages::parse_realm_read(&self.parent, self.consistency)?;
         let shard = &calls.shard;
         let fresh = fresh_view(shard, &freshness, call.deadline).await?;
         let roles = [Role::Support, Role::Pipeline];

@@ -106,14 +106,14 @@ fn credential_id_of(operation: &accounts::Operation) -> Option<CredentialId> {
     }
 }
 
-fn feature_of_kept_session(session: Option<&v1::KeptSession>) -> Option<Feature> {
+fn kept_session_feature(session: Option<&v1::KeptSession>) -> Option<Feature> {
     session.map(|session| match session.required {
         true => Feature::RequiredSessions,
         false => Feature::Sessions,
     })
 }
 
-/// The mutations that return the credential.
+/// Implements the mutations whose response contains the credential.
 macro_rules! credential_mutations {
     ($($request:ident => $convert:path, $feature:expr;)*) => {
         $(
@@ -149,15 +149,15 @@ macro_rules! credential_mutations {
 
 credential_mutations! {
     AddCredentialRequest => messages::add_credential,
-        |add| feature_of_kept_session(add.kept_session.as_ref()).max((!add.account_etag.is_empty()).then_some(Feature::Undo));
+        |add| kept_session_feature(add.kept_session.as_ref()).max((!add.account_etag.is_empty()).then_some(Feature::Undo));
     ReplaceCredentialRequest => messages::replace_credential,
-        |new| feature_of_kept_session(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
+        |new| kept_session_feature(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
 }
 
 impl OnLeader<Service> for v1::RevokeCredentialRequest {
     fn feature(&self) -> Option<Feature> {
         let of_etag = (!self.account_etag.is_empty()).then_some(Feature::Undo);
-        feature_of_kept_session(self.kept_session.as_ref()).max(of_etag)
+        kept_session_feature(self.kept_session.as_ref()).max(of_etag)
     }
 
     async fn run(

@@ -143,12 +143,12 @@ pub(super) async fn execute(
         realm,
         ..call.clone()
     };
-    // The sender has checked the caller, too, but it may not know the newest rules.
+    // The forwarding node has already authorized the caller, but its access rules may be stale.
     access::admit(shard, handler.callers, &call).await?;
     let response = job(calls, &call, permit.clone()).await?;
     if handler.is_read {
-        // Check again after the barrier: a leader that was deposed without noticing had stale
-        // rules.
+        // Authorize again after the read barrier: a leader that was deposed without noticing had
+        // stale access rules.
         access::admit(shard, handler.callers, &call).await?;
     }
     Ok(response)

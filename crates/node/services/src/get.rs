@@ -49,7 +49,7 @@ impl Query for GetAccount {
     }
 
     fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
-        Ok(cached_encoding(&on.fresh, &self.account, &self.mask).map(|account| response_with(account, on)))
+        Ok(cached_encoding(&on.fresh, &self.account, &self.mask).map(|account| account_response(account, on)))
     }
 
     fn read(&self, rows: &RowView, _: Millis) -> Result<Self::Rows, EngineError> {
@@ -62,17 +62,17 @@ impl Query for GetAccount {
         on: &ReadContext<'_>,
         warm: CacheFootprint<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
-        let account = require_readable(rows).map_err(Problem::not_readable)?;
+        let account = require_readable(rows).map_err(Problem::account_not_readable)?;
         let id = account.id.clone();
         let redactor = HoldRedactor::of(&on.calls.shard, &on.call.caller, Some(&self.realm));
-        Ok(response_with(
+        Ok(account_response(
             encode_account(&on.fresh, account, &id, &self.mask, redactor, warm.is_some()),
             on,
         ))
     }
 }
 
-fn response_with(account: Bytes, on: &ReadContext<'_>) -> Found<v1::GetAccountResponse> {
+fn account_response(account: Bytes, on: &ReadContext<'_>) -> Found<v1::GetAccountResponse> {
     let rest = v1::GetAccountResponse {
         account: None,
         consistency_token: on.token.clone(),
@@ -157,8 +157,8 @@ fn cached_encoding(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Op
     Some(account)
 }
 
-/// Encodes an account under the name of `id`. Caches the encoding if `may_cache` and it is
-/// reusable.
+/// Encodes an account, with `id` in its resource name. Caches the encoding if `may_cache` is set
+/// and the encoding is the same for all callers.
 fn encode_account(
     fresh: &FreshRows<'_>,
     account: Account,
@@ -169,8 +169,8 @@ fn encode_account(
 ) -> Bytes {
     let realm = fresh.realm();
     let is_as_stored = account.id == *id;
-    // Not reusable: a merged account also depends on its survivor's row, and a held account is
-    // redacted per caller.
+    // Do not cache a merged account, which also depends on the account it was merged into, or one
+    // under legal hold, which is redacted per caller.
     let is_reusable =
         is_as_stored && mask.selects_all() && account.merge.is_none() && account.legal_holds.is_empty();
     let mut message = mask.apply(messages::to_message(&realm.id, account));
@@ -186,7 +186,8 @@ fn encode_account(
     encoded
 }
 
-/// The account, unless it does not exist or is a tombstone. Then the error has its state, if any.
+/// Returns the account, or an error if it is absent (`None`) or only a tombstone is left (its
+/// state).
 fn require_readable(found: Option<Account>) -> Result<Account, Option<AccountState>> {
     let account = found.ok_or(None)?;
     if account.state() == AccountState::Deleted {

@@ -43,7 +43,8 @@ impl Service {
         request: Request<M>,
         check: fn(M) -> Result<Checked, Rejection>,
     ) -> CallFuture<'_, M::Response> {
-        // Not an async closure, whose future would have a second copy of the message.
+        // An async closure is avoided here, because its future would hold a second copy of the
+        // message.
         self.call(request, move |message: M, call, permit| async move {
             // A malformed request is refused even if there is no leader. The leader itself
             // validates the request when it executes it.
@@ -71,11 +72,11 @@ impl Service {
 
     /// Runs a read. If this node lags behind the leader, the leader may answer it.
     pub(super) fn read<M: Read + Discloses + Rpc>(&self, request: Request<M>) -> CallFuture<'_, M::Response> {
-        self.read_as(request, Encoded::decoded)
+        self.read_encoded(request, Encoded::decoded)
     }
 
     /// Like [`Service::read`], for a handler that can send encoded accounts.
-    pub(super) fn read_as<M: Read + Discloses + Rpc, T: Send + 'static>(
+    pub(super) fn read_encoded<M: Read + Discloses + Rpc, T: Send + 'static>(
         &self,
         request: Request<M>,
         form: fn(Encoded<M::Response>) -> T,
@@ -94,11 +95,11 @@ impl Service {
 
     /// Runs an unbatched point read, as a batch of one.
     pub(super) fn point_read<M: PointRead>(&self, request: Request<M>) -> CallFuture<'_, M::Response> {
-        self.point_read_as(request, Encoded::decoded)
+        self.point_read_encoded(request, Encoded::decoded)
     }
 
     /// Like [`Service::point_read`], for a handler that can send encoded accounts.
-    pub(super) fn point_read_as<M: PointRead, T: Send + 'static>(
+    pub(super) fn point_read_encoded<M: PointRead, T: Send + 'static>(
         &self,
         request: Request<M>,
         form: fn(Encoded<M::Response>) -> T,

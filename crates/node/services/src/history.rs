@@ -3,7 +3,7 @@
 //! The changes form a linked list: the account's row has the stamp of its last change, and each
 //! change has the stamp of the previous one. Changes recorded by release 0.1.0 lack this link, so
 //! the change log is scanned for them, a limited number of rows per page. The changes of the
-//! account's items form a second list, which begins at its inventory.
+//! account's items form a second list, which begins at the account's item metadata row (inventory).
 
 use holdfast_accounts::{self as accounts, Versioned, View as _, kind};
 use holdfast_node_base::failure::Failure;
@@ -39,7 +39,7 @@ pub(super) async fn read_page(
     let (account, stamp) = match found {
         Some(Versioned { value, stamp }) => (value, Some(stamp)),
         None if list.account.is_realm() => (Account::of_realm(), None),
-        None => return Err(Problem::not_readable(None).into()),
+        None => return Err(Problem::account_not_readable(None).into()),
     };
     let account = fresh
         .read(|rows| accounts::refresh_undo_time(rows, account.clone()))

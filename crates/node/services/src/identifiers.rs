@@ -43,7 +43,7 @@ impl Read for v1::CheckIdentifierRequest {
         let found = fresh.read(|rows| accounts::availability(rows, typed, &named, realm, safe_time));
         Ok(v1::CheckIdentifierResponse {
             consistency_token: fresh.token(),
-            ..messages::checked(&realm.id, found.await?)
+            ..messages::availability_to_message(&realm.id, found.await?)
         })
     }
 }

@@ -79,7 +79,7 @@ impl PointRead for v1::LookupItemRequest {
     }
 
     fn feature(&self) -> Option<Feature> {
-        // A node of the previous release would ignore the mask, and omit the account.
+        // A node of an earlier release would ignore `read_mask`, and return no account.
         self.read_mask.is_some().then_some(Feature::Sessions)
     }
 }

@@ -1,8 +1,8 @@
 //! BatchGetItems, ListItems and GetCollection, and what they share with `item_gets`.
 //!
-//! A get reads two neighbouring rows, the item and its account's inventory, however many items the
-//! account has. A page of a list is a range of keys in one view. It ends after a limited number of
-//! rows, even if all of them have expired.
+//! A get reads two neighbouring rows, the item and its account's inventory (item metadata), however
+//! many items the account has. A page of a list is a range of keys in one view. It ends after a
+//! limited number of rows, even if all of them have expired.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ use crate::leader_reads::Read;
 
 /// A page ends when only this much time is left before the deadline, so that a slow scan still
 /// makes progress.
-const TIME_LEFT_MIN: Duration = Duration::from_millis(100);
+const DEADLINE_MARGIN: Duration = Duration::from_millis(100);
 
 /// The realm that a GetItem or BatchGetItems request reads.
 pub(super) fn realm_of(get: &GetItems) -> RealmId {
@@ -100,7 +100,8 @@ pub(super) fn declared_collection<'f>(
     Err(invalid(field(), why))
 }
 
-/// Reads an item. In a collection with unique keys, `-` stands for the account that has the key.
+/// Reads an item. In a collection with unique keys, the account ID `-` means whichever account has
+/// the key.
 pub(super) fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
     let rules = || rows.realm().config.collections.get(&key.place.collection);
     if !key.account.is_realm() || !rules().is_some_and(|rules| rules.unique_keys) {
@@ -119,7 +120,7 @@ pub(super) fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found
 pub(super) fn found_or_error<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
     match found {
         Found::In(account, value) => Ok((account, value)),
-        Found::Refused(refusal) => Err(Problem::without_items(&refusal)),
+        Found::Refused(refusal) => Err(Problem::items_unavailable(&refusal)),
         Found::Moving => Err(Rejection::ItemsMoving.into()),
     }
 }
@@ -282,7 +283,7 @@ struct ItemPage<'a> {
     call: &'a Call,
     fresh: &'a FreshRows<'a>,
     list: &'a ListItems,
-    /// The account that the scan has reached, and its inventory.
+    /// The account that the scan has reached, and the metadata of its items.
     owner: Option<(AccountId, Inventory)>,
     /// Caches whether the last checked account has a legal hold.
     held: Option<(AccountId, bool)>,
@@ -294,7 +295,7 @@ impl ItemPage<'_> {
         let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
         let account = self.owner.as_ref().map(|(id, _)| id.clone());
         let has_uncopied = match &account {
-            Some(id) => self.includes_uncopied_held_items(id).await?,
+            Some(id) => self.includes_ended_held_items(id).await?,
             None => false,
         };
         let scope = match (&account, &list.collection) {
@@ -332,7 +333,7 @@ impl ItemPage<'_> {
             }
             let is_full = answer.items.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
             let is_spent = scanned >= shard.node.config.limits.scan_budget_rows
-                || self.call.deadline.left() < TIME_LEFT_MIN;
+                || self.call.deadline.left() < DEADLINE_MARGIN;
             if (is_full || is_spent) && rows.peek().is_some() {
                 answer.next_page_token = list.token_after(fresh.realm(), &position);
                 break;
@@ -346,7 +347,7 @@ impl ItemPage<'_> {
 
     /// A stored item as the list returns it. `None`: the list omits it.
     async fn list_entry(&mut self, key: ItemKey, item: Item) -> Result<Option<(ItemKey, Item)>, Failure> {
-        if key.place.is_internal() || !self.includes_uncopied_held_items(&key.account).await? {
+        if key.place.is_internal() || !self.includes_ended_held_items(&key.account).await? {
             return Ok(self.is_in_list(&key, &item).await?.then_some((key, item)));
         }
         let clock = self.clock;
@@ -359,9 +360,10 @@ impl ItemPage<'_> {
         Ok(is_wanted.then_some((ItemKey { place, ..key }, copy)))
     }
 
-    /// Whether the list must include ended items that a legal hold has not copied yet. A hold
-    /// copies an item only when its row is removed, which for an ended session can be days later.
-    async fn includes_uncopied_held_items(&mut self, account: &AccountId) -> Result<bool, Failure> {
+    /// Whether the list must include expired or revoked items of an account under legal hold. The
+    /// hold copies an item only when its row is removed, which for an ended session can be days
+    /// later.
+    async fn includes_ended_held_items(&mut self, account: &AccountId) -> Result<bool, Failure> {
         if self.list.collection.as_deref() != Some(HELD_ITEMS) {
             return Ok(false);
         }
@@ -373,7 +375,7 @@ impl ItemPage<'_> {
         Ok(self.held.as_ref().is_some_and(|(_, is_held)| *is_held))
     }
 
-    /// The inventory of an account. Fails while a merge is moving its items.
+    /// The metadata of an account's items (its inventory). Fails while a merge is moving its items.
     async fn inventory(&mut self, account: &AccountId) -> Result<Option<&Inventory>, Failure> {
         if self.owner.as_ref().is_none_or(|(id, _)| id != account) {
             let inventory = self.fresh.read(|rows| {
@@ -393,7 +395,8 @@ impl ItemPage<'_> {
     /// Whether a stored item belongs to the list.
     async fn is_in_list(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Failure> {
         let ItemKey { account, place } = key;
-        // An export lists all collections, and importing it must not revive sessions.
+        // A list of all collections omits sessions: exports use it, and importing an export must
+        // not revive sessions.
         let is_wanted = match &self.list.collection {
             Some(name) => *name == place.collection,
             None => !place.is_internal() && !self.fresh.realm().config.has_sessions_in(&place.collection),

@@ -50,7 +50,8 @@ impl ItemService for Service {
 struct ResponseShape {
     /// The mask of the account. `None`: the account does not change, and is not returned.
     mask: Option<ReadMask>,
-    /// Whether the request has `-` in place of the account, so the item's key selects it.
+    /// Whether the request has the wildcard `-` as its account ID, so that the account is found by
+    /// the item's unique key.
     by_key: bool,
 }
 
@@ -102,12 +103,12 @@ item_mutations! {
     IncrementItemRequest => increment_item, increment_response;
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
-    TransactRequest => transact, transact_response, needs feature_of;
+    TransactRequest => transact, transact_response, needs required_feature;
     SlideSessionRequest => slide_session, slide_session_response;
     RotateSessionRequest => rotate_session, rotate_session_response, needs |_| Some(Feature::WholeSessions);
 }
 
-fn feature_of(request: &v1::TransactRequest) -> Option<Feature> {
+fn required_feature(request: &v1::TransactRequest) -> Option<Feature> {
     let of_parts = request.parts.iter().flat_map(|part| &part.writes);
     let stamped = of_parts
         .chain(&request.writes)
@@ -217,7 +218,8 @@ fn transact_response(
         item_etag: part.item_revision.to_string(),
         revision: part.revision,
     });
-    // The stored outcome of a request lacks the next two fields, so a retry could not return them.
+    // Omit `etag` and `expire_time`. They are not in the result stored for retries, and a retry
+    // must get the same response.
     let taken = done.taken.into_iter().map(|one| v1::Item {
         etag: String::new(),
         expire_time: None,
@@ -242,7 +244,7 @@ fn transact_response(
 
 impl OnLeader<Service> for v1::BatchTransactRequest {
     fn feature(&self) -> Option<Feature> {
-        self.transactions.iter().filter_map(feature_of).max()
+        self.transactions.iter().filter_map(required_feature).max()
     }
 
     async fn run(

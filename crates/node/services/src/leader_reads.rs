@@ -47,7 +47,7 @@ pub(crate) trait Read: Forwardable {
 }
 
 /// The result of `wait`. `None`: it was abandoned, because this node took too long to catch up.
-pub(crate) async fn unless_lagging<T>(shard: &Shard, wait: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn wait_unless_lagging<T>(shard: &Shard, wait: impl Future<Output = T>) -> Option<T> {
     let catch_up = CatchUp::default();
     tokio::select! {
         biased;

@@ -35,7 +35,7 @@ impl Read for v1::GetHeldAccountRequest {
         let read = messages::get_held_account(self)?;
         let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
         let found = fresh.read(|rows| find_account(rows, &read.account)).await?;
-        let account = found.ok_or_else(|| Problem::not_readable(None))?.value;
+        let account = found.ok_or_else(|| Problem::account_not_readable(None))?.value;
         let find = |rows: &RowView| {
             let mut holds = account.legal_holds.iter();
             Ok(holds

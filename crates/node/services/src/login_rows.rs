@@ -17,7 +17,7 @@ use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
 /// A view that prefetches the credentials and the activity together with their account. So a login
-/// waits for the disk at most twice: for the identifier's claim, and for the other rows.
+/// waits for the disk at most twice: for the identifier's index row, and for the other rows.
 struct LoginRows<'r> {
     rows: &'r RowView,
     with_credentials: bool,
@@ -32,8 +32,8 @@ impl View for LoginRows<'_> {
 
     fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
         let account = self.rows.account(id)?;
-        // The account may only be missing from the cache. Request its other rows too, so that one
-        // disk fetch gets them all.
+        // The account may exist on disk although it is not cached. Request its other rows too, so
+        // that one disk fetch gets them all.
         if account.is_none() {
             if self.with_credentials {
                 self.rows.mention(&RowKey::Credentials(id.clone()))?;
@@ -54,7 +54,7 @@ struct LoginData {
 
 /// Why there is no account to log in to.
 enum LoginMiss {
-    /// The account does not exist, or has this state.
+    /// The account does not exist (`None`), or cannot be read in this state.
     Account(Option<AccountState>),
     Identifier,
     /// An identifier's index row and its account disagree. See [`LookupResult::Disagreement`].
@@ -110,7 +110,7 @@ impl LoginRows<'_> {
 impl LoginMiss {
     fn into_failure(self, shard: &Shard) -> Failure {
         match self {
-            LoginMiss::Account(state) => Problem::not_readable(state).into(),
+            LoginMiss::Account(state) => Problem::account_not_readable(state).into(),
             LoginMiss::Identifier | LoginMiss::Disagreement => Failure::new(
                 Reason::IdentifierNotFound,
                 "no account that can be logged in to matches this identifier",
@@ -178,7 +178,7 @@ pub(super) async fn login_record(
         });
         let mut login = match login.await? {
             Ok(login) => login,
-            // As in LookupAccount, retry as a linearizable read.
+            // The identifier's index row and its account disagree, so retry as a linearizable read.
             Err(LoginMiss::Disagreement) if again => {
                 again = false;
                 read.freshness = Freshness::default();

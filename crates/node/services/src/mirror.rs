@@ -27,7 +27,7 @@ impl OnLeader<Service> for v1::SetMirrorRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<v1::SetMirrorResponse, Failure> {
         let request = set_mirror(self)?;
-        let decide = |view: &Arc<dyn View>| decide_mirror(&calls.shard, view, &request, call);
+        let decide = |view: &Arc<dyn View>| evaluate_set_mirror(&calls.shard, view, &request, call);
         let basis = ReadFreshness::Acknowledged(call.deadline);
         let changed = calls.writer.change("the realm's mirror", basis, decide).await?;
         Ok(v1::SetMirrorResponse {
@@ -37,7 +37,7 @@ impl OnLeader<Service> for v1::SetMirrorRequest {
     }
 }
 
-fn decide_mirror(
+fn evaluate_set_mirror(
     shard: &Shard,
     view: &Arc<dyn View>,
     request: &SetMirror,

@@ -1,4 +1,4 @@
-//! The mutations that return the account.
+//! Handlers for the mutations whose response contains the changed account.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Merge {
         }
     }
 
-    /// Moves the merged account's items before the call is answered, for up to half of its
+    /// Moves the merged account's items before the call is answered, for up to half of the call's
     /// remaining time. A background task on the leader moves the rest.
     async fn move_items(self, calls: &Calls, done: &mut Done, call: &Call) {
         let merged = self.0.unwrap_or_else(|| done.account.id.clone());
@@ -41,7 +41,8 @@ impl Merge {
     }
 }
 
-/// Parses a merge, and generates the random seed for its purpose keys.
+/// Parses a MergeAccounts request, and generates the random seed for the merge's per-purpose
+/// encryption keys.
 fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::WriteRequest, Failure> {
     let mut mutation = lifecycle::merge_accounts(request)?;
     if let Operation::Lifecycle(Lifecycle::MergeAccount { key_seed, .. }) = &mut mutation.operation {

@@ -30,7 +30,7 @@ use tonic::{Response, Status};
 pub(crate) use self::query::{
     CacheFootprint, Found, PointRead, Query, ReadContext, ReadyResponse, panic_error,
 };
-use self::query::{FirstAttempt, QueryReading, catch_panic};
+use self::query::{FirstAttempt, PendingQueryRead, catch_panic};
 use crate::call_group::CallGroup;
 use crate::handlers;
 use crate::leader_reads::{self, HEDGE_DELAY};
@@ -48,7 +48,8 @@ pub(crate) async fn answer_all<M: PointRead>(
     messages: &[M],
     reply: &mut ReplyFn<'_, M::Response>,
 ) {
-    // This path cannot audit requests, so only methods that audit just refusals may use it.
+    // Point reads write no audit record on success, so only methods that audit nothing but refusals
+    // may use this path.
     const { assert!(matches!(M::METHOD.audit, Audit::Refusals)) };
     let (calls, call, scope) = (call_group.calls, call_group.call.clone(), call_group.scope());
     let mut reads = ReadBatch {
@@ -57,7 +58,7 @@ pub(crate) async fn answer_all<M: PointRead>(
         reply,
         deferred: Vec::new(),
     };
-    scope.run(reads.answer_together(calls, &call)).await;
+    scope.run(reads.answer_group(calls, &call)).await;
     if !reads.deferred.is_empty() {
         // Boxed. Otherwise every read would reserve memory for this rare step.
         Box::pin(reads.answer_deferred()).await;
@@ -74,7 +75,8 @@ struct ReadBatch<'a, 'r, M: PointRead> {
 
 /// What a call does after it has left its group to wait separately.
 enum DeferredAction {
-    /// Read again, and also ask the leader if catching up takes longer than this.
+    /// Repeat the read. If this node takes longer than this to catch up with the log, also ask the
+    /// leader.
     Read(Duration),
     Refuse(Failure),
 }
@@ -88,7 +90,7 @@ struct CacheMiss<Q> {
 
 impl<M: PointRead> ReadBatch<'_, '_, M> {
     /// Admits the group, and answers its reads from memory or after one shared fetch.
-    async fn answer_together(&mut self, calls: &Calls, call: &Call) {
+    async fn answer_group(&mut self, calls: &Calls, call: &Call) {
         let bytes = self.messages.iter().map(|one| one.encoded_len() + OVERHEAD_BYTES);
         let admitted = async {
             let permit = self.call_group.permit(bytes.sum())?;
@@ -103,7 +105,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
             return;
         };
         let source = ReadContext::of(calls, call, query, self.messages[*first].feature());
-        let Some(source) = leader_reads::unless_lagging(&calls.shard, source).await else {
+        let Some(source) = leader_reads::wait_unless_lagging(&calls.shard, source).await else {
             reached!("reads.frame-lagged");
             let lagging = queries
                 .iter()
@@ -140,8 +142,8 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         for (at, query) in queries {
             let found = match on.begin(&query) {
                 Ok(FirstAttempt::Found(found)) => Ok(found),
-                // Each read that waits for the disk needs a permit. The first one uses the group's
-                // permit.
+                // Each read that waits for the disk needs an admission permit. The first such read
+                // uses the permit that the group already holds.
                 Ok(FirstAttempt::Missing(reading)) => {
                     match misses.first().map(|_| self.call_group.permit(0)).transpose() {
                         Ok(permit) => {
@@ -182,7 +184,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         &mut self,
         on: &ReadContext<'_>,
         misses: Vec<CacheMiss<M::Query>>,
-        mut readings: Vec<QueryReading<M::Query>>,
+        mut readings: Vec<PendingQueryRead<M::Query>>,
         kept: usize,
     ) {
         let read = |nth: usize, view| on.read(&misses[nth].query, view);
@@ -198,8 +200,8 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         }
     }
 
-    /// Answers a call, or defers it if its item expires by `overdue`. Returns whether the task
-    /// should yield.
+    /// Answers a call. Defers it instead if its item expires at or before `overdue`, because the
+    /// read must then wait for the log's clock. Returns whether the task should yield.
     fn finish_read(
         &mut self,
         on: &ReadContext<'_>,
@@ -237,7 +239,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
                     }
                     DeferredAction::Refuse(failure) => Err(failure),
                 };
-                (at, call_group.end_single(result).await)
+                (at, call_group.end_only_call(result).await)
             });
         }
         while let Some((at, answer)) = running.next().await {

@@ -34,7 +34,7 @@ impl PrivacyService for Service {
         request: Request<v1::ExportPersonalDataRequest>,
     ) -> Result<Response<personal_data::PersonalDataStream>, Status> {
         self.call(request, async |message, call, permit| {
-            let about = messages::about_account(&message.name, message.consistency, message.context)?;
+            let about = messages::parse_account_read(&message.name, message.consistency, message.context)?;
             personal_data::start(
                 &self.streams,
                 about,

@@ -41,8 +41,8 @@ impl PrivacyAdminService for Service {
         self.call(request, async |_, _, _| {
             let privacy = &self.observer.privacy;
             let mut members = privacy.of_members().await;
-            // A member may have been removed during the wait. The erasure stages read below do not
-            // cover a removed member.
+            // A member may have been removed while this node collected the members' reports. Drop
+            // its report, because the erasure progress read below does not cover it.
             let (present, me) = (self.shard.group.members(), self.shard.node.id());
             members.retain(|member| member.node_id == me || present.contains_key(&member.node_id));
             let (stages, last_number) = (
@@ -122,7 +122,8 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
         state == v1::KeyState::Resealing && stored.current().map(u32::from) == Some(visit.key_id);
     let mut earlier_verifier_keys = stored.earlier_verifier_keys.clone();
     let verifier_key = match stored.current() {
-        // A key that is only proposed may still be replaced.
+        // No data key is in use yet. A proposed key may still be replaced, so no verifier key is
+        // reported.
         None => String::new(),
         Some(_) if shard.keys.is_inherited(&stored) => {
             earlier_verifier_keys.push(stored.verifier_key.clone());
@@ -143,7 +144,8 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
             .last()
             .map(|key| key.root_key.clone())
             .unwrap_or_default(),
-        // The scan that re-encrypts is followed by a second scan that only verifies.
+        // Key rotation scans the rows twice: first to re-encrypt them, then only to verify. The
+        // second scan counts as 100% done.
         resealed_ratio: match (is_visiting, visit.resealed_some) {
             (true, true) => visit.ratio(),
             (true, false) => f64::from(u8::from(visit.is_check)),
@@ -188,7 +190,8 @@ impl OnLeader<Service> for v1::RotateKeysRequest {
             Feature::Sealing
         };
         feature_level::ensure(&calls.writer, feature, call.deadline).await?;
-        // A new cluster gets its first keys together with the default realm, so require that realm.
+        // A new cluster gets its first keys together with the default realm, so this call fails
+        // until that realm exists.
         realms::by_number(&calls.shard, &calls.shard.group.view(), realms::DEFAULT)?;
         let generation = privacy::keys::rotate(&calls.writer, &self).await?;
         let consistency_token = calls

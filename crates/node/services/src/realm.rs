@@ -92,9 +92,9 @@ impl OnLeader<Service> for v1::UpdateRealmRequest {
     ) -> Result<v1::UpdateRealmResponse, Failure> {
         let mut update = messages::update_realm(self)?;
         call.fill_trace_id(&mut update.actor);
-        Box::pin(check_declarations(calls, &update, call)).await?;
+        Box::pin(check_collection_changes(calls, &update, call)).await?;
         let basis = ReadFreshness::Acknowledged(call.deadline);
-        let decide = |view: &Arc<dyn View>| decide_update(&calls.shard, view, &update, call);
+        let decide = |view: &Arc<dyn View>| evaluate_realm_update(&calls.shard, view, &update, call);
         let changed = calls.writer.change("the realm's rules", basis, decide).await?;
         let realm = changed.value;
         if changed.is_written {
@@ -131,9 +131,10 @@ pub(super) fn realm_with_etag(
     Ok(found)
 }
 
-/// Checks changes of collections against the stored items. This may wait for a scan, so it runs
-/// before the decision. The etag ensures that both see the same rules.
-async fn check_declarations(
+/// Checks the new collection rules against the stored items. This may wait for a scan, so it runs
+/// before the update is evaluated. The etag ensures that the realm's rules do not change in
+/// between.
+async fn check_collection_changes(
     calls: &Calls,
     update: &messages::UpdateRealm,
     call: &Call,
@@ -149,7 +150,7 @@ async fn check_declarations(
 }
 
 /// The realm after an update.
-fn decide_update(
+fn evaluate_realm_update(
     shard: &Shard,
     view: &Arc<dyn View>,
     update: &messages::UpdateRealm,
@@ -165,7 +166,8 @@ fn decide_update(
                 .session_rules
                 .follow(&before.session_rules, stamp, safe_time);
         }
-        // A client from before 0.4.0 sends all collections back without this field.
+        // Keep the stored `secret` if the request omits it: clients before 0.4.0 do not know the
+        // field, and send all collections back without it.
         collection.secret = collection.secret.or(before.and_then(|before| before.secret));
     }
     if resource_limits(&config) != resource_limits(&found.value.config) {
@@ -199,8 +201,8 @@ fn resource_limits(config: &RealmConfig) -> impl PartialEq {
     (config.share, &config.caller_shares, kept)
 }
 
-/// Refuses to change some rules once the realm has had an account. They determine the names of
-/// claims, the rows that reserve identifiers. The proposal has a guard for the same condition.
+/// Refuses to change the rules that determine the keys of identifier index rows, once the realm has
+/// had an account. The Raft proposal checks the same condition when it is applied.
 fn check_immutable_rules(
     shard: &Shard,
     view: &dyn View,

@@ -55,7 +55,7 @@ impl Read for v1::ListRealmsRequest {
             let message = realm_with_usage(shard, &*fresh.view, realm)?;
             bytes += message.encoded_len();
             answer.realms.push(message);
-            // A realm with the largest allowed configuration takes about a MiB.
+            // A realm with the largest allowed set of rules takes about a MiB.
             if (count >= list.page_size || bytes >= RESPONSE_BYTES_MAX / 2) && count < rest.len() {
                 answer.next_page_token = realm_life::token_after(&realm.id);
                 break;
@@ -82,7 +82,7 @@ macro_rules! realm_mutations {
 }
 
 realm_mutations! {
-    CreateRealmRequest => create_realm, decide_create, "created";
+    CreateRealmRequest => create_realm, evaluate_realm_creation, "created";
     DeleteRealmRequest => delete_realm, delete, "deleted";
     UndeleteRealmRequest => undelete_realm, undelete, "undeleted";
 }
@@ -114,7 +114,7 @@ async fn change_realm<T: Sync>(
     Ok((changed.value, changed.index))
 }
 
-fn decide_create(
+fn evaluate_realm_creation(
     shard: &Shard,
     view: &Arc<dyn View>,
     request: &RealmChange<(Option<RealmId>, NewRules)>,
@@ -170,7 +170,8 @@ fn decide_create(
 
 fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<RealmUpdate, Failure> {
     let found = realms::by_name(shard, view, &request.realm)?;
-    // A legal hold may still be placed before the deletion takes effect, so the purge checks again.
+    // A legal hold may still be placed before the deletion takes effect, so the purge checks for
+    // holds again.
     let usage = schema::usage::of_realm(&**view, found.value.number);
     let held = usage
         .map_err(|error| shard.stop_on_unreadable_row(&error))?
@@ -186,7 +187,7 @@ fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Re
         purge_time: now.plus(request.details),
         purged: false,
     };
-    with_deletion(shard, &**view, &found, Some(deletion))
+    set_deletion(shard, &**view, &found, Some(deletion))
 }
 
 fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<RealmUpdate, Failure> {
@@ -195,7 +196,7 @@ fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> R
         // The leader may not have noticed yet that the grace period is over.
         deletion.purged |= deletion.purge_time <= shard.steady_now();
         if !deletion.purged {
-            return with_deletion(shard, &**view, &found, None);
+            return set_deletion(shard, &**view, &found, None);
         }
         let deletion = Some(deletion);
         realms::require_in_use(&Realm {
@@ -206,8 +207,8 @@ fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> R
     Ok((found.value.clone(), Default::default()))
 }
 
-/// Sets or clears the deletion of a realm, and records that in the ledger.
-fn with_deletion(
+/// Sets or clears the deletion of a realm, and records that in the erasure ledger.
+fn set_deletion(
     shard: &Shard,
     view: &dyn View,
     realm: &Versioned<Realm>,

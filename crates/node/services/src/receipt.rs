@@ -1,5 +1,5 @@
-//! GetErasureReceipt. A receipt reports only what the rows of one view prove. No stage is inferred
-//! from elapsed time.
+//! GetErasureReceipt. A receipt reports only what the rows of one storage snapshot prove. It never
+//! assumes that an erasure stage is complete because enough time has passed.
 
 mod subject;
 
@@ -53,8 +53,8 @@ impl Read for v1::GetErasureReceiptRequest {
             let why = "the leader is still adding the purges from before the upgrade to the ledger";
             Problem::new(Reason::IndexNotReady, why).retry_after(Duration::from_secs(5))
         })?;
-        // A consumer that registered after the purge, or after a merge of the account, can be past
-        // that event without having received it.
+        // A consumer that registered after the purge, or after a merge of the account, can have a
+        // position after that event although it never received the event.
         let purged = entry.stamp.millis();
         let emptied = subject.merge_time.map_or(purged, |merged| merged.min(purged));
         let names = |is_past: bool| {
@@ -88,7 +88,7 @@ impl Read for v1::GetErasureReceiptRequest {
             .into_iter()
             .chain(subject.lines)
             .chain(times)
-            .chain(evidence_lines(&answer, subject.remains));
+            .chain(erasure_progress_lines(&answer, subject.remains));
         let text: String = lines.map(|(name, value)| format!("{name}: {value}\n")).collect();
         answer.note = shard.keys.signer(&keys)?.sign(&text);
         Ok(answer)
@@ -96,7 +96,7 @@ impl Read for v1::GetErasureReceiptRequest {
 }
 
 /// The receipt's lines about the progress of the erasure, and about what it does not cover.
-fn evidence_lines(answer: &v1::GetErasureReceiptResponse, remains: &str) -> [(&'static str, String); 7] {
+fn erasure_progress_lines(answer: &v1::GetErasureReceiptResponse, remains: &str) -> [(&'static str, String); 7] {
     let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
     let list = |names: &[String]| match names {
         [] => "(none)".into(),

@@ -1,5 +1,5 @@
-//! RevokeCertificate and StopCaller. Their lists are in the row of the access rules, so they reach
-//! every node and every backup as the rules do.
+//! RevokeCertificate and StopCaller. Revoked certificates and stopped callers are stored in the
+//! same row as the access rules, so they reach every node and every backup as the rules do.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ impl OnLeader<Service> for v1::StopCallerRequest {
             check_token_name(&calls.node, "caller", &request.caller, true)?;
         }
         feature_level::ensure(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
-        let rules = change_rules(calls, call, |rules, now| set_stopped(rules, &request, now)).await?;
+        let rules = change_rules(calls, call, |rules, now| set_caller_stopped(rules, &request, now)).await?;
         Ok(v1::StopCallerResponse {
             access: Some(messages::to_message(&rules.value)),
             consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
@@ -92,7 +92,7 @@ async fn change_rules(
     change.await
 }
 
-fn set_stopped(rules: &mut AccessRules, stop: &v1::StopCallerRequest, now: Millis) -> Result<bool, Problem> {
+fn set_caller_stopped(rules: &mut AccessRules, stop: &v1::StopCallerRequest, now: Millis) -> Result<bool, Problem> {
     match (stop.undo, rules.stopped.contains_key(&stop.caller)) {
         (false, true) | (true, false) => return Ok(false),
         (true, true) => rules.stopped.remove(&stop.caller),

@@ -124,7 +124,8 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
                 return Ok(Decision::keep(rules));
             }
             let mutation = schema::access::change(found.as_deref(), &rules);
-            // Release 0.3.0 would drop a rule without roles when it next rewrites the access rules.
+            // A rule with the role `none` needs a newer feature level, because release 0.3.0 would
+            // drop it when it next rewrites the access rules.
             let gives_none = matches!(&update.change, AccessChange::Set(new, _) if new.values().any(|roles| roles.contains(&Role::None)));
             let has_mover = rules.roles.values().chain(rules.realm_roles.values().flat_map(|realms| realms.values())).any(|roles| roles.contains(&Role::Mover));
             let feature = features::newest([
@@ -154,7 +155,8 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
 }
 
 /// Rejects a caller name that no token can have, because a rule that denies or stops it would
-/// silently have no effect. Roles may be granted before their issuer is configured.
+/// silently have no effect. A rule that grants roles may name a token issuer that is not configured
+/// yet.
 pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
     let of_token = name.trim_start_matches(PATTERN).strip_prefix(TOKEN_CALLER);
     let Some(named) = of_token.and_then(|name| name.split(':').next()) else {
@@ -172,7 +174,7 @@ pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bo
     Err(Problem::invalid(vec![FieldViolation::new(field, why)]))
 }
 
-/// The rules after a change, unless it could lock out the last operator.
+/// The access rules after a change. Fails if the change could lock out the last operator.
 fn updated_rules(
     node: &Node,
     rules: &AccessRules,

@@ -88,7 +88,7 @@ fn require_index(shard: &Shard, view: &dyn View, realm: &Realm, field: &SearchFi
         return Ok(());
     }
     let problem = if indexes.fields.contains(field) {
-        let percent = build_percent(shard, view, realm)?;
+        let percent = index_build_percent(shard, view, realm)?;
         let message = format!("the index of {field} is being built ({percent} % done); try again later");
         Problem::new(Reason::IndexNotReady, message)
             .retry_after(BUILDING_RETRY_AFTER)
@@ -104,7 +104,7 @@ fn require_index(shard: &Shard, view: &dyn View, realm: &Realm, field: &SearchFi
 }
 
 /// The progress of the index build, in percent.
-fn build_percent(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<u32, Failure> {
+fn index_build_percent(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<u32, Failure> {
     schema::sweep::percent(view, realm).map_err(|error| shard.stop_on_unreadable_row(&error))
 }
 
@@ -116,7 +116,7 @@ pub(super) fn add_index_progress(
     message: &mut v1::Realm,
 ) -> Result<(), Failure> {
     if realm.config.search.sweeping {
-        let percent = build_percent(shard, view, realm)?;
+        let percent = index_build_percent(shard, view, realm)?;
         let building = message.search_indexes.iter_mut().filter(|index| !index.ready);
         building.for_each(|index| index.progress_percent = percent);
     }

@@ -28,7 +28,8 @@ use holdfast_wire::v1;
 
 use super::Service;
 
-/// How often EndSession scans for its session, if the account's sessions keep changing.
+/// Maximum number of times that EndSession scans for its session while the account's sessions keep
+/// changing.
 const SESSION_SCANS_MAX: u32 = 16;
 
 impl OnLeader<Service> for v1::EndSessionRequest {
@@ -130,7 +131,7 @@ impl OnLeader<Service> for v1::EndSessionsRequest {
         let realm = realms::by_number(&calls.shard, &view, done.realm)?;
         let reach = SessionReach::of_account(&realm.value.config);
         Ok(v1::EndSessionsResponse {
-            reach: Some(lifecycle::reach_to_message(reach)),
+            reach: Some(lifecycle::session_reach_to_message(reach)),
             revision: done.revision,
             consistency_token: calls.shard.token(done.realm, done.index),
         })
@@ -163,7 +164,7 @@ impl OnLeader<Service> for v1::EndRealmSessionsRequest {
         tracing::info!(realm = %request.realm, actor = actor.actor, reason = actor.reason, "all sessions were ended");
         let (number, reach) = changed.value;
         Ok(v1::EndRealmSessionsResponse {
-            reach: Some(lifecycle::reach_to_message(reach)),
+            reach: Some(lifecycle::session_reach_to_message(reach)),
             consistency_token: calls.shard.token(number, changed.index),
         })
     }

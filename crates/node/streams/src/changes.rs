@@ -13,7 +13,7 @@ pub fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>)
     let mut change = change.event.value;
     if !change.account.is_realm() && !account.is_some_and(|account| may_show_reason(account, &change, time)) {
         change.actor.reason.clear();
-        // Item keys may be personal data, too.
+        // Like the reason, the keys of changed items may contain personal data.
         change.items.clear();
     }
     changes::to_message(realm, time, change)
@@ -21,10 +21,10 @@ pub fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>)
 
 /// Whether clients may still read the reason of this change.
 ///
-/// The reason is free text, which may name the person although it should not. So once the account
-/// is purged or merged, the reasons of earlier changes are left out. The purge or merge itself
-/// keeps its reason, and so does a later release of an identifier. A merged account loses even
-/// these reasons once its survivor is purged ([`holdfast_accounts::refresh_undo_time`]).
+/// The reason is free text, and could contain personal data. So once the account is purged or
+/// merged, the reasons of earlier changes are left out. The purge or merge itself keeps its reason,
+/// and so does a later release of an identifier. A merged account loses even these reasons once its
+/// survivor is purged ([`holdfast_accounts::refresh_undo_time`]).
 fn may_show_reason(account: &Account, change: &ChangeEvent, time: Millis) -> bool {
     match (account.state(), change.kind) {
         (AccountState::Deleted, ChangeKind::Purged) => true,

@@ -76,7 +76,8 @@ pub async fn start(
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
         async move {
-            // `send_all` takes the view, so the view is closed before the last batches are read.
+            // `send_all` owns the storage snapshot, so it is released without waiting for the
+            // caller to read the last batches.
             let export = Box::pin(send_all(&streams, fresh, realm, export, secrets, &call, &outbox));
             let export =
                 access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);

@@ -70,15 +70,17 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const CHECKPOINT_ITEMS: u64 = 1_000;
 /// The import's position is stored after this long, if it has changed.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
-/// How many indexes are reserved beyond the newest item. An item starts only once its index is
-/// reserved (see [`progress`]).
-const INDEXES_RESERVED: u64 = 20_000;
+/// How many item indexes a checkpoint reserves beyond the newest item. An item starts only once its
+/// index is reserved, which fixes its request ID (see [`progress`]).
+const INDEXES_RESERVED_AHEAD: u64 = 20_000;
 /// Maximum number of items in one message.
 const BATCH_ITEMS_MAX: usize = 1_000;
-/// The size limit of a job's items. A larger item is sent alone.
+/// The total size limit of the items in one job (one request to the leader). A larger item is sent
+/// alone.
 const JOB_BYTES_MAX: usize = 512 * 1024;
-/// While other jobs are in progress, a new job needs this many items, unless it is full. Each job
-/// waits for its own commit, so small jobs would make an import slow.
+/// Minimum number of items in a job (one request to the leader) that starts while others are in
+/// progress, unless it is full. Each job waits for its own commit, so small jobs would make an
+/// import slow.
 const JOB_ITEMS_MIN: usize = IMPORT_JOB_ITEMS_MAX / 2;
 /// A response takes no more results once it has this many bytes. It stays well below 4 MiB, even if
 /// the last item was rejected for many reasons.
@@ -118,8 +120,8 @@ pub async fn start(
                 let has_begun = AtomicBool::new(false);
                 let import = Box::pin(Import::new(calls.clone(), call, &outbox, &has_begun).run(asked));
                 let ended = outbox.fill_and_drain(&calls.shard, import).await;
-                // Audited at the end, because items with credentials need another role, and may be
-                // refused late.
+                // The import is audited when it ends, because it can be refused midway: items with
+                // credentials need an additional role.
                 let error = ended.as_ref().err().map(Failure::reason);
                 begun.ended(&calls, error, deadline).await;
                 outbox.end(ended.map_err(|failure| {
@@ -166,7 +168,8 @@ struct Import<'o> {
     steps: FuturesOrdered<PendingItems>,
     /// The number of items in progress.
     in_progress: usize,
-    /// Orders conflicting items at feature level 1, where they are sent separately.
+    /// Orders conflicting items while they are sent separately, which is until the upgrade from
+    /// release 0.1.0 is finalized.
     order: ImportOrder,
     /// Tells the next job when it may take effect. `None` before the first job.
     next_turn: Option<JobTurn>,
@@ -222,7 +225,7 @@ impl<'o> Import<'o> {
         access::admit(&self.calls.shard, methods::IMPORT_ACCOUNTS.callers, &self.call).await?;
         let limits = self.calls.rates.limits(&self.calls.shard, &self.call);
         self.calls.rates.admit(&limits, 1)?;
-        self.state = self.store_position(0, INDEXES_RESERVED).await?;
+        self.state = self.store_position(0, INDEXES_RESERVED_AHEAD).await?;
         self.position = self.state.resume_after_index;
         if self.position > 0 {
             reached!("import.resumed");
@@ -239,7 +242,7 @@ impl<'o> Import<'o> {
         let calls = self.calls.clone();
         let mut ended = false;
         loop {
-            self.start_fitting_items();
+            self.start_items_within_memory();
             let unreserved = self.waiting.front().map(|item| item.index);
             self.checkpoint_if_due(unreserved.filter(|index| *index > self.state.reserved_through_index));
             let working = !self.steps.is_empty();
@@ -254,7 +257,7 @@ impl<'o> Import<'o> {
             }
             tokio::select! {
                 biased;
-                stored = checkpoint_done(&mut self.checkpoint), if self.checkpoint.is_some() => {
+                stored = wait_for_checkpoint(&mut self.checkpoint), if self.checkpoint.is_some() => {
                     self.checkpoint = None;
                     self.state = stored?;
                 }
@@ -319,23 +322,23 @@ impl<'o> Import<'o> {
     }
 
     /// Whether items are sent to the leader in jobs, and not one by one.
-    fn sends_jobs(&self) -> bool {
+    fn sends_items_in_jobs(&self) -> bool {
         self.calls.shard.uses_sequencer()
     }
 
     /// Whether the import has room for the items of another request message.
     fn has_room(&self) -> bool {
-        if self.sends_jobs() {
-            // The waiting items will be the next job.
+        if self.sends_items_in_jobs() {
+            // Queue at most one job (one request to the leader) of items.
             return self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < JOB_BYTES_MAX;
         }
-        self.waiting.is_empty() && self.window_left() > 0
+        self.waiting.is_empty() && self.free_window_slots() > 0
     }
 
     /// How many more items may be in progress.
-    fn window_left(&self) -> usize {
+    fn free_window_slots(&self) -> usize {
         let window = self.calls.node.config.limits.import_window;
-        let most = if self.sends_jobs() {
+        let most = if self.sends_items_in_jobs() {
             window
         } else {
             level1::WINDOW_MAX
@@ -347,25 +350,25 @@ impl<'o> Import<'o> {
     fn next_items(&self) -> Option<NextItems> {
         let is_reserved = |item: &&v1::ImportItem| item.index <= self.state.reserved_through_index;
         let first = self.waiting.front().filter(is_reserved)?;
-        if !self.sends_jobs() {
-            return (self.window_left() > 0).then(|| NextItems {
+        if !self.sends_items_in_jobs() {
+            return (self.free_window_slots() > 0).then(|| NextItems {
                 items: 1,
                 bytes: first.encoded_len(),
                 is_together: false,
             });
         }
-        // Items that were sent one by one before the upgrade was finalized are not ordered with
-        // jobs, so they must finish first.
+        // Until an upgrade is finalized, items are sent singly instead of in jobs. Those still in
+        // progress must finish first, because a job could overtake them.
         if !self.steps.is_empty() && self.next_turn.is_none() {
             return None;
         }
-        let birth = birth_time(&self.state, first.index);
-        let items_max = IMPORT_JOB_ITEMS_MAX.min(self.window_left());
+        let birth = request_id_timestamp(&self.state, first.index);
+        let items_max = IMPORT_JOB_ITEMS_MAX.min(self.free_window_slots());
         let mut next = NextItems::default();
         for item in self.waiting.iter().take(items_max).take_while(is_reserved) {
             let bytes = next.bytes + item.encoded_len();
             let fits = next.items == 0 || bytes <= JOB_BYTES_MAX;
-            if !fits || birth_time(&self.state, item.index) != birth {
+            if !fits || request_id_timestamp(&self.state, item.index) != birth {
                 return Some(next);
             }
             next = NextItems {
@@ -378,7 +381,7 @@ impl<'o> Import<'o> {
     }
 
     /// Starts items while there is memory for them.
-    fn start_fitting_items(&mut self) {
+    fn start_items_within_memory(&mut self) {
         while let Some(next) = self.next_items()
             && let Some(permit) = self.calls.node.admission.try_reserve_for_import(next.bytes)
         {
@@ -395,7 +398,7 @@ impl<'o> Import<'o> {
             return;
         };
         self.has_begun.store(true, Ordering::Relaxed);
-        let birth_ms = birth_time(&self.state, index).0;
+        let birth_ms = request_id_timestamp(&self.state, index).0;
         let attempts = ItemSender {
             calls: self.calls.clone(),
             call: self.call.clone(),
@@ -438,19 +441,19 @@ impl<'o> Import<'o> {
         self.in_progress -= results.len();
         for result in &results {
             metrics::counter!(IMPORT_ITEMS_TOTAL, "action" => result.action().as_str_name()).increment(1);
-            // An item from below the stored position may be sent again. It does not move the
-            // position back.
+            // The client may resend an item that is already finished. That must not move the
+            // import's position back.
             self.position = self.position.max(result.index);
         }
         if ended && self.steps.is_empty() && self.waiting.is_empty() && failed.is_none() {
-            // The last result tells the caller that the final position is stored, so it is stored
-            // first.
+            // Store the final position before sending the last result, because the caller takes
+            // that result to mean that it is stored.
             self.store_final_position().await?;
         }
         crash_point!("import.settled-not-reported").await;
-        // The results before a failure are reported first.
+        // Send the results of the earlier items before reporting a failure.
         while !results.is_empty() {
-            let rest = results.split_off(fitting_results(&results));
+            let rest = results.split_off(count_fitting_results(&results));
             let batch = v1::ImportResultBatch { results };
             self.send_response(Answer::Batch(batch)).await?;
             results = rest;
@@ -468,8 +471,8 @@ impl<'o> Import<'o> {
         Ok(())
     }
 
-    /// Stores the position from time to time, and at once if an item waits for its index to be
-    /// reserved.
+    /// Stores the import's position periodically, and at once if the next item is beyond the
+    /// reserved range of indexes.
     fn checkpoint_if_due(&mut self, waiting: Option<u64>) {
         if self.checkpoint.is_some() {
             return;
@@ -479,7 +482,7 @@ impl<'o> Import<'o> {
             moved >= CHECKPOINT_ITEMS || (moved > 0 && self.last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL);
         if due || waiting.is_some() {
             self.last_checkpoint = Instant::now();
-            let through = waiting.unwrap_or(self.newest) + INDEXES_RESERVED;
+            let through = waiting.unwrap_or(self.newest) + INDEXES_RESERVED_AHEAD;
             self.checkpoint = Some(self.store_position(self.position, through).boxed());
         }
     }
@@ -511,7 +514,7 @@ impl<'o> Import<'o> {
 }
 
 /// How many of these results fit into one response.
-fn fitting_results(results: &[v1::ImportItemResult]) -> usize {
+fn count_fitting_results(results: &[v1::ImportItemResult]) -> usize {
     let mut bytes = 0;
     let fit = results.iter().take_while(|result| {
         let fits = bytes < RESPONSE_BYTES;
@@ -522,17 +525,16 @@ fn fitting_results(results: &[v1::ImportItemResult]) -> usize {
 }
 
 /// The stored state, once the checkpoint in progress is done.
-async fn checkpoint_done(checkpoint: &mut Option<Checkpoint>) -> Result<ImportState, Failure> {
+async fn wait_for_checkpoint(checkpoint: &mut Option<Checkpoint>) -> Result<ImportState, Failure> {
     match checkpoint {
         Some(checkpoint) => checkpoint.await,
         None => std::future::pending().await,
     }
 }
 
-/// The creation time (birth) for an item's request ID. All items in a segment, which is a range of
-/// indexes, share it. If the segment was dropped, the time is 0, and the request ID is refused as
-/// expired.
-fn birth_time(state: &ImportState, index: u64) -> Millis {
+/// The timestamp to put into an item's request ID. All items in a segment (a range of indexes)
+/// share it. If the segment is no longer stored, it is 0, so the request ID is refused as expired.
+fn request_id_timestamp(state: &ImportState, index: u64) -> Millis {
     let segment = state
         .segments
         .iter()
@@ -579,7 +581,7 @@ mod tests {
             segments: vec![segment(10, 100), segment(20, 200)],
             ..ImportState::default()
         };
-        let births = [1, 9, 10, 19, 20, 99].map(|index| birth_time(&state, index).0);
+        let births = [1, 9, 10, 19, 20, 99].map(|index| request_id_timestamp(&state, index).0);
         assert_eq!(births, [0, 0, 100, 100, 200, 200]);
     }
 }

@@ -94,7 +94,7 @@ impl<T: Send + 'static> Outbox<T> {
         match tokio::time::timeout(self.timeout, self.sender.send(Ok(answer))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Failure::new(Reason::NodeNotServing, "the caller has left")),
-            Err(_) => Err(self.unread()),
+            Err(_) => Err(self.read_timeout_error()),
         }
     }
 
@@ -119,7 +119,8 @@ impl<T: Send + 'static> Outbox<T> {
         }
         tokio::select! {
             biased;
-            // The answers are complete, and the caller can still read them.
+            // The node is stopping, but all responses are queued and the caller can still read
+            // them.
             () = &mut stop => Ok(()),
             read = self.wait_until_read() => read,
         }
@@ -131,7 +132,7 @@ impl<T: Send + 'static> Outbox<T> {
         match tokio::time::timeout(self.timeout, all).await {
             // An error means that the caller has disconnected, so there is nothing to wait for.
             Ok(_) => Ok(()),
-            Err(_) => Err(self.unread()),
+            Err(_) => Err(self.read_timeout_error()),
         }
     }
 
@@ -143,7 +144,7 @@ impl<T: Send + 'static> Outbox<T> {
         }
     }
 
-    fn unread(&self) -> Failure {
+    fn read_timeout_error(&self) -> Failure {
         let why = format!(
             "the caller read nothing of this stream for {} s, so it was ended; open another",
             self.timeout.as_secs()

@@ -66,8 +66,8 @@ pub async fn start(
     let deadline = call.deadline.at_most(VIEW_TIMEOUT);
     let fresh = loop {
         let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
-        // A stream cannot be retried, so assume the worst: an item that expires right after this
-        // view.
+        // A stream cannot be restarted if it meets an item that is about to expire. So check the
+        // view's freshness as if one expired right after it.
         if fresh.may_serve(Some(fresh.log_clock()?.plus(1))).await? {
             break fresh;
         }
@@ -75,7 +75,7 @@ pub async fn start(
     let person = fresh
         .read(|rows| find_final_survivor(rows, &about.account))
         .await?;
-    let person = person.ok_or_else(|| Problem::not_readable(None))?.id;
+    let person = person.ok_or_else(|| Problem::account_not_readable(None))?.id;
     let inventory = fresh.read(|rows| rows.get::<kind::Inventory>(&person)).await?;
     if inventory.is_some_and(|row| row.value.moving.is_some()) {
         return Err(Rejection::ItemsMoving.into());
@@ -202,7 +202,7 @@ impl Export {
             self.parts.push_back(PendingPart::Account(Box::new(merged)));
         }
         for id in &ids {
-            self.plan_history(id)?;
+            self.queue_history_parts(id)?;
         }
         self.parts.extend(
             ids.into_iter()
@@ -221,14 +221,15 @@ impl Export {
         })
     }
 
-    /// Whether only the keys of this secret collection are withheld.
+    /// Whether the export shows the values of this secret collection's items. Their keys are
+    /// withheld in any case.
     fn shows_item_values(&self, collection: &str) -> bool {
         self.with_session_values && self.rows.realm().config.has_sessions_in(collection)
     }
 
     /// Adds the changes of one account and of its items to the pending parts, and notes which
     /// collections are withheld.
-    fn plan_history(&mut self, id: &AccountId) -> Result<(), EngineError> {
+    fn queue_history_parts(&mut self, id: &AccountId) -> Result<(), EngineError> {
         let rows = &self.rows;
         let inventory = rows.get::<kind::Inventory>(id)?;
         let of_items = inventory

@@ -8,7 +8,7 @@
 use holdfast_node_base::budget::Priority;
 
 /// How many changes a stream may fall behind for lack of CPU time. Under full load, a node applies
-/// them in a fraction of a second.
+/// this many in a fraction of a second.
 const LAG_GROWTH_MAX: u64 = 1_000;
 
 /// Tracks the lag of a change stream, in changes, to choose its priority.
@@ -38,7 +38,7 @@ impl LagTracker {
 
     /// Records that this many changes were applied while the stream waited for its consumer. That
     /// lag is not due to a lack of CPU time, so it does not raise the priority.
-    pub(crate) fn waited_for_consumer(&mut self, changes: u64) {
+    pub(crate) fn discount_consumer_lag(&mut self, changes: u64) {
         self.closest = self.closest.saturating_add(changes);
     }
 }
@@ -62,9 +62,9 @@ mod tests {
     #[test]
     fn a_slow_consumer_does_not_raise_the_priority() {
         let mut pace = LagTracker::new();
-        pace.waited_for_consumer(5);
+        pace.discount_consumer_lag(5);
         assert_eq!(pace.priority(0), Priority::Low);
-        pace.waited_for_consumer(100_000);
+        pace.discount_consumer_lag(100_000);
         assert_eq!(pace.priority(100_000), Priority::Lowest);
         assert_eq!(pace.priority(100_001 + LAG_GROWTH_MAX), Priority::Normal);
     }

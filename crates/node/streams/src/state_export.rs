@@ -64,7 +64,7 @@ pub async fn start(
     .await?;
     let (export, kept) = match resumable_export(&streams.shard, &request).await? {
         Some((export, name)) => (export, Some(name)),
-        None => (export_of(&streams.shard, fresh.view)?, None),
+        None => (start_export(&streams.shard, fresh.view)?, None),
     };
     let header = header(&streams.shard, &export, kept);
     tracing::info!(
@@ -81,8 +81,8 @@ pub async fn start(
         let (streams, call) = (streams.clone(), call.clone());
         async move {
             let _running = streams.running_backups.begin(&export);
-            // This takes the export and its view, so the view is closed before the last chunks are
-            // read.
+            // `send_chunks` owns the storage snapshot, so it is released without waiting for the
+            // caller to read the last chunks.
             let export = send_chunks(&streams, header, Box::new(export), &outbox);
             let export = access::while_allowed(&streams.shard, methods::EXPORT_STATE.callers, &call, export);
             let ended = Box::pin(outbox.fill_and_drain(&streams.shard, export)).await;
@@ -99,8 +99,9 @@ fn view_name(name: Uuid) -> String {
     format!("export-{name}")
 }
 
-/// The export of a kept view and the view's name: either the rest of an earlier export, or a new
-/// one. `None`: the caller does not want a kept view, or the engine cannot keep one.
+/// Starts or resumes an export from a snapshot that the engine keeps between calls. Also returns
+/// the snapshot's name. `None`: the caller does not want a resumable export, or the engine cannot
+/// keep snapshots.
 async fn resumable_export(
     shard: &Shard,
     request: &ExportState,
@@ -111,7 +112,7 @@ async fn resumable_export(
     {
         let invalid =
             || Rejection::Invalid(vec![FieldViolation::new("after_row", "is not a row of a state")]);
-        let export = export_of(shard, view.into())?
+        let export = start_export(shard, view.into())?
             .after(last_row)
             .ok_or_else(invalid)?;
         return Ok(Some((export, *name)));
@@ -121,7 +122,7 @@ async fn resumable_export(
     }
     let name = Uuid::now_v7();
     match views.keep(&view_name(name)).await {
-        Ok(view) => Ok(Some((export_of(shard, view.into())?, name))),
+        Ok(view) => Ok(Some((start_export(shard, view.into())?, name))),
         Err(error) => {
             tracing::warn!(%error, "this backup cannot be continued if it is interrupted");
             Ok(None)
@@ -129,7 +130,7 @@ async fn resumable_export(
     }
 }
 
-fn export_of(shard: &Shard, view: Arc<dyn View>) -> Result<StateExport, Failure> {
+fn start_export(shard: &Shard, view: Arc<dyn View>) -> Result<StateExport, Failure> {
     let export = shard.group.export_state(view).map_err(|error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         cause.map_or_else(
@@ -140,8 +141,8 @@ fn export_of(shard: &Shard, view: Arc<dyn View>) -> Result<StateExport, Failure>
     export.ok_or_else(|| Failure::new(Reason::NodeNotServing, "this node has no state yet"))
 }
 
-/// The failure for a read error. A view that was released ends only its export. Other errors stop
-/// the node.
+/// The failure for a read error. If the snapshot was released, only this export fails. Other errors
+/// stop the node.
 fn read_error(shard: &Shard, error: &EngineError) -> Failure {
     match error {
         EngineError::NotKept { .. } => Failure::new(Reason::NodeNotServing, error.to_string()),

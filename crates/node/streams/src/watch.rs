@@ -142,13 +142,14 @@ async fn send_changes(
         let has_all = caught_up && (std::mem::take(&mut was_behind) || !feed.changes.is_empty());
         if has_all || feed.is_full() || due <= Instant::now() {
             let applied = streams.shard.group.applied_index();
-            // A diverged node must not move the cursor past entries that only it has skipped.
+            // Wait until another member has confirmed this replica's state. A replica that has
+            // diverged may lack changes, and must not move the cursor past them.
             holdfast_node_shard::reads::wait_confirmed(&streams.shard, deadline).await?;
             feed.secrets
                 .iter()
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             outbox.send(feed.take_message(&streams.shard)).await?;
-            pace.waited_for_consumer(streams.shard.group.changes_after(applied));
+            pace.discount_consumer_lag(streams.shard.group.changes_after(applied));
             due = Instant::now() + HEARTBEAT_INTERVAL;
         }
         if let Some(watcher) = &watcher
@@ -171,7 +172,8 @@ async fn send_changes(
     }
 }
 
-/// Reads one step. Returns the feed, and whether it has caught up. `None`: the realm is purged.
+/// Reads the next batch of changes. Returns the feed, and whether it has caught up. `None`: the
+/// realm is purged.
 async fn read_next_changes(
     streams: &Streams,
     feed: Feed,

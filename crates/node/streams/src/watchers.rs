@@ -8,8 +8,8 @@ use holdfast_node_base::metric_definitions::{WATCH_LAG_SECONDS, WATCH_STREAMS};
 use holdfast_types::Millis;
 use parking_lot::Mutex;
 
-/// Maximum number of names in the metrics. A series stays until the process ends, and callers
-/// choose the names.
+/// Maximum number of consumer names used as metric labels. A time series stays until the process
+/// ends, and callers choose the names.
 const METRIC_NAMES_MAX: usize = 100;
 /// The metric label for all consumers beyond [`METRIC_NAMES_MAX`].
 const OTHERS_LABEL: &str = "others";
@@ -43,8 +43,8 @@ pub(crate) struct Watcher {
 }
 
 impl Watchers {
-    /// Adds a stream. `complete`: all changes before this time were sent. `None` if the consumer
-    /// has no name.
+    /// Registers a stream that has sent all changes before the time `complete`. Returns `None` if
+    /// the consumer has no name.
     pub(crate) fn add_stream(&self, consumer: &str, complete: Millis) -> Option<Watcher> {
         if consumer.is_empty() {
             return None;
@@ -75,7 +75,8 @@ impl Watchers {
         lags
     }
 
-    /// Sets the gauges. A consumer that has left this node has no streams and no lag.
+    /// Updates the gauges of streams and lag. Both are set to zero for a consumer that has left
+    /// this node.
     pub fn record(&self, log_clock: Millis) {
         let lags = self.lags(log_clock);
         let mut state = self.0.lock();

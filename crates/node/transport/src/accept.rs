@@ -124,8 +124,8 @@ pub(super) struct Connection {
     stream: Gathered<TcpStream>,
     pub(super) port: &'static str,
     silence: Duration,
-    /// When the connection is closed unless data arrives. The timer may be set earlier, and is
-    /// reset when it fires.
+    /// The idle deadline: the connection is closed then unless data arrives. The timer may be set
+    /// to an earlier time, and is moved to this one when it fires.
     pub(super) due: Instant,
     timer: Pin<Box<Sleep>>,
     pub(super) calls: WaitingCalls,
@@ -192,7 +192,8 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         if written.is_pending() {
-            // Checked here too, because HTTP does not read while it cannot write.
+            // Also check on writes whether the memory pool has closed the connection, because the
+            // HTTP library does not read while a write is blocked.
             self.buffers.check_open(context.waker())?;
         }
         written
@@ -216,7 +217,7 @@ impl AsyncWrite for Connection {
 pub(super) struct WaitingCalls(Arc<AtomicUsize>);
 
 impl WaitingCalls {
-    /// Counts a call until the result is dropped.
+    /// Counts a call as waiting until the returned guard is dropped.
     pub(super) fn wait(&self) -> WaitingCall {
         self.0.fetch_add(1, Ordering::Relaxed);
         WaitingCall(self.clone())

@@ -113,8 +113,9 @@ impl Backlog {
         Backlog(MemoryHolder::new(buffers_of(extensions)))
     }
 
-    /// Charges a response until the result is dropped. `None`: the pool is full. A small response
-    /// may use the pool's reserve, however large the others in the stream are.
+    /// Charges a response to the memory pool until the returned guard is dropped. `None`: the pool
+    /// is full. A small response may use the pool's reserve, however large the others in the stream
+    /// are.
     pub fn try_charge(&self, bytes: usize, is_small: bool) -> Option<Charge> {
         let size = if is_small { Size::Small } else { Size::Large };
         let mut charge = Charge::new(&self.0);

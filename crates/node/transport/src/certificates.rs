@@ -11,11 +11,11 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Expiry;
 
-/// An expiry alarm is raised once only one part in this many of the validity period is left.
-/// cert-manager and SPIRE renew earlier.
-pub(super) const WARNING_DIVISOR: u32 = 4;
+/// The expiry alarm is raised when the remaining validity falls to the whole period divided by
+/// this. cert-manager and SPIRE renew certificates before that.
+pub(super) const EXPIRY_WARNING_DIVISOR: u32 = 4;
 /// The alarm for a node's certificate is raised at most 30 days before its expiry.
-const WARNING_S_MAX: i64 = 30 * 86_400;
+const EXPIRY_WARNING_S_MAX: i64 = 30 * 86_400;
 
 /// The certificates of a file, and a description of the file for messages.
 pub(super) struct Certificates {
@@ -114,7 +114,7 @@ impl Certificates {
             Some(Expiry {
                 setting,
                 at_s: end.timestamp(),
-                warning_s: (life_s / i64::from(WARNING_DIVISOR)).clamp(0, WARNING_S_MAX),
+                warning_s: (life_s / i64::from(EXPIRY_WARNING_DIVISOR)).clamp(0, EXPIRY_WARNING_S_MAX),
                 what: format!("{}: the certificate of {}", self.what, certificate.subject()),
                 date: end.to_string(),
             })
@@ -254,7 +254,8 @@ fn is_signed_by(
         .collect();
     let algorithms = ring::default_provider().signature_verification_algorithms.all;
     let usages = [KeyUsage::server_auth(), KeyUsage::client_auth()];
-    // `certificate_errors` reports missing usages separately, so one of the two is enough here.
+    // Either key usage (server or client) is enough here, because `certificate_errors` reports a
+    // missing one separately.
     usages.into_iter().any(|usage| {
         let between = &own.chain[1..];
         certificate

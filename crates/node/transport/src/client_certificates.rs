@@ -9,7 +9,7 @@ use holdfast_wire::convert::time;
 use parking_lot::Mutex;
 
 use super::PeerCertificate;
-use super::certificates::WARNING_DIVISOR;
+use super::certificates::EXPIRY_WARNING_DIVISOR;
 
 const DAY_MS: u64 = 86_400_000;
 /// A certificate is forgotten this long after its last call.
@@ -50,8 +50,9 @@ impl ExpiringCerts {
     pub(super) fn record_use(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
         let valid_until = certificate.valid_until;
         let life_ms = valid_until.0.saturating_sub(certificate.valid_from.0);
-        let is_soon = valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(WARNING_DIVISOR)));
-        // A forwarded call has no dates. The forwarding node tracks its certificate.
+        let is_soon = valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(EXPIRY_WARNING_DIVISOR)));
+        // A forwarded call's certificate has no validity dates. The forwarding node tracks its
+        // expiry.
         let is_forwarded = valid_until == Millis(u64::MAX);
         if is_forwarded || !(is_soon || self.any.load(Ordering::Relaxed)) {
             return;

@@ -32,7 +32,8 @@ pub(super) fn client_name(
     // The handshake has checked signature and validity.
     let names = EndEntityCert::try_from(certificate).map_err(|_| NO_NAME_ERROR)?;
     let dns = || names.valid_dns_names().map(str::to_ascii_lowercase);
-    // Nodes may share the peer name, and access rules may refer to them by it.
+    // `peer_name` is the DNS name in every node's certificate. Access rules may use it to refer to
+    // nodes.
     let is_node = dns().any(|name| name == peer_name);
     let host = || {
         let own = dns().filter(|name| name != peer_name && (is_node || !is_local(name)));
@@ -64,8 +65,8 @@ fn alt_names<'c>(certificate: &'c X509Certificate<'_>) -> impl Iterator<Item = &
     extension.into_iter().flat_map(|names| &names.value.general_names)
 }
 
-/// The user principal name. Its prefix, like `CN=`, keeps it apart from other kinds of names,
-/// because a CA that has checked one kind may not have checked the other.
+/// The user principal name. It gets a prefix (as a common name gets `CN=`) to keep it apart from
+/// other kinds of names, because a CA that has checked one kind may not have checked the other.
 fn principal_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let names = alt_names(certificate).filter_map(|name| match name {
         GeneralName::OtherName(kind, tagged) if kind.to_id_string() == UPN_OID => {

@@ -345,7 +345,7 @@ impl ConnectCall {
             Codec::Protobuf => Ok(message),
         };
         match written {
-            Ok(written) => with_content(self.codec, written),
+            Ok(written) => content_response(self.codec, written),
             Err(problem) => error_response(&problem.to_status()),
         }
     }
@@ -415,7 +415,7 @@ fn http_status(code: Code) -> StatusCode {
     StatusCode::from_u16(json::http_status(code)).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-fn with_content(codec: Codec, content: Bytes) -> Response<Body> {
+fn content_response(codec: Codec, content: Bytes) -> Response<Body> {
     let mut response = Response::new(Body::new(Full::new(content)));
     response
         .headers_mut()
@@ -425,7 +425,7 @@ fn with_content(codec: Codec, content: Bytes) -> Response<Body> {
 
 /// The response for a call that failed. Errors are always JSON.
 pub(super) fn error_response(status: &Status) -> Response<Body> {
-    let mut response = with_content(Codec::Json, json::error(status).into());
+    let mut response = content_response(Codec::Json, json::error(status).into());
     *response.status_mut() = http_status(status.code());
     let pushback = status.metadata().get("grpc-retry-pushback-ms");
     if let Some(ms) = pushback.and_then(|ms| ms.to_str().ok()?.parse::<u64>().ok()) {

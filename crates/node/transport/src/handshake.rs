@@ -34,7 +34,7 @@ use super::verifiers::parse_cert;
 const TLS_FIRST_BYTE: [u8; 1] = [0x16];
 /// The first bytes of a plaintext HTTP/2 client.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
-/// The response to any other plaintext client.
+/// The response to a plaintext client that does not speak HTTP/2.
 const HTTP1_REFUSAL: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
     content-type: text/plain\r\n\
     connection: close\r\n\
@@ -52,7 +52,7 @@ impl PortTls {
     /// Performs the handshake with the current certificates.
     async fn accept(self, connection: Connection) -> io::Result<ReadyConnection> {
         let from = address_of(&connection);
-        let acceptor = TlsAcceptor::from(self.tls.for_server(self.audience).config.clone());
+        let acceptor = TlsAcceptor::from(self.tls.port_config(self.audience).config.clone());
         let mut stream: TlsStream<Connection> = match acceptor.accept(connection).into_fallible().await {
             Ok(stream) => stream,
             Err((error, connection)) => {
@@ -131,7 +131,7 @@ impl Handshakes {
                     Err(_) => {}
                 },
                 (connection, _) = self.connections.next() => {
-                    self.begun.spawn(make_ready(connection, self.security.clone()));
+                    self.begun.spawn(prepare_connection(connection, self.security.clone()));
                 }
             }
         }
@@ -173,7 +173,7 @@ pub(super) fn shared_incoming(
 }
 
 /// Waits until the connection can be served, up to the timeout for its first byte.
-async fn make_ready(connection: Connection, security: Option<PortTls>) -> io::Result<ReadyConnection> {
+async fn prepare_connection(connection: Connection, security: Option<PortTls>) -> io::Result<ReadyConnection> {
     let (due, port) = (connection.due, connection.port);
     let preparing = async {
         let mut first = [0];

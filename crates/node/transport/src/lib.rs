@@ -100,8 +100,8 @@ pub struct PeerCertificate {
 }
 
 impl PeerCertificate {
-    /// The certificate of a forwarded call, without dates, because the forwarding node has checked
-    /// them. `None`: the caller presented none.
+    /// The client certificate of a call that another node has forwarded. It has no validity dates,
+    /// because that node has checked them. `None`: the caller presented none.
     pub fn of_forwarded_call(serial: &str) -> Option<Self> {
         if serial.is_empty() {
             return None;
@@ -175,9 +175,9 @@ pub enum Readiness {
     NoKey,
     /// An earlier cluster was bootstrapped with the same ID.
     SecondCluster,
-    /// A restore has fenced the cluster, so it accepts no writes.
+    /// A cluster restored from backup has replaced this one, so this one accepts no writes.
     Replaced,
-    /// The node lacks too much of the log.
+    /// The node is too far behind the leader's log.
     CatchingUp,
     /// The node is about to become a voter.
     NoVoteYet,

@@ -146,7 +146,7 @@ pub(super) mod tests {
     use holdfast_node_base::trace::SpanIds;
 
     /// The spans of a CreateAccount call that this node has forwarded to the leader.
-    pub(crate) fn forwarded_create() -> RequestSpans {
+    pub(crate) fn sample_forwarded_spans() -> RequestSpans {
         let timeline = Timeline::starting_in(Stage::Prepare, tokio::time::Instant::now(), true);
         timeline.enter(Stage::Forward);
         RequestSpans {
@@ -166,7 +166,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_steps_of_a_request_are_within_its_span() {
-        let spans = request_spans(&forwarded_create());
+        let spans = request_spans(&sample_forwarded_spans());
         let names: Vec<&str> = spans.iter().map(|span| span.name.as_str()).collect();
         assert_eq!(
             names,
@@ -189,7 +189,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_request_that_the_data_does_not_allow_is_no_error_of_the_node() {
-        let mut request = forwarded_create();
+        let mut request = sample_forwarded_spans();
         request.code = Code::AlreadyExists;
         let spans = request_spans(&request);
         assert_eq!(spans[0].status, None);

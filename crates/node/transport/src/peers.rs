@@ -20,7 +20,7 @@ pub const CLUSTER_ID_KEY: &str = "cluster_id";
 /// The error metadata key with the ID of the answering node, if the call was for another one.
 pub const NODE_ID_KEY: &str = "node_id";
 /// Minimum time between two log lines about nodes of other clusters.
-const FOREIGN_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const WRONG_CLUSTER_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Channels to the other nodes, one per address, created when first needed.
 pub struct Peers {
@@ -70,8 +70,8 @@ impl Peers {
             .max_encoding_message_size(bytes))
     }
 
-    /// The header of a call to node `to`, without the bootstrap's identity. `Shard::header` adds
-    /// that.
+    /// The header of a call to node `to`. It lacks the ID of the cluster's bootstrap, which
+    /// `Shard::header` adds.
     pub fn header(&self, to: NodeId) -> ForwardHeader {
         ForwardHeader {
             cluster_id: Bytes::copy_from_slice(self.cluster.0.as_bytes()),
@@ -81,7 +81,8 @@ impl Peers {
         }
     }
 
-    /// Checks that a call comes from this cluster. Its sender may not know this node's ID.
+    /// Checks that a call comes from this cluster. The target node ID is not checked, because the
+    /// sender may not know it.
     pub fn check_cluster(&self, header: Option<ForwardHeader>) -> Result<NodeId, Failure> {
         let to_node = self.me;
         self.check(header.map(|header| ForwardHeader { to_node, ..header }).as_ref())
@@ -116,7 +117,7 @@ impl Peers {
         let theirs = uuid::Uuid::from_slice(&header.cluster_id)
             .map_or_else(|_| "with an unreadable id".to_owned(), |id| id.to_string());
         let mut logged = self.stranger_logged.lock();
-        if logged.is_none_or(|logged| logged.elapsed() >= FOREIGN_LOG_INTERVAL) {
+        if logged.is_none_or(|logged| logged.elapsed() >= WRONG_CLUSTER_LOG_INTERVAL) {
             *logged = Some(Instant::now());
             tracing::warn!(
                 own_cluster = %self.cluster,

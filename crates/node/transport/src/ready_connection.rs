@@ -56,7 +56,8 @@ impl TlsConnection {
         let what = if !is_trusted {
             "is no longer accepted by the CAs in use"
         } else if *audience == Audience::Peers && tls.is_revoked(&presented.serial) {
-            // The other ports check revocation for each call, so that the call's error can name it.
+            // Only the peer port checks revocation here. The other ports check it for each call, so
+            // that the call's error can say so.
             "is revoked"
         } else {
             return Ok(());
@@ -76,12 +77,12 @@ impl TlsConnection {
             return true;
         }
         let (port, now) = (
-            self.security.tls.for_server(self.security.audience),
+            self.security.tls.port_config(self.security.audience),
             UnixTime::now(),
         );
         if let Some([first, rest @ ..]) = self.stream.get_ref().1.peer_certificates() {
-            // Peers are checked as of the connection's start, so that an expiry does not partition
-            // all nodes at once.
+            // A peer's certificate is checked against the time at which the connection began, so
+            // that its expiry does not disconnect all nodes at once.
             let at = if self.security.audience == Audience::Peers {
                 self.began
             } else {

@@ -235,7 +235,7 @@ pub async fn serve_clients(
         drop(no_more.await);
         while servers.try_join_next().is_some() {}
     }
-    // The port closes before the last calls have ended.
+    // Close the listening socket now, before waiting for the last calls to end.
     drop(handshakes);
     while let Some(ended) = servers.join_next().await {
         match ended {
@@ -298,7 +298,7 @@ fn has_dns_name(extensions: &Extensions, name: &str) -> bool {
 /// Whether this node authenticates its callers with certificates. Otherwise they declare their own
 /// names.
 pub fn authenticates_callers(tls: Option<&Tls>) -> bool {
-    tls.is_some_and(Tls::asks_for_certificates)
+    tls.is_some_and(Tls::requests_client_certificates)
 }
 
 /// The address that a request comes from.

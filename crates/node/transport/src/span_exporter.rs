@@ -272,7 +272,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::otlp::tests::forwarded_create;
+    use crate::otlp::tests::sample_forwarded_spans;
 
     #[tokio::test]
     async fn a_full_queue_drops_spans_and_counts_them() {
@@ -283,12 +283,12 @@ mod tests {
             dropped: Arc::default(),
         };
         for _ in 0..5 {
-            exporter.send(forwarded_create());
+            exporter.send(sample_forwarded_spans());
         }
-        let spans = forwarded_create().count() as u64;
+        let spans = sample_forwarded_spans().count() as u64;
         assert_eq!(exporter.dropped.0.load(Ordering::Relaxed), 3 * spans);
         exporter.finish(Duration::ZERO).await;
-        exporter.send(forwarded_create());
+        exporter.send(sample_forwarded_spans());
         assert_eq!(next_requests(&mut requests).await.unwrap().len(), 2);
         assert!(next_requests(&mut requests).await.is_none(), "the node stops");
     }

@@ -31,7 +31,7 @@ pub enum StartError {
         /// The ID of this node.
         node: NodeId,
     },
-    /// Another node runs with this ID, or with an ID that it took after a rebuild.
+    /// Another running node has this ID, or had it before it was rebuilt under a new one.
     #[error(
         "node {node} has no data, and another node with this number is running at {peer}. Each node needs a node.id \
          of its own"
@@ -64,14 +64,14 @@ pub enum StartError {
         /// A later membership, which does not include the node.
         membership: String,
     },
-    /// Initial members in this node's configuration belong to another cluster.
+    /// Nodes that this node's settings list as initial members belong to another cluster.
     #[error(
         "this node is configured for cluster {configured}, but {peer} belongs to cluster {found}. If this node is \
          meant for that cluster, set cluster.id to {found}; if not, correct the addresses in \
          cluster.initial_members. It has not joined any cluster, so delete {data_dir} before you start it again"
     )]
     OtherCluster {
-        /// The cluster in the configuration.
+        /// The cluster ID in this node's settings.
         configured: String,
         /// The initial member that belongs to another cluster.
         peer: String,

@@ -60,7 +60,8 @@ pub(super) enum Audience {
     Public,
     /// Other nodes, which always need a certificate.
     Peers,
-    /// Browsers, Prometheus and probes. Each page decides whether it needs a certificate.
+    /// Browsers, Prometheus and probes. Each HTTP route decides whether it requires a client
+    /// certificate.
     Observers,
 }
 
@@ -307,7 +308,7 @@ impl Tls {
             *seen = Some(found);
             return Reload::Changing;
         }
-        match found.and_then(|files| self.load_new(files, &in_use)) {
+        match found.and_then(|files| self.load_replacement(files, &in_use)) {
             Ok(loaded) => {
                 *seen = None;
                 *self.0.in_use.write() = Arc::new(loaded);
@@ -319,10 +320,10 @@ impl Tls {
 
     /// Loads `files` to replace the certificates in use. Fails if other nodes or clients would
     /// reject the new certificate, unless they reject the current one too.
-    fn load_new(&self, files: PemFiles, in_use: &LoadedCertificates) -> Result<LoadedCertificates, String> {
+    fn load_replacement(&self, files: PemFiles, in_use: &LoadedCertificates) -> Result<LoadedCertificates, String> {
         let loaded = LoadedCertificates::new(files, &self.0.section)?;
-        let objections = self.errors_of(&loaded);
-        if !objections.is_empty() && self.errors_of(in_use).is_empty() {
+        let objections = self.check_certificates(&loaded);
+        if !objections.is_empty() && self.check_certificates(in_use).is_empty() {
             return Err(objections.join("; "));
         }
         Ok(loaded)
@@ -335,10 +336,10 @@ impl Tls {
 
     /// Why other nodes or clients will reject this node's certificate, one sentence per reason.
     pub fn certificate_errors(&self) -> Vec<String> {
-        self.errors_of(&self.current_certificates())
+        self.check_certificates(&self.current_certificates())
     }
 
-    fn errors_of(&self, loaded: &LoadedCertificates) -> Vec<String> {
+    fn check_certificates(&self, loaded: &LoadedCertificates) -> Vec<String> {
         let authority = loaded.authority.as_ref();
         let mut found = certificate_errors(&loaded.own, authority, &self.0.needs, UnixTime::now());
         if let Some(serial) = loaded.serial_number().filter(|serial| self.0.revoked.has(serial)) {
@@ -355,8 +356,8 @@ impl Tls {
         self.current_certificates().serial_number()
     }
 
-    /// Replaces the set of certificates that connections with other nodes refuse. Returns whether
-    /// the set has changed.
+    /// Replaces the set of revoked certificates, which are refused on connections between nodes.
+    /// Returns whether the set has changed.
     pub fn revoke(&self, serials: BTreeSet<SerialNumber>) -> bool {
         self.0.revoked.replace(serials)
     }
@@ -391,8 +392,8 @@ impl Tls {
         }
     }
 
-    /// A message for each host where clients are told to connect and that the node's certificate
-    /// does not name.
+    /// A warning for each host that is advertised to clients but missing from this node's
+    /// certificate.
     pub fn missing_host_warnings(&self) -> Vec<String> {
         self.current_certificates().own.host_warnings(&self.0.needs)
     }
@@ -412,8 +413,8 @@ impl Tls {
         expiries.into_iter().flatten().collect()
     }
 
-    /// A warning if no client CA is currently valid. Such a file is loaded anyway, because the
-    /// previous one may have a CA that must no longer be trusted.
+    /// A warning if no client CA is currently valid. Such a CA file is loaded anyway, because the
+    /// file that it replaces may have a CA that must no longer be trusted.
     pub fn no_valid_client_ca_warning(&self) -> Option<String> {
         let in_use = self.current_certificates();
         let file = in_use.client_authority.as_ref()?;
@@ -422,13 +423,13 @@ impl Tls {
     }
 
     /// Whether clients are asked for certificates, which give them their names.
-    pub(super) fn asks_for_certificates(&self) -> bool {
+    pub(super) fn requests_client_certificates(&self) -> bool {
         self.0.section.ca.is_some()
     }
 
     /// The identity that the client of this call presented.
     pub fn identity(&self, extensions: &Extensions) -> ClientIdentity {
-        if !self.asks_for_certificates() {
+        if !self.requests_client_certificates() {
             return ClientIdentity::NotAsked;
         }
         match ClientInfo::certificate(extensions) {
@@ -463,7 +464,7 @@ impl Tls {
 
     /// A message for each issuer whose CA file cannot be read. The node starts anyway.
     pub fn unusable_issuer_files(&self) -> Vec<String> {
-        self.0.tokens.iter().flat_map(Tokens::unusable_files).collect()
+        self.0.tokens.iter().flat_map(Tokens::unreadable_ca_files).collect()
     }
 
     /// A message for each issuer whose keys cannot be read.
@@ -477,7 +478,7 @@ impl Tls {
     }
 
     /// The current TLS configuration for a port with this audience.
-    pub(super) fn for_server(&self, audience: Audience) -> Arc<PortConfig> {
+    pub(super) fn port_config(&self, audience: Audience) -> Arc<PortConfig> {
         let in_use = self.current_certificates();
         match audience {
             Audience::Public => in_use.public.clone(),
@@ -513,7 +514,7 @@ impl Tls {
     /// cluster of one node may omit.
     pub fn for_peers(&self) -> Option<PeerTls> {
         let tls = self.clone();
-        self.asks_for_certificates()
+        self.requests_client_certificates()
             .then(|| PeerTls(Arc::new(move |endpoint| tls.add_tls(endpoint))))
     }
 }

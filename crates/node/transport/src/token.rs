@@ -29,14 +29,15 @@ impl Token {
         }
     }
 
-    pub(super) fn has_key(&self) -> bool {
+    pub(super) fn has_published_key(&self) -> bool {
         self.trust.strong_count() > 0
     }
 
     /// Refuses the token once it has expired, or its issuer has withdrawn its key.
     pub fn check(&self, now: Millis) -> Result<(), Problem> {
-        if !self.has_key() {
-            // This reason makes the client libraries retry with a newer token.
+        if !self.has_published_key() {
+            // Report `TokenExpired`, because it makes the client libraries retry with a newer
+            // token.
             let why = "the token has ended, because its issuer has withdrawn its key; use a new one";
             return Err(Problem::new(Reason::TokenExpired, why));
         }

@@ -28,7 +28,7 @@ use super::token::{Token, invalid, require_unexpired};
 const CACHED_TOKENS_MAX: usize = 20_000;
 /// How many invalid signatures are checked per connection and second. More would take CPU time from
 /// other callers. A new connection costs its client a handshake.
-const WRONG_SIGNATURES_MAX: u32 = 10;
+const BAD_SIGNATURES_PER_SECOND: u32 = 10;
 
 /// The issuers that this node trusts, and the tokens that it has accepted.
 pub(super) struct Tokens {
@@ -36,7 +36,8 @@ pub(super) struct Tokens {
     known: Cache<blake3::Hash, Arc<Token>>,
 }
 
-/// The invalid signatures of one connection: when the current second began, and their number in it.
+/// Counts one connection's invalid token signatures per second: the start of the current second,
+/// and the count.
 #[derive(Default)]
 pub(super) struct BadSignatureCount(Mutex<Option<(Instant, u32)>>);
 
@@ -92,7 +93,7 @@ impl Tokens {
             return Err(invalid("size", format!("has more than {TOKEN_BYTES_MAX} bytes")));
         }
         let hash = blake3::hash(text);
-        if let Some(known) = self.known.get(&hash).filter(|known| known.has_key()) {
+        if let Some(known) = self.known.get(&hash).filter(|known| known.has_published_key()) {
             return Ok(Some(known));
         }
         let token = Arc::new(self.verify(text, wrong, now)?);
@@ -144,7 +145,7 @@ impl Tokens {
     }
 
     /// A message for each issuer whose CA file cannot be read.
-    pub(super) fn unusable_files(&self) -> impl Iterator<Item = String> {
+    pub(super) fn unreadable_ca_files(&self) -> impl Iterator<Item = String> {
         self.issuers.iter().filter_map(|Issuer { section, .. }| {
             let why = fetching::read_ca_file(section.ca.as_ref()?).err()?;
             Some(format!("issuer {}: {why}", section.name))
@@ -168,7 +169,7 @@ fn signing_key(
     if keys.is_empty() {
         return Err(issuer.unknown_key_error(claims.issued_at()));
     }
-    if wrong.add(0) >= WRONG_SIGNATURES_MAX {
+    if wrong.add(0) >= BAD_SIGNATURES_PER_SECOND {
         let why =
             "the token was not checked, because this connection has sent too many with wrong signatures";
         return Err(Problem::new(Reason::TokenNotChecked, why));

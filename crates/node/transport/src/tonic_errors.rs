@@ -92,14 +92,14 @@ where
         async move {
             let answered = match limit {
                 None => call.await,
-                // This limit is later than the handler's own deadline, and earlier than tonic's,
-                // because tonic's answer has no details.
+                // This timeout fires after the handler's own deadline but before tonic's, because
+                // tonic's timeout error has no details.
                 Some(limit) => match tokio::time::timeout(limit, call).await {
                     Ok(answered) => answered,
                     Err(_) => return Ok(rejection_response(&Problem::deadline(OutcomeView::Unknown))),
                 },
             };
-            answered.map(with_details)
+            answered.map(add_error_details)
         }
         .boxed()
     }
@@ -132,7 +132,7 @@ fn check_headers(headers: &HeaderMap) -> Result<Option<std::time::Duration>, Fie
 }
 
 /// Adds details to an answer that has an error status without details.
-fn with_details(response: Response<Body>) -> Response<Body> {
+fn add_error_details(response: Response<Body>) -> Response<Body> {
     let headers = response.headers();
     if headers.get("grpc-status").is_none_or(|code| code == "0") || headers.contains_key(DETAILS_HEADER) {
         return response;
@@ -141,7 +141,7 @@ fn with_details(response: Response<Body>) -> Response<Body> {
         return response;
     };
     let mut detailed = Problem::from_transport(&status).to_status();
-    // The metadata may name the supported compressions, for example.
+    // Keep the metadata, which may, for example, list the supported compressions.
     *detailed.metadata_mut() = status.metadata().clone();
     count_rejection(&detailed);
     detailed.into_http()

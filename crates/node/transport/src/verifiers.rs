@@ -63,16 +63,16 @@ impl RevokedSerials {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
-    /// Verifies the certificates with one of `node_names`. Such a name often has the operator role,
-    /// so no client CA may issue it.
+    /// Verifies certificates that carry one of `node_names`. Such a name often has the operator
+    /// role, so a client CA must not be able to issue it.
     pub(super) of_nodes: Arc<dyn ClientCertVerifier>,
     /// A verifier for each client CA, with its validity period. `inner` ignores the validity of
     /// CAs.
     pub(super) of_clients: Vec<(RangeInclusive<UnixTime>, Arc<dyn ClientCertVerifier>)>,
     pub(super) node_names: Vec<String>,
-    /// Whether each call checks the dates of its certificate (`access`). The handshake then accepts
-    /// a certificate that is only outside its validity period, so that the error of the call can
-    /// say so.
+    /// Whether the certificate's validity period is checked for each call (in `access`). If so, the
+    /// handshake accepts an expired or not yet valid certificate, so that the call can fail with a
+    /// clear error.
     pub(super) calls_check_dates: bool,
 }
 

@@ -58,7 +58,7 @@ pub struct ErrorView {
     pub retry_after: Option<Duration>,
     /// The violations of the request. If there are very many, some are missing.
     pub violations: Vec<FieldViolation>,
-    /// Further facts, without the outcome.
+    /// The other entries of `ErrorInfo.metadata`, without the outcome.
     pub metadata: BTreeMap<String, String>,
 }
 

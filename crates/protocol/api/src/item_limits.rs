@@ -17,11 +17,11 @@ use crate::descriptors::TYPES;
 
 /// The maximum total number of items in a request's top-level lists and maps. No method accepts
 /// more than 1,024 in one of them.
-const OUTER_ITEMS_MAX: usize = 10_000;
+const TOP_LEVEL_ITEMS_MAX: usize = 10_000;
 /// The maximum total number of messages in nested lists. A thousand imported accounts with all the
-/// identifiers, restrictions and credentials that they may have stay below it. Texts and maps there
-/// are not counted, so too many of them fail only their own item.
-const INNER_ITEMS_MAX: usize = 200_000;
+/// identifiers, restrictions and credentials that they may have stay below it. Nested strings and
+/// maps are not counted, so an excess of those fails only that account, not the request.
+const NESTED_ITEMS_MAX: usize = 200_000;
 /// The size of an empty item: its tag and its length.
 const ITEM_BYTES_MIN: usize = 2;
 
@@ -65,7 +65,7 @@ pub(crate) fn check_request<M: Name>(bytes: &[u8]) -> Result<(), Status> {
 }
 
 fn check_counts<M: Name>(bytes: &[u8]) -> Result<(), DecodeFailure> {
-    if bytes.len() <= OUTER_ITEMS_MAX * ITEM_BYTES_MIN {
+    if bytes.len() <= TOP_LEVEL_ITEMS_MAX * ITEM_BYTES_MIN {
         return Ok(());
     }
     let request = TYPES.get_message_by_name(&M::full_name());
@@ -115,12 +115,12 @@ impl ItemCounts {
     ) -> Result<(), DecodeFailure> {
         let is_item = field.is_list() || field.is_map();
         if is_item && !in_item {
-            count_item(&mut self.outer, OUTER_ITEMS_MAX, "items")?;
+            count_item(&mut self.outer, TOP_LEVEL_ITEMS_MAX, "items")?;
         }
         match field.kind() {
             Kind::Message(message) if !field.is_map() => {
                 if is_item && in_item {
-                    count_item(&mut self.inner, INNER_ITEMS_MAX, "items within other items")?;
+                    count_item(&mut self.inner, NESTED_ITEMS_MAX, "items within other items")?;
                 }
                 self.add(&message, content, in_item || is_item)
             }
@@ -213,9 +213,9 @@ mod tests {
     #[test]
     fn a_list_that_is_far_too_long_is_refused_with_its_field() {
         let empty = v1::Account::default();
-        assert_eq!(import_refusal(OUTER_ITEMS_MAX, &empty), None);
+        assert_eq!(import_refusal(TOP_LEVEL_ITEMS_MAX, &empty), None);
         assert_eq!(
-            import_refusal(OUTER_ITEMS_MAX + 1, &empty).unwrap(),
+            import_refusal(TOP_LEVEL_ITEMS_MAX + 1, &empty).unwrap(),
             "batch.items: cannot be read: the request has more than 10000 items"
         );
     }
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn an_item_with_too_many_labels_is_left_to_fail_alone() {
-        let labels = (0..=OUTER_ITEMS_MAX).map(|at| (at.to_string(), String::new()));
+        let labels = (0..=TOP_LEVEL_ITEMS_MAX).map(|at| (at.to_string(), String::new()));
         let account = v1::Account {
             labels: labels.collect(),
             ..v1::Account::default()
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn a_list_cannot_hide_behind_a_wrong_length() {
         let create = v1::CreateAccountRequest {
-            account: Some(with_identifiers(INNER_ITEMS_MAX + 1)),
+            account: Some(with_identifiers(NESTED_ITEMS_MAX + 1)),
             ..v1::CreateAccountRequest::default()
         };
         let change = v1::BatchedChange {

@@ -22,7 +22,7 @@ use crate::v1;
 pub use crate::v1::method_rules::{Audit, Effect, Permit, Route};
 pub use crate::v1::service_rules::Port;
 
-/// A public method. None of its enums is `Unspecified`.
+/// A public method. Its enum fields never have the value `Unspecified`.
 #[derive(Debug)]
 pub struct Method {
     /// The method's path without the leading slash, such as
@@ -69,8 +69,8 @@ impl Method {
         self.effect == Effect::Once && !self.is_stream
     }
 
-    /// Whether the method returns replicated data. A node's status is not replicated, and needs no
-    /// permit.
+    /// Whether the method reads replicated data. This excludes status reads, which are local to a
+    /// node and need no admission permit.
     pub fn reads(&self) -> bool {
         self.effect == Effect::Read && self.permit != Permit::None
     }

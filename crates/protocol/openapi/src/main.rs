@@ -19,7 +19,8 @@ use std::path::Path;
 use prost_reflect::DescriptorPool;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // Read at run time: another clone with the same target directory may have built this program.
+    // Read the variable at run time, not at compile time: another checkout that shares the target
+    // directory may have built this program.
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../../proto");
     match std::env::args().nth(1).as_deref() {
         Some("openapi") => println!("{:#}", document::generate(&compile_api(&root)?)?),

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use holdfast_api::methods::{self, Effect, Method};
 use serde_json::{Value, json};
 
-/// A call that waits for a connection fails only at its deadline. With a longer deadline than this,
-/// a wrong address would go unnoticed for too long.
+/// `waitForReady` is enabled only for methods with at most this deadline, in seconds. Such a call
+/// fails only at its deadline, so with a longer one a wrong address would go unnoticed for too
+/// long.
 const WAIT_FOR_READY_S_MAX: u64 = 30;
 
 /// The gRPC service config as JSON. Methods with the same deadline and retries share an entry.

@@ -48,7 +48,8 @@ struct OpenCall {
 }
 
 impl OpenCall {
-    /// Waits for the bytes of a response. Only the client knows its type, and so its size.
+    /// Simulates the time to transfer a response. This happens in the client, because only it knows
+    /// the message's type, and so its size.
     async fn download<M: Message + 'static>(&mut self, message: BoxMessage) -> Result<M, Status> {
         let message: M = unbox(message)?;
         transmit(

@@ -53,20 +53,20 @@ impl Drop for ClientHandle {
 /// A process's reference to its end of a connection. It exists from the start, even while the
 /// connection still waits in a port's queue. Dropping it closes the end, so the end also closes
 /// when the process dies.
-pub(crate) struct EndGuard {
+pub(crate) struct ConnectionEndGuard {
     connection: Arc<Connection>,
     side: Side,
 }
 
-impl Drop for EndGuard {
+impl Drop for ConnectionEndGuard {
     fn drop(&mut self) {
         self.connection.finish(self.side);
     }
 }
 
-impl EndGuard {
+impl ConnectionEndGuard {
     fn new(connection: &Arc<Connection>, side: Side) -> Self {
-        EndGuard {
+        ConnectionEndGuard {
             connection: Arc::clone(connection),
             side,
         }
@@ -108,7 +108,7 @@ pub(crate) struct CloseFlag {
 }
 
 impl CloseFlag {
-    fn is_over(&self) -> bool {
+    fn is_set(&self) -> bool {
         self.over.load(Ordering::SeqCst)
     }
 
@@ -120,7 +120,7 @@ impl CloseFlag {
     pub(crate) async fn finished(&self) {
         loop {
             let changed = self.changed.notified();
-            if self.is_over() {
+            if self.is_set() {
                 return;
             }
             changed.await;
@@ -188,21 +188,21 @@ impl Connection {
             draining: AtomicBool::new(false),
             severed: AtomicBool::new(false),
         });
-        let accepted = network::accept(address, EndGuard::new(&connection, Side::Server), opened);
+        let accepted = network::accept(address, ConnectionEndGuard::new(&connection, Side::Server), opened);
         // From here on, dropping this future closes the client's end.
         let held = Arc::new(ClientHandle(connection));
         network::await_delivery(server, client).await;
         if !accepted {
             return refused();
         }
-        madsim::task::spawn(EndGuard::new(&held.0, Side::Client).watch(keep_alive));
+        madsim::task::spawn(ConnectionEndGuard::new(&held.0, Side::Client).watch(keep_alive));
         Ok(held)
     }
 
     /// Opens a call. If the server's end is already gone, this closes the client's end too, without
     /// waiting for the server's close to arrive. So the next call opens a new connection.
     pub(crate) fn call(&self, call: Call) -> Result<(), Status> {
-        if self.end(Side::Client).is_over() {
+        if self.end(Side::Client).is_set() {
             return Err(reset_error());
         }
         self.calls.send(call).map_err(|_| {
@@ -213,7 +213,7 @@ impl Connection {
 
     /// Whether the client can open calls on this connection.
     pub(crate) fn is_usable(&self) -> bool {
-        !self.client_end.is_over() && !self.draining.load(Ordering::SeqCst)
+        !self.client_end.is_set() && !self.draining.load(Ordering::SeqCst)
     }
 
     /// Stops taking new calls. Open calls continue.

@@ -16,11 +16,11 @@ use tokio::sync::mpsc;
 
 use crate::Code;
 use crate::codegen::http::uri::PathAndQuery;
-use crate::connection::{Connection, EndGuard};
+use crate::connection::{Connection, ConnectionEndGuard};
 use crate::pipe::Call;
 
 /// A connection as the server receives it, with the calls that the client opens on it.
-pub(crate) type Accepted = (EndGuard, mpsc::UnboundedReceiver<Call>);
+pub(crate) type Accepted = (ConnectionEndGuard, mpsc::UnboundedReceiver<Call>);
 
 /// A message as the listener sees it when it is sent. It may not arrive.
 #[derive(Debug, Clone)]
@@ -324,7 +324,7 @@ pub(crate) fn listen(address: SocketAddr, here: Place) -> mpsc::UnboundedReceive
 }
 
 /// Hands a connection to the process that listens on the port. Returns `false` if there is none.
-pub(crate) fn accept(address: SocketAddr, kept: EndGuard, calls: mpsc::UnboundedReceiver<Call>) -> bool {
+pub(crate) fn accept(address: SocketAddr, kept: ConnectionEndGuard, calls: mpsc::UnboundedReceiver<Call>) -> bool {
     let connection = Arc::downgrade(kept.connection());
     with_network(|network| {
         let Some(port) = network.ports.get(&address) else {

@@ -157,13 +157,13 @@ pub(crate) fn reencode<M: prost::Message + Default>(message: &M) -> M {
 }
 
 /// The parts of a response that cross the network.
-pub(crate) fn strip_response<T>(response: Response<T>) -> (MetadataMap, T) {
+pub(crate) fn wire_response<T>(response: Response<T>) -> (MetadataMap, T) {
     let (metadata, message, _) = response.into_parts();
     (metadata, message)
 }
 
 /// The parts of a status that cross the network.
-pub(crate) fn strip_status(status: &Status) -> Status {
+pub(crate) fn wire_status(status: &Status) -> Status {
     Status::with_details_and_metadata(
         status.code(),
         status.message(),

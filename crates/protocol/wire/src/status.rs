@@ -48,7 +48,7 @@ pub struct Problem {
     pub outcome: OutcomeView,
     /// A human-readable message, without personal data.
     pub message: String,
-    /// Further facts for `ErrorInfo.metadata`. The keys are documented with the reason.
+    /// Further key-value pairs for `ErrorInfo.metadata`. The keys are documented with the reason.
     pub metadata: BTreeMap<String, String>,
     /// The violations of the request.
     pub violations: Vec<FieldViolation>,
@@ -108,7 +108,7 @@ Rejection::ScanOutdated => Problem::new(
                 Reason::Contention,
                 "other requests kept changing the account's sessions; this request had no effect",
             ),
-Rejection::NotTheMirror => mirror::mirror_mismatch(),
+Rejection::NotTheMirror => mirror::mirror_mismatch_error(),
 Rejection::Differs(fields) => mirror::account_differs(fields),
             Rejection::RequestIdReused => Problem::new(
                 Reason::RequestIdReused,
@@ -153,7 +153,7 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
             Refusal::AccountNotFound => Problem::new(Reason::AccountNotFound, "the account does not exist"),
             Refusal::AccountPurged => Problem::new(Reason::AccountPurged, "this account was purged"),
             Refusal::StateForbids { state } => {
-                Problem::new(Reason::StateForbids, state_text(operation, *state)).fact("state", state.name())
+                Problem::new(Reason::StateForbids, state_forbids_message(operation, *state)).fact("state", state.name())
             }
             Refusal::EtagAhead { current } => Problem::rejected(&Rejection::EtagMismatch {
                 current: current.to_string(),
@@ -189,13 +189,13 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
             Refusal::RealmMirrored => mirror::realm_is_mirrored(),
             Refusal::IdentifierUnavailable { kind, index } => identifier_taken(operation, *kind, *index),
             Refusal::Item { index, obstacle } => items::step_refusal(*obstacle, *index, operation),
-            Refusal::InPart { part, refusal } => items::part_refused(*part, refusal, operation),
-            Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden(*obstacle),
+            Refusal::InPart { part, refusal } => items::transaction_part_error(*part, refusal, operation),
+            Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden_error(*obstacle),
             Refusal::LimitExceeded { what, limit, actual } => {
                 let description =
                     format!("at most {limit} allowed, but this request would result in {actual}");
                 Problem::new(Reason::LimitExceeded, format!("{what}: {description}"))
-                    .violation(limited_field(what, operation), description)
+                    .violation(field_over_limit(what, operation), description)
                     .fact("what", what)
                     .fact("limit", limit)
                     .fact("actual", actual)
@@ -222,7 +222,7 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
     }
 
     /// The error for a read that found no account, or a purged one.
-    pub fn not_readable(state: Option<AccountState>) -> Self {
+    pub fn account_not_readable(state: Option<AccountState>) -> Self {
         match state {
             Some(_) => Problem::new(Reason::AccountPurged, "this account was purged"),
             None => Problem::new(Reason::AccountNotFound, "the account does not exist"),
@@ -250,8 +250,8 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
     }
 
     /// Adjusts the outcome so that it covers all calls with this request id, not only this call.
-    /// Unless the reason [`settles`] the outcome of the id, "no effect" applies only to this call,
-    /// and an earlier call may have had an effect.
+    /// "Not applied" becomes "unknown", because an earlier call with the id may have taken effect,
+    /// unless the reason rules that out (see [`settles`]).
     #[must_use]
     pub fn of_request_id(self) -> Self {
         if self.outcome == OutcomeView::Unknown || settles(self.reason) {
@@ -459,7 +459,7 @@ fn default_retry_delay(reason: Reason) -> Option<Duration> {
 }
 
 /// The message that says why an account's state forbids an operation, and what to do.
-fn state_text(operation: &Operation, state: AccountState) -> String {
+fn state_forbids_message(operation: &Operation, state: AccountState) -> String {
     let way_out = match (operation, state) {
         // A pending deletion can be undone until the purge is due.
         (Operation::Undelete { .. }, AccountState::PendingDeletion) => {
@@ -556,11 +556,11 @@ fn missing_identifier_in_changes(operation: &Operation, index: u32) -> (Option<I
 }
 
 /// The field of the request that exceeds this limit.
-fn limited_field(what: &str, operation: &Operation) -> String {
+fn field_over_limit(what: &str, operation: &Operation) -> String {
     match (operation, what) {
         (Operation::ChangeIdentifiers(_), _) => "changes".to_owned(),
         (Operation::Transact(transaction), "items" | "held_bytes" | "rewritten_bytes") => {
-            items::limited_field(transaction)
+            items::field_over_limit(transaction)
         }
         (Operation::Transact(part), _) if part.create.is_some() => "new_account".to_owned(),
         (Operation::Transact(_), "identifiers") => "identifier_changes".to_owned(),

@@ -130,7 +130,7 @@ fn an_identifier_moves_within_its_realm() {
 fn what_was_found_says_whose_it_is_and_until_when() {
     let realm = RealmId::default_realm();
     let owner = AccountId::new("ann").unwrap();
-    let free = identifiers::checked(&realm, Availability::Free);
+    let free = identifiers::availability_to_message(&realm, Availability::Free);
     assert_eq!(
         (free.availability(), free.name.as_str()),
         (v1::IdentifierAvailability::Free, "")
@@ -139,7 +139,7 @@ fn what_was_found_says_whose_it_is_and_until_when() {
         owner,
         until: Millis(5_000),
     };
-    let quarantined = identifiers::checked(&realm, quarantined);
+    let quarantined = identifiers::availability_to_message(&realm, quarantined);
     assert_eq!(
         quarantined.availability(),
         v1::IdentifierAvailability::Quarantined

@@ -17,7 +17,7 @@ use crate::point_reads::{self, PointRead, ReadyResponse};
 
 /// A group uses the earliest deadline of its calls. That may shorten a call's timeout by at most
 /// one part in this many. Clients send their remaining time, so timeouts are rarely exactly equal.
-const TIMEOUT_DIVISOR: u32 = 100;
+const TIMEOUT_TOLERANCE_DIVISOR: u32 = 100;
 
 /// What the calls of a group must have in common.
 #[derive(PartialEq)]
@@ -25,7 +25,8 @@ struct GroupKey {
     realm: Option<RealmId>,
     consistency: Option<v1::Consistency>,
     feature: Option<Feature>,
-    /// The position of a call whose trace is exported. It needs a timeline of its own.
+    /// The position of a call whose trace is exported. Such a call gets its own group, so that its
+    /// spans are timed separately.
     exported: Option<usize>,
 }
 
@@ -92,7 +93,7 @@ impl<M: PointRead> Group<M> {
         let (shortest, longest) = self.timeout_range_including(timeout);
         let is_alike = self.common == *common
             || (planted!("frame-mixes-consistencies") && self.common.realm == common.realm);
-        is_alike && (longest - shortest) * TIMEOUT_DIVISOR <= longest
+        is_alike && (longest - shortest) * TIMEOUT_TOLERANCE_DIVISOR <= longest
     }
 
     async fn answer_calls(mut self, batch: &Batch) {
@@ -111,7 +112,7 @@ impl<M: PointRead> Group<M> {
                 indexes[at],
                 answer.map(|response| response.map(ReadyResponse::into_bytes)),
             );
-            batch.outbox.take_should_yield()
+            batch.outbox.take_yield_flag()
         };
         let work = reads::after_barrier(
             passed,

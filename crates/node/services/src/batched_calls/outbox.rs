@@ -25,7 +25,7 @@ type ChargedMessage = (v1::BatchResponse, Vec<Charge>);
 pub(super) struct Outbox {
     shard: Arc<Shard>,
     backlog: Backlog,
-    /// Unbounded, but it gets at most one message for each call.
+    /// The channel is unbounded, but it gets at most one message for each call.
     sender: mpsc::UnboundedSender<ChargedMessage>,
     state: Mutex<OutboxState>,
 }
@@ -38,7 +38,7 @@ struct OutboxState {
     next: ChargedMessage,
     /// The size of the next message.
     bytes: usize,
-    /// The leader's address in the next message.
+    /// The leader's address, to be sent with the next message.
     leader: String,
     /// Whether a full message was sent since this task last yielded.
     should_yield: bool,
@@ -85,7 +85,7 @@ impl Outbox {
     pub(super) fn put_response(&self, index: usize, answer: Result<Response<Bytes>, Status>) {
         match answer {
             Ok(response) => {
-                let mut answer = with_metadata(response.metadata());
+                let mut answer = answer_from_metadata(response.metadata());
                 answer.response = response.into_inner();
                 self.queue_answer(index, answer);
             }
@@ -138,7 +138,7 @@ impl Outbox {
     }
 
     /// Whether this task should yield now, because it has sent a full message. Resets the flag.
-    pub(super) fn take_should_yield(&self) -> bool {
+    pub(super) fn take_yield_flag(&self) -> bool {
         std::mem::take(&mut self.state.lock().should_yield)
     }
 }
@@ -148,12 +148,12 @@ fn error_answer(status: &Status) -> v1::BatchedAnswer {
         code: status.code() as i32,
         message: status.message().to_owned(),
         details: Bytes::copy_from_slice(status.details()),
-        ..with_metadata(status.metadata())
+        ..answer_from_metadata(status.metadata())
     }
 }
 
-fn with_metadata(metadata: &MetadataMap) -> v1::BatchedAnswer {
-    // Looking up a key parses it even if the map is empty, so skip the lookup then.
+fn answer_from_metadata(metadata: &MetadataMap) -> v1::BatchedAnswer {
+    // `MetadataMap::get` parses the key even if the map is empty, so skip the lookup then.
     let age = (!metadata.is_empty()).then(|| metadata.get(STALENESS_HEADER)?.to_str().ok()?.parse().ok());
     v1::BatchedAnswer {
         staleness_ms: age.flatten(),

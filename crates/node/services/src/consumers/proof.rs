@@ -1,8 +1,9 @@
-//! Determines up to which stamp a cursor proves that a consumer has received every purge.
+//! Uses a consumer's cursor to determine the log timestamp up to which it has received every purge.
 //!
-//! A cursor says after which stamp its stream has delivered every purge. If that is later than the
-//! consumer's position, the ledger shows whether the realm had a purge in between. A merge and its
-//! undoing count as purges, because they remove a person's data from an account.
+//! A cursor records a timestamp since which its stream has delivered every purge. If that is later
+//! than the consumer's stored position, the erasure ledger shows whether the realm had a purge in
+//! between. A merge and its undoing count as purges, because they remove a person's data from an
+//! account.
 
 use holdfast_markers::planted;
 use holdfast_node_shard::SHARD;
@@ -14,15 +15,15 @@ use holdfast_storage::schema::{change::ChangeLog, clock};
 use holdfast_types::{Delivered, Erasure, Millis, Stamp, StreamPosition};
 use holdfast_wire::convert::cursor::Cursor;
 
-/// The most ledger entries that one acknowledgement reads. The next acknowledgement continues from
-/// there.
+/// The most erasure ledger entries that one acknowledgement reads. The next acknowledgement
+/// continues from there.
 const LEDGER_SCAN_MAX: usize = 10_000;
 
 /// How far a consumer has provably received all purges.
-pub(super) struct ProvenProgress {
-    /// The consumer has received every purge from its registration up to this stamp.
+pub(super) struct ConfirmedPurgeProgress {
+    /// The consumer has received every purge from its registration up to this log timestamp.
     pub(super) through: Stamp,
-    /// The gap that blocks further progress, if any.
+    /// The purge that the consumer missed, if any. Its position cannot advance past that purge.
     pub(super) missed: Option<MissedPurge>,
 }
 
@@ -30,32 +31,34 @@ pub(super) struct ProvenProgress {
 pub(super) enum MissedPurge {
     /// The consumer missed the purge with this timestamp.
     Purge(Stamp),
-    /// A restore may have lost accounts of the consumer's realm, and no purge was sent for them.
+    /// A restore from backup may have lost accounts of this realm, and the consumer got no purge
+    /// event for them.
     LostAccounts,
 }
 
-pub(super) fn proven_progress(
+pub(super) fn confirmed_purge_progress(
     view: &dyn View,
     realm: &KnownRealm,
     consumer: &Consumer,
     cursor: &Cursor,
-) -> Result<ProvenProgress, EngineError> {
+) -> Result<ConfirmedPurgeProgress, EngineError> {
     let through = match realm {
-        KnownRealm::Present(_) => stamp_reached(view, &cursor.position)?,
+        KnownRealm::Present(_) => timestamp_at_position(view, &cursor.position)?,
         KnownRealm::Purged(purged)
             if cursor.position.is_of_purged_realm() && cursor.position.accounts.is_complete() =>
         {
             let is_inherited = purged.entry <= ledger::stages(view)?.value.inherited;
             if is_inherited && consumer.acknowledged_stamp < purged.stamp.0 {
-                return Ok(ProvenProgress {
+                return Ok(ConfirmedPurgeProgress {
                     through: stamp_before(purged.stamp),
                     missed: Some(MissedPurge::LostAccounts),
                 });
             }
             purged.stamp
         }
-        // The change log has no event for the purge of a realm, so the proof stops before it.
-        KnownRealm::Purged(purged) => stamp_reached(view, &cursor.position)?.min(stamp_before(purged.stamp)),
+        // The change log has no event for the purge of a realm, so a cursor proves progress only up
+        // to just before that purge.
+        KnownRealm::Purged(purged) => timestamp_at_position(view, &cursor.position)?.min(stamp_before(purged.stamp)),
     };
     // Receipts never say that a consumer has acknowledged a purge from before its registration.
     let registered = stamp_before(clock::corrections(view)?.stamp_at(Millis(consumer.create_time_ms + 1)));
@@ -73,14 +76,14 @@ pub(super) fn proven_progress(
             );
             let is_missed = entry.realm == cursor.realm && empties;
             if is_missed || count > LEDGER_SCAN_MAX {
-                return Ok(ProvenProgress {
+                return Ok(ConfirmedPurgeProgress {
                     through: stamp_before(entry.stamp),
                     missed: is_missed.then_some(MissedPurge::Purge(entry.stamp)),
                 });
             }
         }
     }
-    Ok(ProvenProgress {
+    Ok(ConfirmedPurgeProgress {
         through,
         missed: None,
     })
@@ -90,8 +93,8 @@ fn stamp_before(stamp: Stamp) -> Stamp {
     Stamp(stamp.0 - 1)
 }
 
-/// The stamp up to which a stream at this position has read the log. 0: that is not known.
-fn stamp_reached(view: &dyn View, position: &StreamPosition) -> Result<Stamp, EngineError> {
+/// The timestamp up to which a stream at this position has read the change log, or 0 if unknown.
+fn timestamp_at_position(view: &dyn View, position: &StreamPosition) -> Result<Stamp, EngineError> {
     let log = ChangeLog::open(view, SHARD, position.index)?;
     let has_begun = match position.accounts {
         Delivered::Since(time) => time <= log.state.stamp.millis(),

@@ -42,7 +42,7 @@ pub(crate) trait Query: Send + Sync {
     type Response: Send;
     /// The data that the query reads from the rows.
     type Rows: Send;
-    /// Whether an uncached row probably exists.
+    /// A hint for storage: whether a row that is missing from the cache is likely to exist on disk.
     const UNCACHED_ROW_HINT: RowExpectation;
 
     /// The query's realm, and how fresh the rows must be.
@@ -58,8 +58,8 @@ pub(crate) trait Query: Send + Sync {
     /// must have no side effects.
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError>;
 
-    /// Builds the response. It may be cached if `warm` is set, which tells the rows that it depends
-    /// on.
+    /// Builds the response. It may be cached only if `warm` is set. `warm` computes the rows that
+    /// the cached response depends on.
     fn finish(
         &self,
         rows: Self::Rows,
@@ -68,8 +68,8 @@ pub(crate) trait Query: Send + Sync {
     ) -> Result<Found<Self::Response>, Failure>;
 }
 
-/// Computes which rows a read depends on, for caching. `None`: the rows came from disk, so they are
-/// too rarely read to cache the response.
+/// Computes which rows a read depends on, for caching. `None`: do not cache the response, because
+/// rows that had to come from disk are rarely read.
 pub(crate) type CacheFootprint<'a> = Option<&'a dyn Fn() -> Option<Footprint>>;
 
 /// The response to a point read, and the expiry of its item.
@@ -79,7 +79,7 @@ pub(crate) struct Found<R> {
     pub(crate) end: Option<Millis>,
 }
 
-/// A response. It is small, because it is moved many times on its way out.
+/// A finished response. The enum is kept small, because it is moved many times before it is sent.
 pub(crate) enum ReadyResponse<R> {
     Built(Box<Encoded<R>>),
     /// An encoded response from the lookup cache. It has no account.
@@ -120,12 +120,12 @@ pub(crate) struct ReadContext<'a> {
     check_time: std::sync::OnceLock<Millis>,
 }
 
-pub(super) type QueryReading<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
+pub(super) type PendingQueryRead<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
 
 /// The result of trying a read on the rows in memory.
 pub(super) enum FirstAttempt<Q: Query> {
     Found(Found<Q::Response>),
-    Missing(QueryReading<Q>),
+    Missing(PendingQueryRead<Q>),
 }
 
 impl<'a> ReadContext<'a> {
@@ -151,7 +151,7 @@ impl<'a> ReadContext<'a> {
         })
     }
 
-    /// The time reported as the check time of the sessions that these reads find.
+    /// The `check_time` to report in responses: the time at which sessions were found to be valid.
     pub(crate) fn check_time(&self) -> Millis {
         *self.check_time.get_or_init(|| self.clock.max(self.fresh.now()))
     }
@@ -179,7 +179,7 @@ impl<'a> ReadContext<'a> {
     pub(super) fn finish<Q: Query>(
         &self,
         query: &Q,
-        mut reading: QueryReading<Q>,
+        mut reading: PendingQueryRead<Q>,
     ) -> Result<Found<Q::Response>, Failure> {
         let rows = reading.take().expect("the reading is complete")?;
         let rows = rows.map_err(|error| self.calls.shard.stop_on_unreadable_row(&error))?;

@@ -26,11 +26,11 @@ const ROLES: &[Role] = &[Role::Support];
 /// The purged account or realm that a receipt is about.
 pub(super) struct ReceiptSubject {
     pub(super) realm: RealmNumber,
-    /// The number of the purge in the ledger. 0: it has none yet.
+    /// The number of the purge's entry in the erasure ledger, or 0 if there is no entry yet.
     pub(super) entry: u64,
     pub(super) purge_time: Millis,
-    /// When a merge first moved the data out of this account, or out of another account that the
-    /// purge names.
+    /// The time of the earliest merge that moved data out of this account, or out of another
+    /// account listed in the same purge.
     pub(super) merge_time: Option<Millis>,
     /// The receipt's lines that name what was purged.
     pub(super) lines: [(&'static str, String); 2],
@@ -73,14 +73,14 @@ impl SubjectLookup<'_> {
         }
     }
 
-    /// The receipt subject for the realm of this name that was purged last.
+    /// The receipt subject for the most recently purged realm with this name.
     pub(super) fn realm_subject(&self) -> Result<ReceiptSubject, Failure> {
         let newest = self.newest_realm()?;
         let Some(purged) = self.purged_realms()?.pop() else {
             let state = newest
                 .require_in_use()
                 .map_or(AccountState::PendingDeletion, |()| AccountState::Active);
-            return Err(not_purged("realm", state));
+            return Err(not_purged_error("realm", state));
         };
         let is_reused = if newest.number() == purged.number {
             "no"
@@ -100,7 +100,8 @@ impl SubjectLookup<'_> {
         })
     }
 
-    /// The account with this ID in the newest realm that has had one.
+    /// The receipt subject for this account ID. If several realms have had this name, uses the
+    /// newest one that contained the account.
     pub(super) async fn account_subject(&self, id: &AccountId) -> Result<ReceiptSubject, Failure> {
         if let KnownRealm::Present(realm) = self.newest_realm()? {
             let person =
@@ -133,7 +134,7 @@ impl SubjectLookup<'_> {
                 return Err(problem.retry_after(Duration::from_secs(1)).into());
             }
         }
-        Err(Problem::not_readable(None).into())
+        Err(Problem::account_not_readable(None).into())
     }
 
     /// The subject for a purged account. `person` is the account with this ID, or the survivor of
@@ -145,7 +146,7 @@ impl SubjectLookup<'_> {
         person: &Account,
     ) -> Result<ReceiptSubject, Failure> {
         let deletion = person.deletion.filter(|deletion| deletion.purged);
-        let deletion = deletion.ok_or_else(|| not_purged("account", person.state()))?;
+        let deletion = deletion.ok_or_else(|| not_purged_error("account", person.state()))?;
         let entry = self
             .read_rows(|view| ledger::purge_of(&*view, realm.value.number, &person.id))
             .await?;
@@ -177,7 +178,7 @@ impl SubjectLookup<'_> {
     }
 }
 
-fn not_purged(what: &str, state: AccountState) -> Failure {
+fn not_purged_error(what: &str, state: AccountState) -> Failure {
     let why = format!("the {what} is not purged, so there is no receipt");
     Problem::new(Reason::StateForbids, why)
         .fact("state", state.name())

@@ -32,28 +32,28 @@ pub(super) const ITEM_RETRY_WINDOW: Duration = Duration::from_secs(60);
 /// The pause between two attempts for an item.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long a job that was evaluated in advance waits for its turn. After that, it begins again
-/// when its turn has come, so that the caller's roles are checked again.
-const ADVANCE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a job that was evaluated early waits for earlier jobs to finish. After that, it is
+/// evaluated again once they have, so that the caller's roles are checked again.
+const EARLY_JOB_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Signals when an import job may take effect: once all items before it have their final results.
 pub(super) struct JobTurn(watch::Receiver<bool>);
 
 /// The sender that starts the next job's [`JobTurn`].
-pub(super) struct TurnSender(watch::Sender<bool>);
+pub(super) struct JobTurnSender(watch::Sender<bool>);
 
 impl JobTurn {
-    pub(super) fn new() -> (TurnSender, JobTurn) {
+    pub(super) fn new() -> (JobTurnSender, JobTurn) {
         let (sender, receiver) = watch::channel(false);
-        (TurnSender(sender), JobTurn(receiver))
+        (JobTurnSender(sender), JobTurn(receiver))
     }
 
     fn has_started(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Never returns if an earlier job has failed. That failure ends the stream, and both jobs are
-    /// sent again, so the later one must not have taken effect by then.
+    /// Waits until all earlier jobs have finished. Never returns if one has failed: the stream then
+    /// ends and the client resends both jobs' items, so this job must not take effect first.
     async fn wait(&self) {
         let has_failed = self.0.clone().wait_for(|has_come| *has_come).await.is_err();
         if has_failed {
@@ -79,16 +79,17 @@ pub(super) struct ItemSender {
 }
 
 impl ItemSender {
-    /// Executes a job in its turn, and starts the next job's turn if all items have a final result.
+    /// Executes a job after all earlier ones. If all its items get a final result, lets the next
+    /// job take effect.
     pub(super) async fn run_job(
         self,
         mut steps: ImportSteps,
         turn: Option<JobTurn>,
-        next: TurnSender,
+        next: JobTurnSender,
     ) -> ItemResults {
         let mut results = Vec::new();
         if let Some(turn) = turn.filter(|turn| !turn.has_started()) {
-            results = self.try_in_advance(&steps, &turn).await.unwrap_or_default();
+            results = self.try_early_evaluation(&steps, &turn).await.unwrap_or_default();
             steps.items.drain(..results.len());
             turn.wait().await;
         }
@@ -97,10 +98,10 @@ impl ItemSender {
         finished
     }
 
-    /// Attempts a job before its turn, so that it is evaluated in advance. Returns the results of
-    /// the first items. `None`: this node does not lead, the budget is too tight, or the attempt
-    /// failed. The regular attempt then reports any error.
-    async fn try_in_advance(&self, steps: &ImportSteps, turn: &JobTurn) -> Option<Vec<v1::ImportItemResult>> {
+    /// Starts evaluating a job while earlier jobs are still running. Returns the results of its
+    /// first items. `None`: this node is not the leader, the CPU budget for bulk work is used up,
+    /// or the attempt failed. The regular attempt then reports any error.
+    async fn try_early_evaluation(&self, steps: &ImportSteps, turn: &JobTurn) -> Option<Vec<v1::ImportItemResult>> {
         let calls = &*self.calls;
         let call = self.call_with_deadline(Deadline::after(ITEM_RETRY_WINDOW));
         proposal::leader_term(&calls.shard).ok()?;
@@ -110,14 +111,14 @@ impl ItemSender {
             .ok()?;
         let permit = Some(self.permit.clone());
         let too_late = async {
-            if tokio::time::timeout(ADVANCE_WAIT_MAX, turn.wait()).await.is_ok() {
+            if tokio::time::timeout(EARLY_JOB_WAIT_MAX, turn.wait()).await.is_ok() {
                 pending().await
             }
         };
         reached!("import.job-in-advance");
         tokio::select! {
             biased;
-            batch = items::execute_in_advance(steps.clone(), calls, &call, permit, turn.wait()) => Some(batch.ok()?.results),
+            batch = items::evaluate_job_early(steps.clone(), calls, &call, permit, turn.wait()) => Some(batch.ok()?.results),
             () = too_late => None,
         }
     }
@@ -194,7 +195,8 @@ pub(super) async fn pause_before_retry() {
     tokio::time::sleep(RETRY_PAUSE).await;
 }
 
-/// The result of an item whose original result has expired with the request window.
+/// The result for a resent item whose original result is no longer stored, because its request ID
+/// has expired.
 pub(super) fn expired_result(index: u64) -> v1::ImportItemResult {
     let why = "an earlier stream of this import finished this item, but the request window has passed and the result is \
                forgotten. Nothing was done again. Items up to `resume_after_index` need not be sent";

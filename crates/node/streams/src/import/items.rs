@@ -25,12 +25,12 @@ use tonic::Code;
 use super::level1;
 use crate::Streams;
 
-/// A job returns its results so far after this long, so that a small budget does not use up its
-/// deadline.
+/// After this long, the leader returns a job's partial results, so that a throttled import does not
+/// miss the job's deadline.
 const JOB_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Executes the job in steps whose size the budget sets. Returns the results of a prefix of the
-/// items. The sender must send the rest again.
+/// Executes the job's items in steps, sized by the CPU budget for bulk work. Returns the results of
+/// a prefix of the items. The sending node must send the rest again.
 impl OnLeader<Streams> for ImportSteps {
     async fn run(
         self,
@@ -46,7 +46,8 @@ impl OnLeader<Streams> for ImportSteps {
             );
         }
         let (mut items, mut results, began) = (self.items.into_iter(), Vec::new(), Instant::now());
-        // No item may overtake one that has no final result.
+        // Stop at the first item without a final result, because later items must not take effect
+        // before it.
         while items.len() > 0
             && (results.is_empty() || began.elapsed() < JOB_TIME_MAX)
             && results.iter().all(Result::is_ok)
@@ -62,9 +63,9 @@ impl OnLeader<Streams> for ImportSteps {
     }
 }
 
-/// Evaluates a whole job immediately on this node, which must lead. The job is queued only once
-/// `turn` completes.
-pub(super) async fn execute_in_advance(
+/// Evaluates all items of a job now, on this node, which must be the leader. Their writes are
+/// queued only once `turn` completes, that is, after all earlier jobs.
+pub(super) async fn evaluate_job_early(
     steps: ImportSteps,
     calls: &Calls,
     call: &Call,
@@ -148,7 +149,8 @@ pub(super) fn result_of(
             credentials_ignored: done.credentials_ignored,
             ..v1::ImportItemResult::default()
         }),
-        // Neither the source nor the realm has this user, so there is nothing to do.
+        // The account exists neither in the source database nor in the realm, so there is nothing
+        // to do.
         Err(failure)
             if failure.reason() == Reason::AccountNotFound
                 && matches!(options.mode, ImportMode::Mirror | ImportMode::Compare) =>

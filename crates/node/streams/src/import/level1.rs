@@ -1,5 +1,6 @@
-//! Imports at feature level 1 (see [`holdfast_node_write::level1`]). Each item is a message of its
-//! own, which a leader of 0.1.0 understands, and many are in progress at the same time.
+//! Imports before the upgrade from release 0.1.0 is finalized (feature level 1, see
+//! [`holdfast_node_write::level1`]). Each item is a message of its own, which a leader of 0.1.0
+//! understands, and many are in progress at the same time.
 
 use std::sync::Arc;
 
@@ -22,9 +23,9 @@ use super::attempts::{ITEM_RETRY_WINDOW, ItemResults, ItemSender, expired_result
 use super::items::result_of;
 use crate::Streams;
 
-/// At feature level 1, the items of a job are executed one at a time. This many are executed before
-/// the results are returned.
-const SERIAL_ITEMS_MAX: usize = 8;
+/// Until the upgrade from release 0.1.0 is finalized, a job's items are executed one at a time.
+/// This many are executed before the results are returned.
+const SERIAL_ITEMS_PER_CALL: usize = 8;
 /// Maximum number of items in progress. Each of them is a call of its own for the leader.
 pub(super) const WINDOW_MAX: usize = 256;
 
@@ -63,7 +64,7 @@ impl Import<'_> {
 }
 
 impl ItemSender {
-    /// Waits for an item's turn, then retries the item until it has a final result.
+    /// Waits for earlier conflicting items, then retries this item until it has a final result.
     async fn retry_item<M>(self, step: M, index: u64, mut turn: ItemTurn) -> ItemResults
     where
         M: OnLeader<Streams, Response = v1::ImportItemResult>,
@@ -113,8 +114,8 @@ impl OnLeader<Streams> for ExtendedImportStep {
     }
 }
 
-/// Executes the first items of a job one at a time. This happens if the sender has applied the
-/// finalization of an upgrade before this node.
+/// Executes the first items of a job one at a time. This is needed if the sending node already
+/// knows that the upgrade is finalized, and this node does not yet.
 pub(super) async fn execute_serially(
     options: &ImportOptions,
     birth: Millis,
@@ -123,8 +124,8 @@ pub(super) async fn execute_serially(
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Vec<Result<v1::ImportItemResult, Failure>> {
-    let mut results = Vec::with_capacity(SERIAL_ITEMS_MAX);
-    for item in items.into_iter().take(SERIAL_ITEMS_MAX) {
+    let mut results = Vec::with_capacity(SERIAL_ITEMS_PER_CALL);
+    for item in items.into_iter().take(SERIAL_ITEMS_PER_CALL) {
         let result = execute_item(options, birth, item, calls, call, permit.clone()).await;
         let has_failed = result.is_err();
         results.push(result);

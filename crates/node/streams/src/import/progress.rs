@@ -73,9 +73,9 @@ impl OnLeader<Streams> for ImportCheckpoint {
                     .max(calls.shard.group.state().stamp.millis());
                 let window_ms = realm.config.request_window_ms;
                 let before = found.as_ref().map(|found| &found.value);
-                import::same_mode(before.and_then(|before| before.mode), mode)?;
+                import::require_unchanged_mode(before.and_then(|before| before.mode), mode)?;
                 import::require_unchanged_restore(before.and_then(|before| before.restore), self.restore)?;
-                let progress = after_checkpoint(before, options.import_id, &self, now, window_ms);
+                let progress = apply_checkpoint(before, options.import_id, &self, now, window_ms);
                 if before.is_some_and(|before| is_same_progress(before, &progress)) {
                     return Ok(Decision::keep(progress));
                 }
@@ -85,12 +85,12 @@ impl OnLeader<Streams> for ImportCheckpoint {
                 let mutation = row::mutation(realm, options.import_id, &call.caller, &progress, expect);
                 Ok(Decision::write(mutation, progress))
             });
-        Ok(state_message(&change.await?.value))
+        Ok(progress_to_message(&change.await?.value))
     }
 }
 
 /// The import's progress row after a checkpoint is applied to it.
-fn after_checkpoint(
+fn apply_checkpoint(
     before: Option<&ImportProgress>,
     import: RequestId,
     checkpoint: &ImportCheckpoint,
@@ -98,8 +98,8 @@ fn after_checkpoint(
     window_ms: u64,
 ) -> ImportProgress {
     let Some(before) = before else {
-        // If the import's own ID is recent, the first segment's request IDs get the same creation
-        // time.
+        // Import IDs contain a creation time. If it is recent, use it for the request IDs of the
+        // first items too.
         let young = import.birth().plus(window_ms / 2) > now && import.birth() <= now;
         let birth = if young { import.birth() } else { now };
         return ImportProgress {
@@ -167,7 +167,7 @@ fn is_same_progress(before: &ImportProgress, after: &ImportProgress) -> bool {
     )
 }
 
-fn state_message(progress: &ImportProgress) -> ImportState {
+fn progress_to_message(progress: &ImportProgress) -> ImportState {
     ImportState {
         resume_after_index: progress.resume_after_index,
         reserved_through_index: progress.reserved_through_index,
@@ -209,17 +209,17 @@ mod tests {
         let import = RequestId::from_parts(Millis(10_000), [0; 10]);
         // The import begins immediately, so its items' request IDs have the creation time of the
         // import's ID.
-        let first = after_checkpoint(None, import, &checkpoint(0, 100), Millis(10_100), WINDOW);
+        let first = apply_checkpoint(None, import, &checkpoint(0, 100), Millis(10_100), WINDOW);
         assert_eq!(segment_births(&first), [(1, 10_000)]);
         // The stored position never decreases.
-        let second = after_checkpoint(Some(&first), import, &checkpoint(50, 20), Millis(10_200), WINDOW);
+        let second = apply_checkpoint(Some(&first), import, &checkpoint(50, 20), Millis(10_200), WINDOW);
         assert_eq!(
             (second.resume_after_index, second.reserved_through_index),
             (50, 100)
         );
         assert_eq!(segment_births(&second), [(1, 10_000)]);
         // Half a window later a new segment begins above everything that may have been tried.
-        let third = after_checkpoint(
+        let third = apply_checkpoint(
             Some(&second),
             import,
             &checkpoint(60, 200),
@@ -229,14 +229,14 @@ mod tests {
         assert_eq!(segment_births(&third), [(1, 10_000), (101, 10_600)]);
         // The request records of earlier attempts have expired. So the new segment begins after
         // the position, and not after everything that may have been tried.
-        let fourth = after_checkpoint(Some(&third), import, &checkpoint(0, 300), Millis(99_000), WINDOW);
+        let fourth = apply_checkpoint(Some(&third), import, &checkpoint(0, 300), Millis(99_000), WINDOW);
         assert_eq!(segment_births(&fourth), [(1, 10_000), (61, 99_000)]);
     }
 
     #[test]
     fn a_slow_import_never_uses_an_expired_birth() {
         let import = RequestId::from_parts(Millis(0), [0; 10]);
-        let mut progress = after_checkpoint(None, import, &checkpoint(0, 20_000), Millis(0), WINDOW);
+        let mut progress = apply_checkpoint(None, import, &checkpoint(0, 20_000), Millis(0), WINDOW);
         for item in 1..100_u64 {
             let now = Millis(item * WINDOW / 10);
             let segment = progress
@@ -249,7 +249,7 @@ mod tests {
                 age_ms < WINDOW,
                 "item {item} would be tried with an id of {age_ms} ms"
             );
-            progress = after_checkpoint(
+            progress = apply_checkpoint(
                 Some(&progress),
                 import,
                 &checkpoint(item, item + 20_000),
@@ -262,17 +262,17 @@ mod tests {
     #[test]
     fn an_import_with_an_old_id_gets_a_new_birth() {
         let import = RequestId::from_parts(Millis(5), [0; 10]);
-        let begun = after_checkpoint(None, import, &checkpoint(0, 100), Millis(10_000), WINDOW);
+        let begun = apply_checkpoint(None, import, &checkpoint(0, 100), Millis(10_000), WINDOW);
         assert_eq!(segment_births(&begun), [(1, 10_000)]);
     }
 
     #[test]
     fn the_number_of_segments_is_limited() {
         let import = RequestId::from_parts(Millis(0), [0; 10]);
-        let mut progress = after_checkpoint(None, import, &checkpoint(0, 1), Millis(0), WINDOW);
+        let mut progress = apply_checkpoint(None, import, &checkpoint(0, 1), Millis(0), WINDOW);
         for round in 1..500_u64 {
             let moved = checkpoint(round * 10, round * 10 + 5);
-            progress = after_checkpoint(Some(&progress), import, &moved, Millis(round * 600), WINDOW);
+            progress = apply_checkpoint(Some(&progress), import, &moved, Millis(round * 600), WINDOW);
         }
         assert_eq!(progress.segments.len(), SEGMENTS_MAX);
         assert!(progress.segments.is_sorted_by(|a, b| a.from_index < b.from_index));

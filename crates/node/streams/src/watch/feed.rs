@@ -27,11 +27,11 @@ use crate::secrets::SecretReader;
 /// A message is sent once it has this many bytes. The size is small, because there may be many
 /// streams, and each holds a few messages.
 const MESSAGE_BYTES: usize = 256 * 1024;
-/// Maximum number of changes, and of accounts, in one step. Requests may have to wait for a step,
-/// so it should take less than a millisecond.
+/// Maximum number of changes, and of accounts, that a stream reads without yielding. Requests may
+/// have to wait meanwhile, so this should take less than a millisecond.
 const ROWS_PER_STEP: usize = 64;
 
-/// The stream's state after a step.
+/// The stream's state after it has read one batch of rows.
 pub(super) enum FeedState {
     /// There may be more to read.
     Behind,
@@ -52,7 +52,8 @@ pub(super) struct Feed {
     /// Whether the consumer is registered, so that erasure receipts list it.
     pub(super) is_registered: bool,
     pub(super) position: StreamPosition,
-    /// Every purge and merge after this stamp was delivered, or will be by the snapshot.
+    /// The stream has delivered all purges and merges that are newer than this timestamp, or its
+    /// initial snapshot will cover them.
     pub(super) purges_after: Stamp,
     /// The changes of the next message.
     pub(super) changes: Vec<v1::AccountChange>,
@@ -102,7 +103,7 @@ impl Feed {
             let state = account.map_or(AccountState::Active, Account::state);
             if self.is_in_stream(&row) && self.filter.has_change(&row.event.value, state) {
                 self.add_change(to_message(&self.realm.value.id, row, account), account, view)?;
-            } else if self.is_needed_purge(&row) {
+            } else if self.must_send_purge(&row) {
                 self.purges_after = row.event.stamp;
             }
         }
@@ -131,7 +132,8 @@ impl Feed {
         let found = rows.accounts(&ids)?;
         let accounts = ids.into_iter().zip(found);
         let accounts = accounts.filter_map(|(id, account)| Some((id, account?.value)));
-        // The reason of a merge is hidden once the survivor is purged.
+        // Look up the account that each one was merged into. Once that account is purged, the
+        // merge's free-text reason must be hidden.
         accounts
             .map(|(id, account)| Ok((id, refresh_undo_time(rows, account)?)))
             .collect()
@@ -142,25 +144,25 @@ impl Feed {
         !change.actor.reason.is_empty() || (self.filter.items && !change.items.is_empty())
     }
 
-    /// Whether the change is one of this realm, its account has been delivered, and it is not older
-    /// than the stream's beginning.
+    /// Whether the stream covers this change: it is in this realm, the initial snapshot has already
+    /// sent its account, and it is not older than the stream's start.
     fn is_in_stream(&self, change: &ChangeRow) -> bool {
         let realm = &self.realm.value;
         let delivered = match &self.position.accounts {
             Delivered::All => true,
             Delivered::Since(time) => change.event.stamp.millis() >= *time,
-            Delivered::Through(_) => !self.is_ahead_of_snapshot(&change.event.value.account),
+            Delivered::Through(_) => !self.is_pending_in_snapshot(&change.event.value.account),
         };
-        // Purges are sent even before the snapshot reaches their account. Otherwise they would
-        // leave a gap in what a registered consumer acknowledges.
+        // A registered consumer gets a purge even before the initial snapshot reaches that account.
+        // Otherwise it could acknowledge a position past a purge that it never saw.
         let comes_early =
-            self.is_registered && !self.position.accounts.is_complete() && self.is_needed_purge(change);
+            self.is_registered && !self.position.accounts.is_complete() && self.must_send_purge(change);
         change.realm == realm.number && (delivered || comes_early)
     }
 
-    /// Whether a snapshot replaces every account in the consumer's copy: the purged and merged
-    /// ones, and the survivors of undone merges.
-    pub(super) fn shows_tombstones(&self) -> bool {
+    /// Whether the initial snapshot includes accounts in every state, even purged and merged ones.
+    /// It then overwrites every account in the consumer's copy.
+    pub(super) fn includes_all_states(&self) -> bool {
         use AccountState::{Active, Deleted, Merged, PendingDeletion, Suspended};
         let states = [Active, Suspended, PendingDeletion, Deleted, Merged];
         self.include_accounts && states.into_iter().all(|state| self.filter.has_state(state))
@@ -169,17 +171,17 @@ impl Feed {
     /// Whether the change is a purge in this realm that the rest of the snapshot will not show. A
     /// merge and its undoing count too: they remove a person's data from an account that gets no
     /// event when that person is purged.
-    fn is_needed_purge(&self, change: &ChangeRow) -> bool {
+    fn must_send_purge(&self, change: &ChangeRow) -> bool {
         let event = &change.event.value;
         matches!(
             event.kind,
             ChangeKind::Purged | ChangeKind::Merged | ChangeKind::MergeUndone
         ) && change.realm == self.realm.value.number
-            && !(self.shows_tombstones() && self.is_ahead_of_snapshot(&event.account))
+            && !(self.includes_all_states() && self.is_pending_in_snapshot(&event.account))
     }
 
-    /// Whether the snapshot has yet to reach this account.
-    fn is_ahead_of_snapshot(&self, account: &AccountId) -> bool {
+    /// Whether the stream's initial snapshot has not reached this account yet.
+    fn is_pending_in_snapshot(&self, account: &AccountId) -> bool {
         let key = |account: &AccountId| schema::account::key(&self.realm.value, account);
         match &self.position.accounts {
             Delivered::All | Delivered::Since(_) => false,

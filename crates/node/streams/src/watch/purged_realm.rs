@@ -88,7 +88,7 @@ pub(super) async fn send_purges(
         if is_idle {
             tokio::time::sleep(IDLE_PAUSE).await;
             super::require_recent_quorum(shard)?;
-            if position.accounts.is_complete() && !awaits_ack(shard, &realm, &subscription.consumer)? {
+            if position.accounts.is_complete() && !needs_consumer_ack(shard, &realm, &subscription.consumer)? {
                 outbox.wait_until_read().await?;
                 return Err(purged_error(
                     &realm,
@@ -100,7 +100,8 @@ pub(super) async fn send_purges(
     Err(Problem::deadline(OutcomeView::NotApplied).into())
 }
 
-/// Reads the next accounts of a purged realm, once the leader has listed all of them.
+/// Reads the next accounts of a purged realm, or none until the leader has stored the complete list
+/// of its accounts.
 fn next_accounts(
     view: &dyn View,
     realm: &PurgedRealm,
@@ -119,7 +120,7 @@ fn next_accounts(
 
 /// Whether the realm's erasure receipt still needs this consumer's acknowledgement. The stream then
 /// stays open, because an error might stop the consumer before it acknowledges.
-fn awaits_ack(shard: &Shard, realm: &PurgedRealm, name: &str) -> Result<bool, Failure> {
+fn needs_consumer_ack(shard: &Shard, realm: &PurgedRealm, name: &str) -> Result<bool, Failure> {
     let all = shard.read_applied(|view| consumer::all(view, realm.number))?;
     Ok(all
         .iter()

@@ -57,7 +57,7 @@ impl Subscription {
         if let Some(cursor) = &cursor {
             let belongs =
                 (cursor.cluster, cursor.shard, cursor.realm) == (shard.node.token_cluster(), SHARD, number);
-            check_origin(CURSOR_FIELD, belongs, cursor.position.index <= fresh.index + 1)?;
+            check_position_origin(CURSOR_FIELD, belongs, cursor.position.index <= fresh.index + 1)?;
         } else if !is_registered {
             // A deleted realm serves only existing consumers, because they must still delete their
             // copies of its accounts.
@@ -97,7 +97,7 @@ impl Subscription {
         // it, and may therefore miss purges.
         let lacks_earlier_purges = match feed.position.accounts.is_complete() {
             true => cursor.is_none(),
-            false => !feed.shows_tombstones() && feed.purges_after.millis() == Millis(0),
+            false => !feed.includes_all_states() && feed.purges_after.millis() == Millis(0),
         };
         if lacks_earlier_purges {
             let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
@@ -150,7 +150,8 @@ fn first_position(
                     sequence: place.sequence,
                     ..with(place.index, Delivered::All)
                 },
-                // The time may be in the future, if only because the caller's clock is ahead.
+                // No change is that recent yet. The start time may be in the future, for example if
+                // the caller's clock is ahead.
                 None => with(next, Delivered::Since(time)),
             }
         }
@@ -158,7 +159,7 @@ fn first_position(
             let belongs = token.cluster == shard.node.token_cluster()
                 && token.shard == SHARD
                 && token.realm == realm.number;
-            check_origin(TOKEN_FIELD, belongs, token.index < next)?;
+            check_position_origin(TOKEN_FIELD, belongs, token.index < next)?;
             with(token.index + 1, Delivered::All)
         }
         Start::Cursor(cursor) => cursor.position,
@@ -171,7 +172,7 @@ fn first_position(
 
 /// Fails if a cursor or token was not issued by this cluster for this realm, or if it is ahead of
 /// the cluster's log.
-fn check_origin(field: &str, belongs: bool, reached: bool) -> Result<(), Rejection> {
+fn check_position_origin(field: &str, belongs: bool, reached: bool) -> Result<(), Rejection> {
     let wrong = if !belongs {
         "belongs to another cluster or realm"
     } else if !reached {

@@ -1,4 +1,5 @@
-//! Limits the size of HTTP/1 request headers, which arrive before there is a call to charge.
+//! Limits the size of HTTP/1 request headers, which arrive before there is a call whose memory
+//! could be accounted.
 //!
 //! tonic has no setting for their size, and the default is 400 KiB per connection. So this counts
 //! the bytes read since a call last consumed data or was answered.

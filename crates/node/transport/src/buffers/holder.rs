@@ -17,9 +17,9 @@ pub(super) const CALL_OVERHEAD_BYTES: usize = 8 << 10;
 const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// A request or response has stalled if its caller has made no progress for this long.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A transfer counts as progress only once it reaches one part in this many of the memory held. So
-/// a trickle counts as a stall.
-const PROGRESS_DIVISOR: usize = 64;
+/// A caller makes progress only once it has transferred the memory held divided by this. So a
+/// trickle of bytes counts as a stall.
+const MIN_PROGRESS_DIVISOR: usize = 64;
 
 /// The size class of a request or response. Only small ones may use the pool's reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,8 +48,9 @@ pub(super) struct MemoryHolder {
     pub(super) content: Mutex<Option<HeldMemory>>,
 }
 
-/// What is dropped when a holder is evicted. The holder owns it, because HTTP does not poll a
-/// response whose caller does not read.
+/// The memory that is freed when a request or response is evicted. [`MemoryHolder`] owns it,
+/// because the HTTP library does not poll (and so cannot free) a response that its caller does not
+/// read.
 #[derive(Default)]
 pub(super) struct HeldMemory {
     /// The charge for the buffer in which messages are decoded or encoded.
@@ -64,7 +65,8 @@ pub(super) struct HeldMemory {
 
 struct TransferProgress {
     bytes: usize,
-    /// The number of reads and writes that wait for the caller. At zero, any delay is the node's.
+    /// The number of reads and writes that wait for the caller. If there are none, the caller is
+    /// not to blame for a delay.
     waits: usize,
     progressed: Instant,
     /// The bytes that the caller has sent or read since `progressed`.
@@ -72,7 +74,7 @@ struct TransferProgress {
 }
 
 impl TransferProgress {
-    fn note_progress(&mut self) {
+    fn reset_stall_timer(&mut self) {
         (self.progressed, self.moved) = (Instant::now(), 0);
     }
 }
@@ -108,16 +110,16 @@ impl MemoryHolder {
 
     /// Resets the stall timer, because the node itself may have paused between two messages.
     pub(super) fn begin_message(&self) {
-        self.meter.lock().note_progress();
+        self.meter.lock().reset_stall_timer();
     }
 
     /// Records that a read or write begins to wait for the caller.
-    pub(super) fn begin_wait(&self) {
+    pub(super) fn begin_waiting_for_caller(&self) {
         self.meter.lock().waits += 1;
     }
 
     /// Records that a read or write no longer waits for the caller.
-    pub(super) fn end_wait(&self) {
+    pub(super) fn end_waiting_for_caller(&self) {
         self.meter.lock().waits -= 1;
     }
 
@@ -125,8 +127,8 @@ impl MemoryHolder {
     pub(super) fn record_transfer(&self, bytes: usize) {
         let mut meter = self.meter.lock();
         meter.moved += bytes;
-        if meter.moved >= meter.bytes / PROGRESS_DIVISOR {
-            meter.note_progress();
+        if meter.moved >= meter.bytes / MIN_PROGRESS_DIVISOR {
+            meter.reset_stall_timer();
         }
     }
 
@@ -142,7 +144,7 @@ impl MemoryHolder {
         true
     }
 
-    /// Drops the holder's content, because its call has finished.
+    /// Frees the memory of this request or response, because its call has finished.
     pub(super) fn end(&self) {
         let content = self.content.lock().take();
         drop(content);
@@ -167,7 +169,8 @@ impl Charge {
     /// charge must be dropped.
     #[must_use]
     pub(super) fn grow_to(&mut self, bytes: usize, size: Size) -> bool {
-        // Capped, or a message larger than the pool could never pass.
+        // Cap the charge at half the pool. Otherwise a message larger than the pool would always be
+        // refused.
         let bytes = bytes.min(self.holder.buffers.pool.bytes_max / 2);
         if bytes <= self.bytes {
             return true;

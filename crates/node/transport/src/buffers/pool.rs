@@ -96,12 +96,12 @@ impl Pool {
         if failed.is_some_and(|failed| asker.began > failed && now < failed + EVICTION_BACKOFF) {
             return self.bytes() <= limit;
         }
-        let fits = self.evict_for(asker, limit, now);
+        let fits = self.evict_to_make_room(asker, limit, now);
         *failed = (!fits).then_some(now);
         fits
     }
 
-    fn evict_for(&self, asker: &MemoryHolder, mut limit: usize, now: Instant) -> bool {
+    fn evict_to_make_room(&self, asker: &MemoryHolder, mut limit: usize, now: Instant) -> bool {
         let (mut open, mut large) = (Vec::new(), Vec::new());
         for connection in self.connections.all() {
             let holders = connection.holders.all();
@@ -149,8 +149,8 @@ impl Pool {
         true
     }
 
-    /// Closes connections until stalled requests and responses have at most a quarter of the pool.
-    /// Returns the bytes that this will free.
+    /// Closes connections until stalled requests and responses occupy at most a quarter of the
+    /// pool. Returns the bytes that this will free.
     fn close_stalled(
         &self,
         open: &[(Arc<ConnectionBuffers>, Vec<Arc<MemoryHolder>>)],
@@ -217,7 +217,7 @@ impl<T> WeakList<T> {
         let mut members = self.0.lock();
         if members.len() == members.capacity() {
             members.retain(|member| member.strong_count() > 0);
-            // Leaves room for as many additions as the next pruning will scan, so its cost is
+            // Keep the capacity at about twice the live entries, so that the cost of pruning is
             // amortized.
             let live = members.len();
             members.shrink_to(2 * live + 8);

@@ -26,9 +26,10 @@ pub(super) struct RequestBody {
     buffers: Arc<ConnectionBuffers>,
     messages: MessageFraming,
     holder: Option<Arc<MemoryHolder>>,
-    /// Whether the holder was told that this body is waiting for the caller.
+    /// Whether the [`MemoryHolder`] was told that this body is waiting for data from the caller.
     is_waiting: bool,
-    /// Data read after the error is discarded, so it is not charged.
+    /// Whether the body has returned an error. Later data is discarded, so it is not charged to the
+    /// memory pool.
     has_failed: bool,
 }
 
@@ -61,7 +62,7 @@ impl RequestBody {
         }
     }
 
-    /// Charges `bytes` for this request. Returns whether it may continue.
+    /// Charges `bytes` to the memory pool for this request. Returns whether it may continue.
     fn try_charge(&mut self, bytes: usize, context: &Context<'_>) -> bool {
         let holder = self
             .holder
@@ -90,7 +91,7 @@ impl RequestBody {
                 holder.begin_message();
             }
             if !std::mem::replace(&mut self.is_waiting, true) {
-                holder.begin_wait();
+                holder.begin_waiting_for_caller();
             }
         }
         true
@@ -137,7 +138,7 @@ impl http_body::Body for RequestBody {
             && let Some(holder) = &this.holder
             && std::mem::take(&mut this.is_waiting)
         {
-            holder.end_wait();
+            holder.end_waiting_for_caller();
         }
         let may_go_on = match &polled {
             Poll::Pending => this.on_pending(context),
@@ -172,7 +173,7 @@ impl Drop for RequestBody {
 struct MessageFraming {
     protocol: Protocol,
     bytes_max: Option<usize>,
-    /// The reader keeps the buffer of the largest message.
+    /// The size of the largest message so far. The decoder keeps a buffer of that size.
     largest: usize,
     /// The bytes of the current message that have arrived, with its prefix.
     arrived: usize,
@@ -182,7 +183,7 @@ struct MessageFraming {
     first: Option<usize>,
     /// Whether a second message has begun.
     is_stream: bool,
-    /// Whether a message was completed since the last wait.
+    /// Whether a message was completed since the body last waited for data.
     has_ended_one: bool,
 }
 

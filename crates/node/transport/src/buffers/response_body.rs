@@ -23,14 +23,14 @@ use crate::connect_protocol;
 
 /// The size of an HTTP/2 frame.
 const PIECE_BYTES: usize = 16 << 10;
-/// HTTP's memory overhead per piece of a response. A stream's state lives as long as its last
-/// piece.
+/// HTTP's memory overhead per piece of a response. It includes the HTTP/2 stream's state, which is
+/// kept until the last piece is sent.
 const PIECE_OVERHEAD_BYTES: usize = 1 << 10;
 
 type PolledFrame = Option<Result<Frame<Bytes>, Status>>;
 
-/// Wraps a response so that its body is charged. Returns a refusal if its first message does not
-/// fit.
+/// Wraps a response so that its body counts against the memory pool. Returns a refusal if its first
+/// message does not fit.
 pub(crate) fn charge_response(
     response: Response<Body>,
     buffers: &Arc<ConnectionBuffers>,
@@ -70,13 +70,13 @@ fn pool_full_status() -> Status {
 struct ResponseBody {
     holder: Arc<MemoryHolder>,
     protocol: Protocol,
-    /// Whether a [`Backlog`] has already charged the messages.
+    /// Whether a [`Backlog`] has already charged the messages to the memory pool.
     has_backlog: bool,
     /// The bytes that are still to be sent, if the length is known.
     left: Option<u64>,
-    /// The encoder keeps the buffer of the largest message.
+    /// The size of the largest message so far. The encoder keeps a buffer of that size.
     largest: usize,
-    /// What the body returned before the headers were sent, unless that was a message.
+    /// The result of polling the body before the headers were sent, unless it was a message.
     early: Option<PolledFrame>,
 }
 
@@ -121,7 +121,8 @@ impl ResponseBody {
     /// The next frame. `None`: the pool has no room for the response.
     fn next_frame(&mut self, content: &mut HeldMemory, cx: &mut Context<'_>) -> Option<Poll<PolledFrame>> {
         while content.rest.is_empty() {
-            // The encoder can use its buffer again only if nothing refers to it.
+            // Drop the empty slice, because the encoder can reuse its buffer only if nothing refers
+            // to it.
             content.rest = Bytes::new();
             let polled = match self.early.take() {
                 Some(early) => Poll::Ready(early),
@@ -129,7 +130,7 @@ impl ResponseBody {
             };
             let Poll::Ready(polled) = polled else {
                 // A stream that has nothing to send is not stalled by its caller, so it is not
-                // charged.
+                // charged to the memory pool.
                 content.charge = None;
                 content.task = Some(cx.waker().clone());
                 return Some(Poll::Pending);
@@ -151,7 +152,8 @@ impl ResponseBody {
         let mut trailers = HeaderMap::new();
         match self.protocol {
             Protocol::Grpc => pool_full_status().add_header(&mut trailers)?,
-            // The caller sees that the body is incomplete.
+            // Plain HTTP has no status trailer, so abort the body. The caller sees that it is
+            // incomplete.
             Protocol::Http => return Err(pool_full_status()),
         }
         Ok(Frame::trailers(trailers))
@@ -200,7 +202,8 @@ impl Drop for ResponseBody {
     }
 }
 
-/// A piece of a response that HTTP holds.
+/// A piece of a response that was handed to the HTTP library, and is charged to the memory pool
+/// until it is dropped.
 struct ResponsePiece {
     data: Vec<u8>,
     charge: Charge,
@@ -210,7 +213,7 @@ impl ResponsePiece {
     fn new(holder: &Arc<MemoryHolder>, data: &[u8]) -> Self {
         let mut charge = Charge::new(holder);
         charge.add(data.len() + PIECE_OVERHEAD_BYTES);
-        holder.begin_wait();
+        holder.begin_waiting_for_caller();
         ResponsePiece {
             data: data.to_vec(),
             charge,
@@ -226,7 +229,7 @@ impl AsRef<[u8]> for ResponsePiece {
 
 impl Drop for ResponsePiece {
     fn drop(&mut self) {
-        self.charge.holder.end_wait();
+        self.charge.holder.end_waiting_for_caller();
         self.charge.holder.record_transfer(self.data.len());
     }
 }

@@ -1,4 +1,5 @@
-//! The claims of a token (RFC 7519). A claim of the wrong type never counts as absent.
+//! The claims of a token (RFC 7519). A claim of the wrong type is treated as invalid, not as
+//! absent.
 
 use holdfast_node_config::IssuerSection;
 use holdfast_types::{Caller, Millis, TOKEN_CALLER};

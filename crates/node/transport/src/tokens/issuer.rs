@@ -18,9 +18,10 @@ use super::fetching;
 use crate::token::invalid;
 
 /// The minimum time between two fetches, however many tokens have unknown keys.
-const FETCH_PAUSE_MS: u64 = 5_000;
-const FETCH_PAUSE: Duration = Duration::from_millis(FETCH_PAUSE_MS);
-/// The additional wait before the next periodic fetch. A token with an unknown key ends it early.
+const KEY_FETCH_PAUSE_MS: u64 = 5_000;
+const KEY_FETCH_PAUSE: Duration = Duration::from_millis(KEY_FETCH_PAUSE_MS);
+/// The wait between periodic key fetches, in addition to [`KEY_FETCH_PAUSE`]. A token with an
+/// unknown key ends this wait early.
 const REFRESH_DELAY: Duration = Duration::from_secs(55);
 
 pub(super) struct Issuer {
@@ -54,7 +55,7 @@ impl Key {
         let public = DecodingKey::from_jwk(&published).ok()?;
         let signs = match &published.common.public_key_use {
             None | Some(PublicKeyUse::Signature) => true,
-            // SPIFFE's bundles also have keys for certificates.
+            // A SPIFFE bundle also has keys for X.509 certificates. Use only those for JWTs.
             Some(PublicKeyUse::Other(purpose)) => purpose == "jwt-svid",
             Some(PublicKeyUse::Encryption) => false,
         };
@@ -103,13 +104,13 @@ impl Issuer {
             .collect()
     }
 
-    /// The refusal of a token with an unknown key. It is final only if the keys are fresh, and
-    /// newer than the token.
+    /// The error for a token with an unknown key. It is retryable unless the issuer's keys were
+    /// fetched just now, and after the token was issued.
     pub(super) fn unknown_key_error(&self, issued: Option<Millis>) -> Problem {
         let (name, fetched) = (&self.section.name, self.state.read().fetched);
         // Times in tokens are rounded down to seconds.
         let is_older = issued.is_none_or(|issued| issued.plus(1_000) <= fetched);
-        if is_older && SystemClock.now() < fetched.plus(FETCH_PAUSE_MS) {
+        if is_older && SystemClock.now() < fetched.plus(KEY_FETCH_PAUSE_MS) {
             return invalid(
                 "key",
                 format!("has a key that the issuer {name} does not publish"),
@@ -146,9 +147,9 @@ impl Issuer {
             rest = match (has_failed, had_failed) {
                 (false, _) => REFRESH_DELAY,
                 (true, false) => Duration::ZERO,
-                (true, true) => REFRESH_DELAY.min(rest * 2 + FETCH_PAUSE),
+                (true, true) => REFRESH_DELAY.min(rest * 2 + KEY_FETCH_PAUSE),
             };
-            tokio::time::sleep(FETCH_PAUSE).await;
+            tokio::time::sleep(KEY_FETCH_PAUSE).await;
             drop(tokio::time::timeout(rest, self.wanted.notified()).await);
         }
     }

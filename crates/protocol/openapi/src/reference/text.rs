@@ -6,7 +6,7 @@ use crate::schema::raw_comment;
 
 /// The comment above a definition. It keeps its paragraphs and lists.
 pub(super) fn paragraphs(file: &FileDescriptor, path: &[i32]) -> String {
-    markdown(raw_comment(file, path))
+    comment_to_markdown(raw_comment(file, path))
 }
 
 /// The comment above a definition, on one line for a table cell.
@@ -15,7 +15,7 @@ pub(super) fn table_cell(file: &FileDescriptor, path: &[i32]) -> String {
     text.replace('|', "\\|").replace('\n', "<br>")
 }
 
-fn markdown(comment: &str) -> String {
+fn comment_to_markdown(comment: &str) -> String {
     let mut text = String::new();
     for line in comment.trim().lines().map(str::trim) {
         if line.is_empty() {
@@ -53,7 +53,7 @@ mod tests {
     fn a_comment_keeps_its_paragraphs_and_lists() {
         let comment = " It gets\n all of\n - this,\n   and\n - that.\n\n The end.\n";
         assert_eq!(
-            markdown(comment),
+            comment_to_markdown(comment),
             "It gets all of\n- this, and\n- that.\n\nThe end."
         );
     }

@@ -17,7 +17,7 @@ use crate::codegen::{BoxMessageStream, RequestExt, Service};
 use crate::connection::{Connection, KeepAlive, Side};
 use crate::network::{self, MessageKind};
 use crate::pipe::{
-    Call, RequestBody, ResponseFrame, await_arrival, server_request, strip_response, strip_status,
+    Call, RequestBody, ResponseFrame, await_arrival, server_request, wire_response, wire_status,
 };
 use crate::{Request, Response, Status};
 
@@ -264,11 +264,11 @@ impl RunningServer {
             Err(status) => {
                 say(MessageKind::Refuses(status.code()));
                 answers
-                    .send(ResponseFrame::Head(Err(strip_status(&status))))
+                    .send(ResponseFrame::Head(Err(wire_status(&status))))
                     .await
             }
             Ok(response) => {
-                let (metadata, mut messages) = strip_response(response);
+                let (metadata, mut messages) = wire_response(response);
                 let sending = async {
                     answers.send(ResponseFrame::Head(Ok(metadata))).await?;
                     while let Some(message) = messages.next().await {
@@ -276,7 +276,7 @@ impl RunningServer {
                             Ok(_) => MessageKind::Answers,
                             Err(status) => MessageKind::Refuses(status.code()),
                         });
-                        let message = message.map_err(|status| strip_status(&status));
+                        let message = message.map_err(|status| wire_status(&status));
                         answers.send(ResponseFrame::Message(message)).await?;
                     }
                     answers.send(ResponseFrame::End).await

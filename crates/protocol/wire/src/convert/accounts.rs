@@ -160,13 +160,13 @@ pub fn from_message(message: v1::Account) -> Result<(RealmId, Account), Rejectio
 fn read_account(check: &mut Check, message: v1::Account) -> Option<(RealmId, Account)> {
     let name = check.account_name("name", &message.name);
     let said_state = message.state();
-    let create_time = required_time(check, "create_time", message.create_time);
-    let update_time = required_time(check, "update_time", message.update_time);
+    let create_time = read_required_time(check, "create_time", message.create_time);
+    let update_time = read_required_time(check, "update_time", message.update_time);
     let deletion = match (message.delete_time, message.purge_time) {
         (None, None) => None,
         (delete, purge) => {
-            let request_time = required_time(check, "delete_time", delete);
-            let purge_time = required_time(check, "purge_time", purge);
+            let request_time = read_required_time(check, "delete_time", delete);
+            let purge_time = read_required_time(check, "purge_time", purge);
             request_time
                 .zip(purge_time)
                 .map(|(request_time, purge_time)| Deletion {
@@ -221,7 +221,7 @@ fn read_attributes(
     let mut attributes = BTreeMap::new();
     for (name, attribute) in messages {
         let path = entry("attributes", &name);
-        let update_time = required_time(check, &format!("{path}.update_time"), attribute.update_time);
+        let update_time = read_required_time(check, &format!("{path}.update_time"), attribute.update_time);
         let new = read_new_attribute(check, || path, attribute);
         if let Some((new, update_time)) = new.zip(update_time) {
             attributes.insert(
@@ -238,7 +238,7 @@ fn read_attributes(
 }
 
 fn read_identifier(check: &mut Check, path: &str, message: v1::Identifier) -> Option<Identifier> {
-    let create_time = required_time(check, &format!("{path}.create_time"), message.create_time);
+    let create_time = read_required_time(check, &format!("{path}.create_time"), message.create_time);
     let (text, normalizer) = (message.canonical_value.clone(), message.normalizer_version);
     let new = read_new_identifier(check, format_args!("{path}"), message)?;
     let verification = match new.verification {
@@ -263,7 +263,7 @@ fn read_identifier(check: &mut Check, path: &str, message: v1::Identifier) -> Op
     })
 }
 
-pub(super) fn required_time(
+pub(super) fn read_required_time(
     check: &mut Check,
     field: &str,
     timestamp: Option<prost_types::Timestamp>,
@@ -449,7 +449,7 @@ fn read_new_attribute(
         Value::BoolValue(yes) => AttributeValue::Bool(yes),
         Value::BytesValue(bytes) => AttributeValue::Bytes(bytes.to_vec()),
         Value::TimestampValue(timestamp) => {
-            let (seconds, nanos) = time::exact(check, &format!("{}.timestamp_value", path()), timestamp)?;
+            let (seconds, nanos) = time::read_exact_time(check, &format!("{}.timestamp_value", path()), timestamp)?;
             AttributeValue::Timestamp(seconds, nanos)
         }
         Value::StringListValue(list) => AttributeValue::Strings(list.values),

@@ -108,7 +108,8 @@ impl Filter {
         opaque::digest(&hasher.finalize())
     }
 
-    /// Whether an account in this state belongs to a snapshot.
+    /// Whether the filter matches accounts in this state, so that the initial snapshot includes
+    /// them.
     pub fn has_state(&self, state: AccountState) -> bool {
         self.states.is_empty() || self.states.contains(&state)
     }

@@ -49,7 +49,7 @@ impl Check {
     }
 
     /// Checks that a text has at most `max` bytes.
-    pub fn short(&mut self, field: &str, text: String, max: usize) -> String {
+    pub fn limit_length(&mut self, field: &str, text: String, max: usize) -> String {
         if text.len() > max {
             self.wrong(
                 field,
@@ -139,8 +139,8 @@ impl Check {
             );
         }
         Actor {
-            actor: self.short("context.actor", context.actor, 256),
-            reason: self.short("context.reason", context.reason, 1_024),
+            actor: self.limit_length("context.actor", context.actor, 256),
+            reason: self.limit_length("context.reason", context.reason, 1_024),
             trace_id,
             import: None,
         }

@@ -43,7 +43,7 @@ fn read_collection(check: &mut Check, field: &str, message: &v1::Collection) -> 
     if message.value_bytes_max > ITEM_VALUE_BYTES_MAX {
         check.wrong(format!("{field}.value_bytes_max"), "must be at most 262,144");
     }
-    let of_realm = read_realm_owner(check, field, message);
+    let of_realm = read_realm_ownership(check, field, message);
     Collection {
         of_realm,
         read_roles,
@@ -108,7 +108,7 @@ pub(super) fn fill_unset_rules(rules: &mut Collection, said: &v1::Collection, ol
     }
 }
 
-fn read_realm_owner(check: &mut Check, field: &str, message: &v1::Collection) -> Option<OfRealm> {
+fn read_realm_ownership(check: &mut Check, field: &str, message: &v1::Collection) -> Option<OfRealm> {
     let why = match v1::CollectionOwner::try_from(message.owner) {
         Ok(v1::CollectionOwner::Realm) => {
             return Some(OfRealm {

@@ -192,9 +192,9 @@ pub struct GetLoginRecord {
 pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRecord, Rejection> {
     let mut check = Check::new();
     let account = match (message.name.is_empty(), message.passkey_raw_id.is_empty()) {
-        (true, true) => read_by_identifier(&mut check, &message),
-        (true, false) => read_by_passkey(&mut check, &message),
-        (false, _) => read_by_name(&mut check, &message),
+        (true, true) => parse_identifier_selector(&mut check, &message),
+        (true, false) => parse_passkey_selector(&mut check, &message),
+        (false, _) => parse_name_selector(&mut check, &message),
     };
     let mask = message.read_mask.map(|mask| read_mask(&mut check, Some(mask)));
     let kinds = read_kinds(&mut check, &message.credential_kinds);
@@ -210,7 +210,7 @@ pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRe
     }))
 }
 
-/// Checks that a request that finds its account by the field `by` has no identifier.
+/// Rejects identifier fields in a request that already selects its account by the field named `by`.
 fn reject_identifier(check: &mut Check, message: &v1::GetLoginRecordRequest, by: &str) {
     for (field, is_empty) in [
         ("identifier", message.identifier.is_empty()),
@@ -224,7 +224,7 @@ fn reject_identifier(check: &mut Check, message: &v1::GetLoginRecordRequest, by:
 }
 
 /// Reads the realm and the account of a request with a `passkey_raw_id`.
-fn read_by_passkey(
+fn parse_passkey_selector(
     check: &mut Check,
     message: &v1::GetLoginRecordRequest,
 ) -> Option<(RealmId, LoginAccount)> {
@@ -239,8 +239,8 @@ fn read_by_passkey(
     Some((realm, LoginAccount::Passkey(message.passkey_raw_id.to_vec())))
 }
 
-/// Reads the realm and the account of a request with a `name`.
-fn read_by_name(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
+/// Parses the realm and the account from a request's `name`.
+fn parse_name_selector(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
     reject_identifier(check, message, "name");
     if !message.passkey_raw_id.is_empty() {
         check.wrong("passkey_raw_id", "must be left out if `name` is set");
@@ -253,7 +253,7 @@ fn read_by_name(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Optio
 }
 
 /// Reads the realm and the account of a request with an `identifier`.
-fn read_by_identifier(
+fn parse_identifier_selector(
     check: &mut Check,
     message: &v1::GetLoginRecordRequest,
 ) -> Option<(RealmId, LoginAccount)> {
@@ -264,7 +264,7 @@ fn read_by_identifier(
             "is required, unless `name` or `passkey_raw_id` is set",
         );
     }
-    let value = check.short("identifier", message.identifier.clone(), IDENTIFIER_BYTES_MAX);
+    let value = check.limit_length("identifier", message.identifier.clone(), IDENTIFIER_BYTES_MAX);
     let kind = match v1::IdentifierKind::try_from(message.identifier_kind) {
         Ok(v1::IdentifierKind::Unspecified) => None,
         Ok(v1::IdentifierKind::Email) => Some(IdentifierKind::Email),
@@ -277,7 +277,8 @@ fn read_by_identifier(
             None
         }
     };
-    // Without a kind, the issuer must be empty, as it must for an email address.
+    // If the request has no identifier kind, validate it like an email address, which requires an
+    // empty `issuer`.
     if let Err(wrong) = check_issuer(kind.unwrap_or(IdentifierKind::Email), &message.issuer) {
         check.wrong("issuer", wrong);
     }

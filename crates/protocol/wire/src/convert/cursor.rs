@@ -37,7 +37,7 @@ pub struct Cursor {
     pub realm: RealmNumber,
     /// The shard whose change log the stream reads.
     pub shard: ShardId,
-    /// The stream has delivered every purge between this stamp and its position.
+    /// The stream has delivered every purge between this log timestamp and `position`.
     pub purges_after: Stamp,
     /// The position up to which the stream has delivered.
     pub position: StreamPosition,

@@ -46,7 +46,7 @@ pub fn check_identifier(message: v1::CheckIdentifierRequest) -> Result<CheckIden
 }
 
 /// Converts the result of CheckIdentifier, without the consistency token.
-pub fn checked(realm: &RealmId, found: Availability) -> v1::CheckIdentifierResponse {
+pub fn availability_to_message(realm: &RealmId, found: Availability) -> v1::CheckIdentifierResponse {
     use v1::IdentifierAvailability as Kind;
     let response = |kind: Kind, owner: &AccountId| v1::CheckIdentifierResponse {
         availability: kind.into(),
@@ -135,7 +135,7 @@ pub fn redeem_verification_code(
     if message.code.is_empty() {
         check.wrong("code", "is required");
     }
-    let code = check.short("code", message.code, CODE_BYTES_MAX);
+    let code = check.limit_length("code", message.code, CODE_BYTES_MAX);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let purpose = read_purpose(&mut check, message.purpose);

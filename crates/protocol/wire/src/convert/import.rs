@@ -34,7 +34,7 @@ pub struct ImportOptions {
     pub actor: Actor,
     /// Restore accounts as they were exported.
     pub restore: bool,
-    /// With the mode MIRROR: the generation of the realm's mirror.
+    /// For the mode MIRROR: the generation number of the realm's mirror setting, which must match.
     pub mirror_generation: Option<u64>,
 }
 
@@ -92,7 +92,7 @@ pub fn mode(message: v1::ImportMode) -> Option<ImportMode> {
 
 /// Rejects a resumed import whose mode differs from the one it began with, because the items
 /// already imported would not match the new mode.
-pub fn same_mode(begun: Option<ImportMode>, now: Option<ImportMode>) -> Result<(), Rejection> {
+pub fn require_unchanged_mode(begun: Option<ImportMode>, now: Option<ImportMode>) -> Result<(), Rejection> {
     let mut check = Check::new();
     if let (Some(begun), Some(now)) = (begun, now)
         && begun != now
@@ -152,7 +152,7 @@ pub fn item(
             "is required with the mode PATCH, which changes only accounts that exist",
         );
     }
-    check_edit(&mut check, options.mode, &message);
+    check_patch_fields(&mut check, options.mode, &message);
     let lasting_id = item_request_id(import_id, message.index, import_id.birth());
     let index = message.index;
     let operation = match options.mode {
@@ -182,7 +182,7 @@ pub fn item(
     check.finish(mutation)
 }
 
-fn check_edit(check: &mut Check, mode: ImportMode, item: &v1::ImportItem) {
+fn check_patch_fields(check: &mut Check, mode: ImportMode, item: &v1::ImportItem) {
     if !item.etag.is_empty() && !matches!(mode, ImportMode::Upsert | ImportMode::Patch) {
         check.wrong("etag", "requires the mode UPSERT or PATCH");
     }
@@ -222,7 +222,7 @@ fn read_operation(
         return Some(Operation::Restore {
             skip_existing: options.mode == ImportMode::Skip,
             past: restore::read_timestamps(check, "account", &account),
-            account: with_secrets(check, account, beside),
+            account: read_account_with_secrets(check, account, beside),
         });
     }
     match options.mode {
@@ -235,7 +235,7 @@ fn read_operation(
             etag: etag(item.etag),
             remove_attributes: item.remove_attributes.into_iter().collect(),
         },
-        account: with_secrets(check, account, beside),
+        account: read_account_with_secrets(check, account, beside),
     })
 }
 
@@ -257,7 +257,7 @@ fn read_source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Op
     let beside = read_secrets(check, id, item.credentials, item.secrets);
     let past = restore::read_timestamps(check, "account", &account);
     Some(SourceRow::Present(Box::new((
-        with_secrets(check, account, beside),
+        read_account_with_secrets(check, account, beside),
         past,
     ))))
 }
@@ -282,7 +282,7 @@ fn read_secrets(
     (credentials, Some(Box::new(secrets)))
 }
 
-fn with_secrets(check: &mut Check, account: v1::Account, (credentials, secrets): ItemSecrets) -> NewAccount {
+fn read_account_with_secrets(check: &mut Check, account: v1::Account, (credentials, secrets): ItemSecrets) -> NewAccount {
     NewAccount {
         credentials,
         secrets,

@@ -32,7 +32,8 @@ fn split_name(name: &str) -> Option<([&str; 3], Option<&str>)> {
 }
 
 impl Check {
-    /// Reads the name of an item. Its account may be `-`, whose meaning depends on the collection.
+    /// Reads the name of an item. Its account ID may be `-`: the realm itself, or the owner of a
+    /// unique key, depending on the collection.
     pub(super) fn item_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
         let parts = split_name(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
         let Some((named, key)) = parts else {
@@ -301,9 +302,9 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
     let mut check = Check::new();
     let page_size = read_page_size(&mut check, message.page_size);
     let freshness = read_freshness(&mut check, message.consistency);
-    let prefix = check.short("prefix", message.prefix, ITEM_KEY_BYTES_MAX);
-    let start_key = check.short("start_key", message.start_key, ITEM_KEY_BYTES_MAX);
-    let end_key = check.short("end_key", message.end_key, ITEM_KEY_BYTES_MAX);
+    let prefix = check.limit_length("prefix", message.prefix, ITEM_KEY_BYTES_MAX);
+    let start_key = check.limit_length("start_key", message.start_key, ITEM_KEY_BYTES_MAX);
+    let end_key = check.limit_length("end_key", message.end_key, ITEM_KEY_BYTES_MAX);
     if !end_key.is_empty() && end_key < start_key {
         check.wrong(
             "end_key",

@@ -7,7 +7,7 @@ use std::fmt;
 use holdfast_accounts::{Lifecycle, NewRestriction, Operation, RestrictionEnd, RestrictionTerms};
 use holdfast_types::{AccountId, LegalHold, Merge, RealmId, Rejection, Restriction};
 
-use super::accounts::required_time;
+use super::accounts::read_required_time;
 use super::check::{Check, etag};
 use super::mutations::{WriteRequest, build_masked_request};
 use super::reads::{Freshness, read_freshness};
@@ -54,7 +54,7 @@ pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<Write
         code: message.code,
         etag: etag(message.etag),
     };
-    lifecycle_write(
+    build_lifecycle_request(
         &message.name,
         &message.request_id,
         message.context,
@@ -68,7 +68,7 @@ pub fn place_legal_hold(message: v1::PlaceLegalHoldRequest) -> Result<WriteReque
     let change = Lifecycle::PlaceLegalHold {
         case_reference: message.case_reference,
     };
-    lifecycle_write(
+    build_lifecycle_request(
         &message.name,
         &message.request_id,
         message.context,
@@ -112,7 +112,7 @@ pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<WriteRequest
     let change = Lifecycle::LiftLegalHold {
         case_reference: message.case_reference,
     };
-    lifecycle_write(
+    build_lifecycle_request(
         &message.name,
         &message.request_id,
         message.context,
@@ -126,7 +126,7 @@ pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<WriteRequest, R
     let change = Lifecycle::PurgeNow {
         etag: etag(message.etag),
     };
-    lifecycle_write(
+    build_lifecycle_request(
         &message.name,
         &message.request_id,
         message.context,
@@ -146,8 +146,8 @@ pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rej
     super::mutations::build_request(check, name, request_id, actor, Some(operation))
 }
 
-/// Converts the lists of collections that were and were not affected by ending all sessions.
-pub fn reach_to_message(reach: holdfast_types::SessionReach) -> v1::SessionReach {
+/// Converts to protobuf the lists of collections in which sessions were and were not ended.
+pub fn session_reach_to_message(reach: holdfast_types::SessionReach) -> v1::SessionReach {
     v1::SessionReach {
         reached_collections: reach.reached,
         unreached_collections: reach.unreached,
@@ -178,7 +178,7 @@ pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest,
 
 /// Parses and validates an UndoMerge request.
 pub fn undo_merge(message: v1::UndoMergeRequest) -> Result<WriteRequest, Rejection> {
-    lifecycle_write(
+    build_lifecycle_request(
         &message.name,
         &message.request_id,
         message.context,
@@ -187,7 +187,7 @@ pub fn undo_merge(message: v1::UndoMergeRequest) -> Result<WriteRequest, Rejecti
     )
 }
 
-fn lifecycle_write(
+fn build_lifecycle_request(
     name: &str,
     request_id: &str,
     context: Option<v1::RequestContext>,
@@ -260,7 +260,7 @@ pub(super) fn legal_holds(check: &mut Check, path: &str, holds: &[v1::LegalHold]
     let mut read = Vec::with_capacity(holds.len());
     for (at, hold) in holds.iter().enumerate() {
         let field = format!("{path}[{at}].create_time");
-        if let Some(create_time) = required_time(check, &field, hold.create_time) {
+        if let Some(create_time) = read_required_time(check, &field, hold.create_time) {
             read.push(LegalHold {
                 case_reference: hold.case_reference.clone(),
                 actor: hold.actor.clone(),
@@ -279,7 +279,7 @@ pub(super) fn read_restriction(
     path: &str,
     restriction: v1::Restriction,
 ) -> Option<Restriction> {
-    let create_time = required_time(check, &format!("{path}.create_time"), restriction.create_time)?;
+    let create_time = read_required_time(check, &format!("{path}.create_time"), restriction.create_time)?;
     let expire_time = match restriction.expire_time {
         Some(time) => Some(time::millis(check, &format!("{path}.expire_time"), time)?),
         None => None,

@@ -170,9 +170,9 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
 /// Which of the checks before a cluster bootstrap may be skipped if their target is unreachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BootstrapSkips {
-    /// The backup location may be unreachable.
+    /// Bootstrap even if the backup location is unreachable.
     pub place: bool,
-    /// The nodes in `cluster.join` may be unreachable.
+    /// Bootstrap even if the nodes in `cluster.join` are unreachable.
     pub nodes: bool,
 }
 
@@ -194,10 +194,10 @@ pub fn trigger_snapshot(message: v1::TriggerSnapshotRequest) -> Result<Actor, Re
     check.finish(Some(actor))
 }
 
-/// Reads a SetLogLevel request: the level (`None`: that of the configuration), and the actor.
+/// Reads a SetLogLevel request: the level (`None`: the configured level), and the actor.
 pub fn set_log_level(message: v1::SetLogLevelRequest) -> Result<(Option<String>, Actor), Rejection> {
     let mut check = Check::new();
-    let level = check.short("level", message.level, LOG_LEVEL_BYTES_MAX);
+    let level = check.limit_length("level", message.level, LOG_LEVEL_BYTES_MAX);
     let actor = check.actor(message.context);
     let level = Some(level).filter(|level| !level.trim().is_empty());
     check.finish(Some((level, actor)))
@@ -222,7 +222,7 @@ pub fn record_backup(message: v1::RecordBackupRequest) -> Result<(CompleteBackup
         if backup.name.is_empty() {
             check.wrong("backup.name", "is required");
         }
-        let name = check.short("backup.name", backup.name, BACKUP_NAME_BYTES_MAX);
+        let name = check.limit_length("backup.name", backup.name, BACKUP_NAME_BYTES_MAX);
         let state_time = check.required("backup.state_time", backup.state_time)?;
         Some(CompleteBackup {
             name,

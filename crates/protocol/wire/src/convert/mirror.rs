@@ -15,7 +15,8 @@ pub struct SetMirror {
     pub realm: RealmId,
     /// The etag that the realm must have.
     pub etag: String,
-    /// The new mirror, without its generation. An empty caller means the caller of this request.
+    /// The realm's new mirror setting, without its generation number. An empty `caller` means the
+    /// caller of this request.
     pub mirror: Option<Mirror>,
     /// Whether a person has confirmed that accounts may be overwritten.
     pub is_confirmed: bool,
@@ -43,7 +44,7 @@ pub fn set_mirror(message: v1::SetMirrorRequest) -> Result<SetMirror, Rejection>
         if !is_printable || !(1..=SOURCE_BYTES_MAX).contains(&mirror.source.len()) {
             check.wrong("mirror.source", "must be 1 to 128 bytes of printable ASCII");
         }
-        let caller = check.short("mirror.caller", mirror.caller, CALLER_BYTES_MAX);
+        let caller = check.limit_length("mirror.caller", mirror.caller, CALLER_BYTES_MAX);
         Mirror {
             source: mirror.source,
             caller,

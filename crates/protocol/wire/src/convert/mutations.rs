@@ -46,8 +46,8 @@ pub enum AccountChoice {
     /// The caller chose the account's ID.
     Named(AccountId),
     /// A new account. Its ID is derived from this request ID, so every retry gets the same one. A
-    /// transaction with parts has such an ID too, which only determines where its request record is
-    /// stored.
+    /// multi-account transaction gets such an ID too, only to decide where its idempotency record
+    /// is stored.
     Derived(RequestId),
     /// The owner of this unique key: an account or the realm. It is resolved during evaluation.
     OfKey(Box<ItemPlace>),
@@ -183,7 +183,8 @@ pub(super) fn read_update(
 }
 
 /// Rejects fields that are set although the mask is empty. They would be ignored, which the caller
-/// cannot have intended. With a mask, the account may be complete, as it was read (AIP-134).
+/// cannot have intended. With a non-empty mask, extra fields are allowed, so that a client can send
+/// back the whole account that it read (AIP-134).
 fn reject_unmasked_fields(check: &mut Check, account: &v1::Account) {
     const NOT_IN_MASK_ERROR: &str = "is set, but is not in `update_mask`; add it there, or leave it out here";
     let v1::Account {
@@ -273,7 +274,7 @@ fn identifier_change(
                 .and_then(|new| read_new_identifier(check, format_args!("{new_path}"), new));
             Some(IdentifierChange::Replace { old: old?, new: new? })
         }
-        Some(Change::Move(moved)) => identifier_move(check, &format!("{path}.move"), realm, moved),
+        Some(Change::Move(moved)) => read_identifier_move(check, &format!("{path}.move"), realm, moved),
         None => {
             check.wrong(path, "must be add, remove, replace or move");
             None
@@ -281,7 +282,7 @@ fn identifier_change(
     }
 }
 
-fn identifier_move(
+fn read_identifier_move(
     check: &mut Check,
     path: &str,
     realm: Option<&RealmId>,

@@ -12,7 +12,7 @@ use super::opaque::{self, INVALID_TOKEN, take_bytes};
 /// The end of a page. The next page begins after this account, in (slot, id) order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// The slot of the last record read.
+    /// The hash slot of the last account read.
     pub slot: Slot,
     /// The account id of that record.
     pub account: AccountId,

@@ -22,7 +22,8 @@ const RETENTION_MS_MAX: u64 = 36_500 * DAY_MS;
 /// Maximum number of attributes with a retention rule.
 const ATTRIBUTES_MAX: usize = 100;
 
-/// Reads a RecordConsent request. `random` has the bytes of a new key and its id.
+/// Reads a RecordConsent request. `random` has the ID and the bytes of a new encryption key for the
+/// consent's purpose.
 pub fn record_consent(
     message: v1::RecordConsentRequest,
     random: ([u8; 8], [u8; 32]),
@@ -67,7 +68,7 @@ pub struct AccountReadRequest {
 }
 
 /// Reads the fields `name`, `consistency` and `context` of a request.
-pub fn about_account(
+pub fn parse_account_read(
     name: &str,
     consistency: Option<v1::Consistency>,
     context: Option<v1::RequestContext>,
@@ -84,7 +85,7 @@ pub fn about_account(
 }
 
 /// Reads the fields `parent` and `consistency` of a request.
-pub fn about_realm(
+pub fn parse_realm_read(
     parent: &str,
     consistency: Option<v1::Consistency>,
 ) -> Result<(RealmId, Freshness), Rejection> {

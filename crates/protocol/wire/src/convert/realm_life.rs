@@ -15,7 +15,7 @@ use crate::v1;
 /// How long the deletion of a realm can be undone, unless its request says otherwise.
 const DEFAULT_GRACE_MS: u64 = 30 * 86_400_000;
 /// The digest in the page tokens of ListRealms, which has no parameters.
-const TOKEN_DIGEST: [u8; 8] = *b"realms/-";
+const PAGE_TOKEN_DIGEST: [u8; 8] = *b"realms/-";
 
 /// A parsed ListRealms request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub fn list_realms(message: v1::ListRealmsRequest) -> Result<ListRealms, Rejecti
     let mut check = Check::new();
     let after = match message.page_token.as_str() {
         "" => Ok(Vec::new()),
-        token => opaque::from_page_token(TOKEN_DIGEST, token, "belongs to another list"),
+        token => opaque::from_page_token(PAGE_TOKEN_DIGEST, token, "belongs to another list"),
     };
     let list = ListRealms {
         page_size: read_page_size(&mut check, message.page_size),
@@ -47,7 +47,7 @@ pub fn list_realms(message: v1::ListRealmsRequest) -> Result<ListRealms, Rejecti
 
 /// The token of the page after this realm.
 pub fn token_after(realm: &RealmId) -> String {
-    opaque::to_page_token(TOKEN_DIGEST, realm.as_str().as_bytes())
+    opaque::to_page_token(PAGE_TOKEN_DIGEST, realm.as_str().as_bytes())
 }
 
 /// Converts the storage usage of a realm and its callers for a response.

@@ -42,8 +42,8 @@ const NEWER_RULE_PATHS: [(&str, RulePredicate); 4] = [
     }),
 ];
 
-/// Adds mask paths that make earlier releases reject a request for one of the newer rules.
-/// Otherwise they would ignore the field, and declare the collection without it.
+/// If the request uses a collection rule that earlier releases lack, adds a mask path that makes
+/// them reject it. Otherwise they would ignore the rule, and declare the collection without it.
 pub fn add_new_rule_paths(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
     let Some((config, mask)) = realm.and_then(|realm| realm.config.as_ref()).zip(mask) else {
         return;

@@ -48,7 +48,7 @@ pub fn search_accounts(message: v1::SearchAccountsRequest) -> Result<SearchAccou
     let wanted = field
         .as_ref()
         .and_then(|field| read_query(&mut check, field, message.query));
-    let states = searched_states(&mut check, &message.states);
+    let states = read_search_states(&mut check, &message.states);
     let search = field.zip(wanted).map(|(field, wanted)| Search {
         field,
         states,
@@ -109,7 +109,7 @@ fn read_time_range(check: &mut Check, field: &SearchField, range: v1::TimeRange)
     let mut ms = |name: &str, time: Option<prost_types::Timestamp>| match time {
         None => Some(None),
         Some(time) => {
-            let (seconds, nanos) = time::exact(check, name, time)?;
+            let (seconds, nanos) = time::read_exact_time(check, name, time)?;
             Some(Some(seconds * 1_000 + i64::from(nanos / 1_000_000)))
         }
     };
@@ -123,7 +123,7 @@ fn read_time_range(check: &mut Check, field: &SearchField, range: v1::TimeRange)
 }
 
 /// The requested states. Purged accounts are in no index, so they cannot be requested.
-fn searched_states(check: &mut Check, requested: &[i32]) -> BTreeSet<AccountState> {
+fn read_search_states(check: &mut Check, requested: &[i32]) -> BTreeSet<AccountState> {
     let states = read_states(check, "states", requested);
     if states.contains(&AccountState::Deleted) {
         check.wrong(

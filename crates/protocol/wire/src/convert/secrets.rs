@@ -6,7 +6,7 @@ use holdfast_types::{
 };
 use prost_types::Timestamp;
 
-use super::accounts::required_time;
+use super::accounts::read_required_time;
 use super::check::Check;
 use super::{credentials, time};
 use crate::v1;
@@ -18,7 +18,8 @@ pub fn to_message(
     consents: Consents,
 ) -> v1::AccountSecrets {
     let names = |origin: &Origin| origin.iter().map(ToString::to_string).collect();
-    // A merge of release 0.3.0 may have left keys whose consent was withdrawn.
+    // Export only keys whose consent is still granted. An account merge in release 0.3.0 may have
+    // left others behind.
     let keys = consents
         .keys
         .iter()
@@ -66,7 +67,7 @@ pub(super) fn read(
         let v1::LoginAttempt { method, time } = attempt?;
         Some(LoginAttempt {
             method,
-            time: required_time(check, field, time)?,
+            time: read_required_time(check, field, time)?,
         })
     };
     let activity = LoginActivity {
@@ -77,7 +78,7 @@ pub(super) fn read(
     };
     let decisions = message.consents.into_iter().enumerate().filter_map(|(at, one)| {
         Some(Decision {
-            time: required_time(check, &format!("secrets.consents[{at}].time"), one.time)?,
+            time: read_required_time(check, &format!("secrets.consents[{at}].time"), one.time)?,
             origin: read_origin(check, "secrets.consents.origin", &one.origin),
             purpose: one.purpose,
             is_granted: one.granted,
@@ -116,7 +117,7 @@ pub(super) fn read(
     }
 }
 
-/// Reads the fields of a credential that other requests ignore.
+/// Reads a credential's ID and usage data, which only imports may set.
 fn read_metadata(
     check: &mut Check,
     path: &str,

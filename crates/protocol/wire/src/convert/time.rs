@@ -29,7 +29,7 @@ pub fn duration_ms(ms: u64) -> prost_types::Duration {
 }
 
 /// Checks that protobuf allows the instant, and returns it as (seconds, nanoseconds).
-pub fn exact(check: &mut Check, field: &str, timestamp: prost_types::Timestamp) -> Option<(i64, i32)> {
+pub fn read_exact_time(check: &mut Check, field: &str, timestamp: prost_types::Timestamp) -> Option<(i64, i32)> {
     let ok = TIMESTAMP_SECONDS.contains(&timestamp.seconds) && (0..1_000_000_000).contains(&timestamp.nanos);
     if !ok {
         check.wrong(
@@ -42,7 +42,7 @@ pub fn exact(check: &mut Check, field: &str, timestamp: prost_types::Timestamp) 
 
 /// Reads an instant since the Unix epoch, truncated to milliseconds.
 pub fn millis(check: &mut Check, field: &str, timestamp: prost_types::Timestamp) -> Option<Millis> {
-    let (seconds, nanos) = exact(check, field, timestamp)?;
+    let (seconds, nanos) = read_exact_time(check, field, timestamp)?;
     match u64::try_from(seconds) {
         Ok(seconds) => Some(Millis(seconds * 1_000 + nanos as u64 / 1_000_000)),
         Err(_) => {

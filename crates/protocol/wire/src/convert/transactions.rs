@@ -49,7 +49,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> 
         stamp: read_stamp(&mut check, StepPath::Alone, &message.session_stamp),
         is_login: false,
     };
-    single_step(
+    single_step_transaction(
         check,
         named,
         condition,
@@ -69,8 +69,8 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
         Value::Json(text) => ItemValue::Json(text),
     });
     let expiry = read_expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
-    // An earlier release would ignore `remove_expiry` and apply the rest, so the two cannot be
-    // combined.
+    // `remove_expiry` cannot be combined with a new value or expiry, because an earlier release
+    // would ignore it and apply the rest.
     if message.remove_expiry && (value.is_some() || expiry != Expiry::Default) {
         check.wrong(
             "remove_expiry",
@@ -84,7 +84,7 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
     };
     let action = update_action(&mut check, StepPath::Alone, value, expiry);
     let condition = etag(message.etag).map_or(ItemCondition::Any, ItemCondition::Etag);
-    single_step(
+    single_step_transaction(
         check,
         named,
         condition,
@@ -103,7 +103,7 @@ pub fn delete_item(message: v1::DeleteItemRequest) -> Result<WriteRequest, Rejec
         None if message.allow_missing => ItemCondition::Any,
         None => ItemCondition::Present,
     };
-    single_step(
+    single_step_transaction(
         check,
         named,
         condition,
@@ -117,7 +117,7 @@ pub fn delete_item(message: v1::DeleteItemRequest) -> Result<WriteRequest, Rejec
 pub fn take_item(message: v1::TakeItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
-    single_step(
+    single_step_transaction(
         check,
         named,
         ItemCondition::Any,
@@ -145,7 +145,7 @@ pub fn increment_item(message: v1::IncrementItemRequest) -> Result<WriteRequest,
             expiry,
         },
     };
-    single_step(
+    single_step_transaction(
         check,
         named,
         ItemCondition::Any,
@@ -159,7 +159,7 @@ pub fn increment_item(message: v1::IncrementItemRequest) -> Result<WriteRequest,
 pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.collection_name("name", &message.name);
-    single_step(
+    single_step_transaction(
         check,
         named,
         ItemCondition::Any,
@@ -202,7 +202,7 @@ pub(super) fn read_session(check: &mut Check, message: v1::LoginSession) -> Tran
     }
 }
 
-fn single_step(
+fn single_step_transaction(
     mut check: Check,
     named: Option<(RealmId, ItemKey)>,
     condition: ItemCondition,

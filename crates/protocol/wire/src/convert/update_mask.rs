@@ -9,8 +9,9 @@ const PATHS_MAX: usize = 64;
 
 /// Returns each different path with the index of its first occurrence.
 ///
-/// A path takes only a few bytes, but the caller copies a whole field or reports a violation for
-/// it. So duplicate paths are dropped, and a mask with too many distinct paths yields `None`.
+/// A path takes only a few bytes, but for each one the server copies a whole field or reports a
+/// violation. So duplicate paths are dropped, and a mask with too many distinct paths yields
+/// `None`.
 pub(super) fn update_paths(check: &mut Check, mask: Option<FieldMask>) -> Option<Vec<(usize, String)>> {
     let mut paths: Vec<(usize, String)> = Vec::new();
     for (at, path) in mask.unwrap_or_default().paths.into_iter().enumerate() {

@@ -10,7 +10,7 @@ const FIELD_KEY: &str = "field";
 
 impl Problem {
     /// The error for a read of items whose account is absent, purged or merged.
-    pub fn without_items(refusal: &Refusal) -> Self {
+    pub fn items_unavailable(refusal: &Refusal) -> Self {
         Problem::refused(refusal, &Operation::Transact(Transaction::default()))
     }
 
@@ -90,7 +90,7 @@ pub(super) fn step_refusal(obstacle: ItemObstacle, index: u32, operation: &Opera
 
 /// The refusal of one part of a transaction: the same as for a transaction on that account alone,
 /// plus the path of the part.
-pub(super) fn part_refused(part: u32, refusal: &Refusal, operation: &Operation) -> Problem {
+pub(super) fn transaction_part_error(part: u32, refusal: &Refusal, operation: &Operation) -> Problem {
     let own = match operation {
         Operation::Transact(transaction) => transaction.parts.get(part as usize),
         _ => None,
@@ -124,7 +124,7 @@ fn with_field_path(field: &str, mut problem: Problem) -> Problem {
 }
 
 /// The field of a request that would add too many items.
-pub(super) fn limited_field(transaction: &Transaction) -> String {
+pub(super) fn field_over_limit(transaction: &Transaction) -> String {
     if is_single_item(transaction) {
         "name"
     } else if transaction.parts.is_empty() {

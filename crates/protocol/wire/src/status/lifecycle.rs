@@ -24,7 +24,7 @@ pub(super) fn refusal_problem(refusal: &Refusal) -> Problem {
 }
 
 /// The error for a refused merge, or a refused undo of a merge.
-pub(super) fn merge_forbidden(obstacle: MergeObstacle) -> Problem {
+pub(super) fn merge_forbidden_error(obstacle: MergeObstacle) -> Problem {
     let (name, message) = match obstacle {
         MergeObstacle::NotFound => ("NOT_FOUND", "the account to merge does not exist"),
         MergeObstacle::Deleted => (

@@ -16,8 +16,8 @@ impl Problem {
     pub fn from_transport(status: &Status) -> Self {
         let said = status.message();
         match status.code() {
-            Code::Internal | Code::InvalidArgument => decode_problem(said),
-            Code::OutOfRange | Code::ResourceExhausted => size_problem(said),
+            Code::Internal | Code::InvalidArgument => parse_decode_error(said),
+            Code::OutOfRange | Code::ResourceExhausted => parse_size_error(said),
             Code::Unimplemented if said.is_empty() => {
                 let why = "this port does not have the method: applications need the client port, operators the \
                            admin port, and some methods a newer release";
@@ -32,13 +32,13 @@ impl Problem {
 
     /// The error for a message of more than `limit` bytes.
     pub fn message_too_large(limit: u64) -> Self {
-        message_limit(format!("must be at most {limit} bytes")).fact("limit", limit)
+        message_size_error(format!("must be at most {limit} bytes")).fact("limit", limit)
     }
 }
 
 /// A message that cannot be decoded. prost names the path to the invalid field from the inside out:
 /// `Message.field: Outer.field: what is wrong`.
-fn decode_problem(said: &str) -> Problem {
+fn parse_decode_error(said: &str) -> Problem {
     let mut rest = said
         .strip_prefix("failed to decode Protobuf message: ")
         .unwrap_or(said);
@@ -60,11 +60,11 @@ fn decode_problem(said: &str) -> Problem {
     Problem::new(Reason::InvalidField, format!("{field}: {description}")).violation(field, description)
 }
 
-fn size_problem(said: &str) -> Problem {
+fn parse_size_error(said: &str) -> Problem {
     let limit = number_after(said, "limit is: ").or(number_after(said, "size limit, of "));
     let problem = match limit {
         Some(limit) => Problem::message_too_large(limit),
-        None => message_limit(format!("is too large: {said}")),
+        None => message_size_error(format!("is too large: {said}")),
     };
     match number_after(said, "found ") {
         Some(actual) => problem.fact("actual", actual),
@@ -72,7 +72,7 @@ fn size_problem(said: &str) -> Problem {
     }
 }
 
-fn message_limit(description: String) -> Problem {
+fn message_size_error(description: String) -> Problem {
     Problem::new(Reason::LimitExceeded, format!("{MESSAGE}: {description}"))
         .violation(MESSAGE, description)
         .fact("what", "message_bytes")

@@ -3,7 +3,7 @@
 use holdfast_accounts::{ItemAction, ItemCondition, ItemKey, SessionAction};
 use holdfast_types::{ItemValue, RealmId, Rejection, SessionId};
 
-use super::single_step;
+use super::single_step_transaction;
 use crate::convert::check::Check;
 use crate::convert::mutations::WriteRequest;
 use crate::convert::time;
@@ -21,7 +21,7 @@ pub fn slide_session(message: v1::SlideSessionRequest) -> Result<WriteRequest, R
     let checked = checked.and_then(|time| time::millis(&mut check, "check_time", time));
     let action = ItemAction::Session(SessionAction::Slide(checked.unwrap_or_default()));
     let condition = ItemCondition::Etag(message.etag);
-    single_step(check, named, condition, action, &message.request_id, None)
+    single_step_transaction(check, named, condition, action, &message.request_id, None)
 }
 
 /// Parses and validates a RotateSession request.
@@ -37,7 +37,7 @@ pub fn rotate_session(message: v1::RotateSessionRequest) -> Result<WriteRequest,
             Value::Json(text) => ItemValue::Json(text),
         }),
     });
-    single_step(
+    single_step_transaction(
         check,
         named,
         ItemCondition::Any,
@@ -58,7 +58,7 @@ pub fn end_session(message: v1::EndSessionRequest) -> Result<WriteRequest, Rejec
         key: None,
         revision: 0,
     });
-    single_step(
+    single_step_transaction(
         check,
         named,
         ItemCondition::Any,

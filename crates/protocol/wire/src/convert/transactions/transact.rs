@@ -112,8 +112,8 @@ fn read_single_account(
     })
 }
 
-/// Reads a transaction with parts. Such a request has no `name`, so a release that does not know
-/// parts rejects it instead of applying only some of it.
+/// Reads a transaction on several accounts, with one part for each. Such a request has no `name`,
+/// so a release that does not know parts rejects it instead of applying only some of it.
 fn read_parts(
     check: &mut Check,
     realm: Option<&RealmId>,
