@@ -57,7 +57,7 @@ pub(crate) async fn run(bench: &Bench, global: &Global) -> Result<(), Failure> {
     if let Some(accounts) = bench.options.prepare {
         let prepared = holdfast_bench::prepare(&store, &bench.options, 0..accounts, show).await?;
         bar.clear();
-        print_prepared(global.output, prepared)?;
+        print_preparation_result(global.output, prepared)?;
     }
     let Some(plan) = bench.options.plan() else {
         return Ok(());
@@ -73,7 +73,7 @@ pub(crate) async fn run(bench: &Bench, global: &Global) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_prepared(format: Format, prepared: Prepared) -> Result<(), Failure> {
+fn print_preparation_result(format: Format, prepared: Prepared) -> Result<(), Failure> {
     output::result(format, &to_json(&prepared)?, || {
         format!(
             "{} {} ready after {:.1} s ({:.0}/s)",

@@ -14,7 +14,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use holdfast_local::{BASE_PORT_MAX, LocalCluster, LocalError, free_base_port, taken_port};
+use holdfast_local::{BASE_PORT_MAX, LocalCluster, LocalError, free_base_port, find_occupied_port};
 use uuid::Uuid;
 
 use self::supervisor::Supervisor;
@@ -112,7 +112,7 @@ fn prepare_directory(cluster: &LocalCluster, wanted: Option<u16>) -> Result<(), 
         return Err(Failure::usage(message).hint("choose an empty directory or a new one"));
     }
     let port = match wanted {
-        Some(port) => match taken_port(port) {
+        Some(port) => match find_occupied_port(port) {
             Some(taken) => {
                 return Err(Failure::usage(format!("--base-port: port {taken} is in use"))
                     .hint("choose another one, or leave the option out"));

@@ -102,8 +102,8 @@ enum FileFormat {
     Parquet,
 }
 
-/// The file beside an export that has its position and the realm's rules.
-pub(super) fn position_file(export: &Path) -> PathBuf {
+/// The path of the file beside an export that holds its change log position and the realm's rules.
+pub(super) fn position_file_path(export: &Path) -> PathBuf {
     beside(export, ".position.json")
 }
 
@@ -193,15 +193,15 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
             thousands(exported.accounts),
             one_or_many(exported.accounts, "account", "accounts"),
             path.display(),
-            position_file(path).display()
+            position_file_path(path).display()
         )
     })
     .map_err(|failure| failure.after_success("the export is complete"))?;
     exported.check()
 }
 
-/// Opens standard output. If it is redirected to a file and gets secrets, other users lose their
-/// access to that file.
+/// Opens standard output. If the export contains secrets and the output is redirected to a file,
+/// this removes other users' access to that file.
 fn open_stdout(is_secret: bool) -> std::io::Result<File> {
     let file = File::from(std::io::stdout().as_fd().try_clone_to_owned()?);
     let metadata = file.metadata()?;
@@ -305,7 +305,7 @@ impl ExportJob<'_> {
         Ok(export)
     }
 
-    /// Writes to a stream, such as a pipe. The position goes to standard error.
+    /// Writes to a stream, such as a pipe. The export's change log position goes to standard error.
     async fn export_to_stream(&self, writer: ThreadedWriter, name: &Path) -> Result<(), Failure> {
         let exported = self.write_accounts(self.open().await?, writer, name).await?;
         note!("{}", json!({ "position": exported.position }));
@@ -325,9 +325,9 @@ impl ExportJob<'_> {
         let exported = self
             .write_accounts(export, ThreadedWriter::new(|| Ok(file)), path)
             .await?;
-        // Remove the old position file first: after a crash, a missing position is better than that
-        // of another export.
-        let position_path = position_file(path);
+        // Remove the old position file first. After a crash, it is better to have no position file
+        // than one that belongs to an earlier export.
+        let position_path = position_file_path(path);
         let _ = std::fs::remove_file(&position_path);
         draft.publish().map_err(failed)?;
         files::replace(&position_path, format!("{}\n", exported.position).as_bytes())

@@ -24,7 +24,7 @@ use holdfast_formats::text::{self, NamedEncoding};
 use holdfast_import::dry_run::ItemValidator;
 use holdfast_import::lines::{self, ConversionSettings};
 use holdfast_import::saved_id::{import_id, is_saved, load_or_create_id};
-use holdfast_import::source::{Source, is_special};
+use holdfast_import::source::{Source, is_special_file};
 use holdfast_import::{EditArgs, Input, InputOptions, Mode, Report, SavedProgress, SourceFormatArgs, survey};
 use holdfast_types::{RequestId, counted};
 use parking_lot::Mutex;
@@ -147,9 +147,10 @@ impl Import {
 
     /// The final result of a completed import. Fails if lines were rejected.
     fn check_outcome(&self, rejected: u64, origin: &Origin) -> Result<(), Failure> {
-        // If the input is a stream, a field that no record has is noticed only at the end. With a
-        // mapping file, that is only a warning, because the stream may hold just a few changes.
-        if let Some(mapping) = origin.mapping().filter(|_| is_special(&self.file))
+        // A stream cannot be scanned in advance, so a mapped field that no record has is noticed
+        // only now. With a mapping file, only warn, because the stream may hold just a few changed
+        // users.
+        if let Some(mapping) = origin.mapping().filter(|_| is_special_file(&self.file))
             && let Err(mut failure) = survey::require_mapped_fields_seen(mapping).map_err(Failure::from)
         {
             if !mapping.is_confirmed() {
@@ -181,7 +182,7 @@ pub(super) fn require_no_rejects(rejected: u64, reading: &InputOptions) -> Resul
 
 /// A hint about rejected lines: a suggested option, and the file that lists them.
 pub(super) fn hint_for_rejects(reading: &InputOptions) -> Option<String> {
-    let has_lines = |path: &&Path| !is_special(path) && path.metadata().is_ok_and(|file| file.len() > 0);
+    let has_lines = |path: &&Path| !is_special_file(path) && path.metadata().is_ok_and(|file| file.len() > 0);
     let list = reading.rejects.as_deref().filter(has_lines);
     let place = list.map(|path| format!("the rejected lines are in {}", path.display()));
     let suggestion = reading.foreign.suggestion(&reading.file, reading.encoding);
@@ -232,8 +233,8 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     }
     let generation = realm::mirror_generation(import.mode, input.realm.as_ref())?;
     let is_file = matches!(input.source, Source::File { .. });
-    // `FILE.import-id` also has a digest of the input, which detects a changed file. Use it unless
-    // `--import-id` names another import.
+    // Keep the import ID in `FILE.import-id`, together with a digest that detects a changed input.
+    // Skip that file if `--import-id` names another import.
     let id_file = (is_file && !compares)
         .then(|| beside(&import.file, ".import-id"))
         .filter(|id_file| import.import_id.is_none_or(|id| is_saved(id_file, id)));
@@ -277,7 +278,7 @@ async fn send_accounts(
 ) -> Result<u64, Failure> {
     let is_file = matches!(input.source, Source::File { .. });
     let beside_file = is_file.then_some(import.file.as_path());
-    let beside_list = import.rejects.as_deref().filter(|path| !is_special(path));
+    let beside_list = import.rejects.as_deref().filter(|path| !is_special_file(path));
     let places: Vec<&Path> = beside_file
         .into_iter()
         .chain(beside_list)
@@ -307,7 +308,7 @@ async fn send_accounts(
     let after = results::await_resume_index(&mut events, &report, &resume_after).await?;
     if after > 0 && !is_recorded && import.import_id.is_some() {
         let report = report.lock();
-        report.warn_input_unverified();
+        report.warn_of_unverified_resume();
     }
     let received = Box::pin(results::collect_results(&mut events, &report, &barring)).await;
     received.map_err(|failure| results::add_credentials_hint(failure, import.foreign.has_credentials()))?;

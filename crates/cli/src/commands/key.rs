@@ -121,7 +121,7 @@ impl Rotate {
             context: self.why.context(),
         };
         if self.receipt_key {
-            require_receipt_rotation(&privacy::fetch_status(&client, global).await?)?;
+            require_receipt_rotation_support(&privacy::fetch_status(&client, global).await?)?;
         }
         let generation = client
             .rotate_keys(request, &with_kms_timeout(global).call())
@@ -183,8 +183,8 @@ fn with_kms_timeout(global: &Global) -> Global {
 }
 
 /// Refuses `--receipt-key` if a node runs release 0.3.0, which would ignore it and report success.
-/// Only such nodes report a key generation without `keys_in_memory`.
-fn require_receipt_rotation(status: &PrivacyStatus) -> Result<(), Failure> {
+/// Such a node is recognized by reporting a key generation but not `keys_in_memory`.
+fn require_receipt_rotation_support(status: &PrivacyStatus) -> Result<(), Failure> {
     let mut reports = status.members.iter().filter_map(|member| member.privacy.as_ref());
     if reports.any(|one| one.key_generation > 0 && !one.keys_in_memory) {
         let why = "--receipt-key needs release 0.4.0 and open keys on all nodes, so nothing was changed";

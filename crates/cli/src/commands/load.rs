@@ -12,7 +12,7 @@ use holdfast_import::{InputOptions, Mode, SourceFormatArgs};
 
 pub(super) use self::new_node::NewNode;
 use self::progress::MessagePrinter;
-use super::export::position_file;
+use super::export::position_file_path;
 use super::import::{hint_for_rejects, require_no_rejects};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -85,7 +85,7 @@ pub(crate) async fn run(load: &Load, global: &Global) -> Result<(), Failure> {
         foreign: load.foreign.clone(),
         ..InputOptions::default()
     };
-    let exported = Some(position_file(&load.file)).filter(|path| path.exists());
+    let exported = Some(position_file_path(&load.file)).filter(|path| path.exists());
     match &exported {
         _ if load.node.rules.is_some() => {}
         None if load.restore => {

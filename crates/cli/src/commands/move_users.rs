@@ -86,7 +86,7 @@ enum MoveStep {
         id: String,
         /// The side whose profile and identifiers win.
         #[arg(long, value_name = "SIDE")]
-        keep: KeptSide,
+        keep: WinningSide,
     },
     /// End the move after a switch. Only the fence stays in the source, and there is no way back.
     Finish {
@@ -100,18 +100,18 @@ enum MoveStep {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum KeptSide {
+enum WinningSide {
     /// The row in the source.
     Row,
     /// The account in Holdfast.
     Account,
 }
 
-impl From<KeptSide> for Side {
-    fn from(keep: KeptSide) -> Self {
+impl From<WinningSide> for Side {
+    fn from(keep: WinningSide) -> Self {
         match keep {
-            KeptSide::Row => Side::Row,
-            KeptSide::Account => Side::Account,
+            WinningSide::Row => Side::Row,
+            WinningSide::Account => Side::Account,
         }
     }
 }
@@ -178,10 +178,10 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
         } => show::print_cutover(format, "the source", moving.back(accept).await?),
         MoveStep::Back { lost_cluster, .. } => {
             let forced = moving.force_back(lost_cluster.as_deref()).await?;
-            output::result(format, &json!(forced), || show::forced_back_report(&forced))
+            output::result(format, &json!(forced), || show::forced_rollback_report(&forced))
         }
         MoveStep::Settle { id, keep } => {
-            show::print_settlement(format, moving.settle(id, (*keep).into()).await?)
+            show::print_settle_result(format, moving.settle(id, (*keep).into()).await?)
         }
         MoveStep::Finish { abandon, accept } => {
             moving.finish(*abandon, accept).await?;

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 pub(crate) const SESSION_STAMP_NOTE: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
      access tokens and mailed links of Keycloak work until they expire";
 /// Printed by commands that leave one-time codes valid.
-pub(crate) const CODES_NOTE: &str =
+pub(crate) const CODES_STILL_VALID_NOTE: &str =
     "not reached: one-time codes that were already sent; a new password ends those of its account";
-/// Printed when a restriction is added.
-pub(crate) const BAN_NOTE: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
+/// The note about what a restriction does not block, printed when one is added.
+pub(crate) const RESTRICTION_LIMITS_NOTE: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
     collections can work again after the restriction; `holdfast account end-sessions` names those";
 
 /// The account or realm whose sessions a command ends.
@@ -46,7 +46,8 @@ impl SessionOwner<'_> {
         json!({ "reached": reach.reached, "not_reached": Vec::from_iter(unreached) })
     }
 
-    /// A line for each plain collection, in which sessions cannot be ended automatically.
+    /// A line for each collection that is not declared with `--sessions`. Sessions stored there
+    /// cannot be ended automatically.
     pub(crate) fn unended_session_lines(self, reach: &SessionReach) -> Vec<String> {
         let line = |name: &String| {
             format!(
@@ -71,8 +72,8 @@ impl SessionOwner<'_> {
         [vec![first], self.unended_session_lines(reach)].concat()
     }
 
-    /// The output of `end-sessions`, as JSON and as text. Nodes before release 0.7.0 send no
-    /// `reach`.
+    /// The output of `end-sessions`, as JSON and as text. `reach` lists the affected collections.
+    /// Nodes before release 0.7.0 do not send it.
     pub(crate) fn end_sessions_report(self, reach: Option<v1::SessionReach>) -> (Value, String) {
         let (SessionOwner::Account(name) | SessionOwner::Realm(name)) = self;
         let reach = reach.map(|reach| SessionReach {
@@ -92,7 +93,7 @@ impl SessionOwner<'_> {
                 ),
             ],
         };
-        lines.push(CODES_NOTE.to_owned());
+        lines.push(CODES_STILL_VALID_NOTE.to_owned());
         lines.push(SESSION_STAMP_NOTE.to_owned());
         (json!(reach.map(|reach| self.document(&reach))), lines.join("\n"))
     }

@@ -117,15 +117,15 @@ fn verify_with_any_key(receipt: &[u8], keys: &str) -> Result<String, NoteError> 
     for key in keys.lines().map(str::trim).filter(|key| !key.is_empty()).rev() {
         match note::verify(receipt, key) {
             Err(error @ NoteError::OtherKey { .. }) => refusal = error,
-            verified => return verified.inspect(|text| warn_of_inherited_key(text, key)),
+            verified => return verified.inspect(|text| warn_if_cluster_mismatch(text, key)),
         }
     }
     Err(refusal)
 }
 
-/// Warns if the receipt is from another cluster than its key. In release 0.3.0, a restored cluster
-/// signed receipts with the original cluster's key.
-fn warn_of_inherited_key(text: &str, key: &str) {
+/// Warns if the receipt was issued by one cluster but signed with another cluster's key. In release
+/// 0.3.0, a restored cluster kept signing with the original cluster's key.
+fn warn_if_cluster_mismatch(text: &str, key: &str) {
     let issuer = text.lines().find_map(|line| line.strip_prefix("cluster: "));
     if let Some((issuer, maker)) = issuer.zip(ReceiptKey::cluster_of(key))
         && issuer != maker
@@ -166,7 +166,8 @@ impl Verify {
     }
 }
 
-/// Reads one byte more than a receipt may have, so that a larger file is refused.
+/// Reads a file up to the maximum size of a receipt plus one byte, so that an oversized file is
+/// detected and refused.
 fn read_bounded(path: &Path) -> Result<Vec<u8>, Failure> {
     let failed = |error: std::io::Error| Failure::io(path.display(), &error);
     let source: Box<dyn Read> = match files::is_stdin(path) {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::backup::{
-    RenderedReport, RestoreArgs, TerminalHost, failed, open_engine, read_keys, with_disk_full_hint,
+    RenderedReport, RestoreArgs, TerminalRestoreHost, backup_failure, open_engine, read_keys, with_disk_full_hint,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
@@ -66,7 +66,7 @@ pub(crate) async fn run(recover: &Recover, global: &Global) -> Result<(), Failur
     require_data_dir(&recover.from)?;
     let ended = Box::pin(create_cluster(recover, &config, global)).await;
     // Fix the file owner in the old data directory too, because opening it creates files there.
-    ended.and(data_dir::give_to_owner(&recover.from))
+    ended.and(data_dir::chown_to_dir_owner(&recover.from))
 }
 
 /// Fails unless this is a node's data directory, because the command later changes the owner of the
@@ -78,7 +78,7 @@ pub(super) fn require_data_dir(directory: &Path) -> Result<(), Failure> {
 }
 
 /// Opens the data directory of a stopped node.
-pub(super) async fn open_survivor(directory: &Path) -> Result<(Arc<dyn Engine>, Survivor), Failure> {
+pub(super) async fn open_stopped_node(directory: &Path) -> Result<(Arc<dyn Engine>, Survivor), Failure> {
     let engine = open_engine(directory).await?;
     let unusable = |error: std::io::Error| {
         let why = format!("{} cannot be used: {error}", directory.display());
@@ -91,31 +91,31 @@ pub(super) async fn open_survivor(directory: &Path) -> Result<(Arc<dyn Engine>, 
 /// Creates the new cluster from the surviving node's data. If the loss of the other members is not
 /// confirmed, only prints a report.
 async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> Result<(), Failure> {
-    let (engine, survivor) = open_survivor(&recover.from).await?;
+    let (engine, survivor) = open_stopped_node(&recover.from).await?;
     let (restoring, directory) = (&recover.restoring, &config.node.data_dir);
     let order = restoring
         .options(config, &survivor.cluster_id.to_string())
         .await?;
     let (report, mut document) = (report_text(&survivor), report_json(&survivor));
-    if !restoring.is_plan_only() && !is_confirmed(recover, &survivor, &report).await? {
+    if !restoring.is_plan_only() && !is_member_loss_confirmed(recover, &survivor, &report).await? {
         document["created"] = json!(false);
         return output::result(global.output, &document, || {
             format!("{report}\nnothing was changed; {}", confirmation_hint(&survivor))
         });
     }
     let keys = read_keys(&recover.key_file, recover.allow_unencrypted)?;
-    let generations = restoring.read_generations(None, keys, config).await?;
+    let generations = restoring.read_cluster_lineage(None, keys, config).await?;
     let (origin, mut desk) = (
         Origin::of_survivor(survivor, &*engine),
-        TerminalHost::new(directory, 0, false),
+        TerminalRestoreHost::new(directory, 0, false),
     );
     let asked = Box::pin(Preflight::check(&order, origin, generations, &mut desk))
         .await
-        .map_err(failed)?;
+        .map_err(backup_failure)?;
     if restoring.is_plan_only() {
         return restoring.write_plan(&asked, &mut desk, global).await;
     }
-    let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(failed)?;
+    let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(backup_failure)?;
 
     data_dir::create(directory)?;
     let copied = engine.checkpoint(directory).await;
@@ -126,13 +126,13 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
         with_disk_full_hint(Failure::new(Exit::Conflict, why))
     })?;
     let made = Box::pin(prepared.carry_out(open_engine(directory).await?, &mut desk)).await;
-    let made = made.map_err(failed).inspect_err(|_| {
+    let made = made.map_err(backup_failure).inspect_err(|_| {
         note!(
             "the copy in {} is of no use; delete it before the next attempt",
             directory.display()
         );
     })?;
-    data_dir::give_to_owner(directory)?;
+    data_dir::chown_to_dir_owner(directory)?;
 
     let told = RenderedReport::of(&made, &desk);
     document["created"] = json!(true);
@@ -160,14 +160,14 @@ fn report_json(survivor: &Survivor) -> Value {
         "log_term": survivor.last_log.term,
         "log_index": survivor.last_log.index,
         "log_time": time_text(timestamp(survivor.log_time)),
-        "missing_entries_min": missing_entries(survivor),
+        "missing_entries_min": missing_entry_count(survivor),
     })
 }
 
 /// Whether `--lost` names all other members. Without `--lost`, the user wants only the report.
 /// Fails if another member may still run, or if `--lost` names the wrong members.
-async fn is_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> Result<bool, Failure> {
-    require_stopped(survivor).await?;
+async fn is_member_loss_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> Result<bool, Failure> {
+    require_other_members_stopped(survivor).await?;
     let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
     let named: BTreeSet<u64> = recover.lost.iter().copied().collect();
     if named == others || named.is_empty() {
@@ -178,7 +178,7 @@ async fn is_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> R
 }
 
 /// Refuses if another member may still run.
-pub(super) async fn require_stopped(survivor: &Survivor) -> Result<(), Failure> {
+pub(super) async fn require_other_members_stopped(survivor: &Survivor) -> Result<(), Failure> {
     for member in &survivor.others {
         if let Some(address) = listening_address(member).await {
             return Err(Failure::new(
@@ -212,8 +212,8 @@ async fn listening_address(member: &FormerMember) -> Option<&str> {
     None
 }
 
-/// The number of committed log entries that are certainly missing.
-fn missing_entries(survivor: &Survivor) -> u64 {
+/// The number of log entries that are known to be committed, but that the surviving node lacks.
+fn missing_entry_count(survivor: &Survivor) -> u64 {
     let held = survivor.others.iter().filter_map(|member| member.held).max();
     held.unwrap_or(0).saturating_sub(survivor.last_log.index)
 }
@@ -234,7 +234,7 @@ fn report_text(survivor: &Survivor) -> String {
             None => format!("\nit is not known how much node {id} had"),
         });
     }
-    text.push_str(&match missing_entries(survivor) {
+    text.push_str(&match missing_entry_count(survivor) {
         0 => "\nwrites after that entry are missing, if the other nodes acknowledged any".to_owned(),
         missing => {
             let one = "entry is missing, and all writes after it";

@@ -158,7 +158,8 @@ impl Check {
             retention.accounts_per_day_max,
             retention.attribute_removals_per_day_max,
         );
-        // A dry run has no daily limit, but the rules must be valid.
+        // A dry run ignores the daily limit, but the server refuses rules without one, so send at
+        // least 1.
         retention.accounts_per_day_max = daily.max(1);
         let mut request = v1::ListRetentionEffectsRequest {
             parent: global.realm_name(),
@@ -169,12 +170,12 @@ impl Check {
         let (client, mut counts) = (global.client()?, AccountCounts::default());
         loop {
             let page = client
-                .list_retention_effects(request.clone(), &global.long_call())
+                .list_retention_effects(request.clone(), &global.long_call_options())
                 .await?;
             counts.examined += page.examined_accounts;
             for effect in &page.effects {
                 if self.limit == 0 || counts.changed() < self.limit {
-                    output::line(&effect_line(effect, global.output))?;
+                    output::line(&retention_effect_line(effect, global.output))?;
                 }
                 match effect.inactive_since_time {
                     Some(_) => counts.deleted += 1,
@@ -193,7 +194,7 @@ impl Check {
     }
 }
 
-fn effect_line(effect: &v1::RetentionEffect, format: Format) -> String {
+fn retention_effect_line(effect: &v1::RetentionEffect, format: Format) -> String {
     let (id, since) = (
         account_id(&effect.name),
         effect.inactive_since_time.map(time_text),

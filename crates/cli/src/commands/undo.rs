@@ -84,7 +84,7 @@ pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
         .progress_bar(global, None, "{spinner} reading the backups  {elapsed} elapsed");
     let mut run = Box::pin(holdfast_undo::Undo::begin(writer, backups, job, options)).await?;
     waiting.finish_and_clear();
-    let mut unseen = run.unseen_collections();
+    let mut unseen = run.collections_without_feed();
     unseen.retain(|name| !undo.accept_no_feed.contains(name));
     let (total, reach) = (Some(run.accounts()), run.reach());
     undo.writing

@@ -17,7 +17,7 @@ use holdfast_types::RequestId;
 use prost_types::Timestamp;
 use tokio::signal::unix::SignalKind;
 
-use crate::commands::export::position_file;
+use crate::commands::export::position_file_path;
 use crate::terminal::args::{AuditArgs, Global, field_name, not_empty, parse_time_or_age};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals;
@@ -139,7 +139,7 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         None => false,
     };
     if is_continued {
-        watch.warn_of_deleted_copy();
+        watch.warn_if_output_deleted();
     }
     let mut sink = watch.open_sink(is_continued, global).await?;
     let mut request = v1::WatchAccountsRequest {
@@ -199,9 +199,9 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
     ended.and(flushed.map_err(Failure::from))
 }
 
-/// Registers the consumer. Refuses a start after its acknowledged position, because erasure
-/// receipts would then claim that it has processed the skipped purges. A new consumer's first
-/// stream begins at its registration.
+/// Registers the consumer. Refuses a start position later than the consumer's acknowledged one,
+/// because erasure receipts would then claim that it has processed the skipped purges. A new
+/// consumer starts at the time of its registration.
 async fn register_consumer(
     client: &Client,
     request: &mut v1::WatchAccountsRequest,
@@ -263,13 +263,14 @@ impl Watch {
     }
 
     /// Refuses `--acknowledge` if the destination could silently miss a purge.
-    fn check_acknowledgements(&self, is_table: bool) -> Result<(), Failure> {
+    fn check_acknowledge_option(&self, is_table: bool) -> Result<(), Failure> {
         let has_purges = self.kind.is_empty() || self.kind.contains(&v1::ChangeKind::Purged);
         if self.acknowledge && (!has_purges || !self.field.is_empty()) {
             let why = "--acknowledge needs all purges, so omit --field, and add `purged` to any --kind";
             return Err(Failure::usage(why));
         }
-        // Only warn, because a realm without merges does not need these change kinds.
+        // A consumer that filters out merge events stays pending in erasure receipts once it misses
+        // one. Only warn, because the realm may never merge accounts.
         let merges = [v1::ChangeKind::Merged, v1::ChangeKind::MergeUndone];
         if self.acknowledge && !self.kind.is_empty() && !merges.iter().all(|kind| self.kind.contains(kind)) {
             print_notice(
@@ -288,7 +289,7 @@ impl Watch {
     async fn open_sink(&self, is_continued: bool, global: &Global) -> Result<Box<dyn Sink>, Failure> {
         let format = self.format.map(ChangeFormat::from);
         let Some(url) = &self.to else {
-            self.check_acknowledgements(false)?;
+            self.check_acknowledge_option(false)?;
             let lines = Lines::open(
                 self.file.as_deref(),
                 format.unwrap_or(ChangeFormat::Json),
@@ -317,7 +318,7 @@ impl Watch {
                 "{option} cannot be used with a table, which holds all accounts and its own position"
             )));
         }
-        self.check_acknowledgements(destination.is_table())?;
+        self.check_acknowledge_option(destination.is_table())?;
         let options = Options {
             is_filtered: !(self.kind.is_empty() && self.field.is_empty() && self.state.is_empty()),
             format,
@@ -346,14 +347,14 @@ impl Watch {
             );
         }
         match &self.from_export {
-            Some(export) => Ok(Some(Start::ConsistencyToken(exported_token(export)?.into()))),
+            Some(export) => Ok(Some(Start::ConsistencyToken(read_export_token(export)?.into()))),
             None => Ok(self.since.map(Start::StartTime)),
         }
     }
 
-    /// Warns if the output file of a snapshot was deleted, but not its cursor file. The new file
-    /// would lack the accounts that do not change.
-    fn warn_of_deleted_copy(&self) {
+    /// Warns if the output file of `--snapshot` was deleted, but its cursor file remains. The
+    /// command then resumes at the cursor, so the new file lacks all accounts that do not change.
+    fn warn_if_output_deleted(&self) {
         let (Some(file), Some(cursor)) = (&self.file, &self.cursor_file) else {
             return;
         };
@@ -367,8 +368,8 @@ impl Watch {
         }
     }
 
-    /// A given option that makes no sense for a table, if any. A table always holds all accounts,
-    /// and stores its own position.
+    /// The first given option that cannot be used with a PostgreSQL table as the destination. Such
+    /// a table always holds all accounts, and stores its own feed position.
     fn unsupported_table_option(&self) -> Option<&'static str> {
         let options = [
             ("--cursor-file", self.cursor_file.is_some()),
@@ -384,9 +385,9 @@ impl Watch {
     }
 }
 
-/// The consistency token in the position of an export.
-fn exported_token(export: &Path) -> Result<Vec<u8>, Failure> {
-    let path = position_file(export);
+/// Reads the consistency token from an export's position file.
+fn read_export_token(export: &Path) -> Result<Vec<u8>, Failure> {
+    let path = position_file_path(export);
     let text = std::fs::read_to_string(&path).map_err(|error| Failure::io(path.display(), &error))?;
     let position: Option<serde_json::Value> = serde_json::from_str(&text).ok();
     let token = position.and_then(|position| {

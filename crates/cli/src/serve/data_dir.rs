@@ -13,7 +13,8 @@ pub(crate) fn keep_new_files_private() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// Creates the data directory. A failure is a mistake in the configuration, not a risk for data.
+/// Creates the data directory. A failure is reported as a configuration error, not as a fatal one,
+/// because no data is at risk.
 pub(crate) fn create(path: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(path).map_err(|error| {
         Failure::usage(format!(
@@ -49,7 +50,7 @@ fn remove_world_access(path: &Path) -> std::io::Result<()> {
 /// Changes the owner of everything in `directory` to the directory's owner. root may have written
 /// the files for a node's user, who could not open them otherwise. Does nothing for other users,
 /// whose files already have the right owner.
-pub(crate) fn give_to_owner(directory: &Path) -> Result<(), Failure> {
+pub(crate) fn chown_to_dir_owner(directory: &Path) -> Result<(), Failure> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
@@ -112,7 +113,7 @@ mod tests {
         if rustix::process::geteuid().is_root() {
             std::os::unix::fs::chown(directory.path(), Some(65_534), Some(65_534)).unwrap();
         }
-        give_to_owner(directory.path()).unwrap();
+        chown_to_dir_owner(directory.path()).unwrap();
         let owner = |path: &Path| std::fs::metadata(path).unwrap().uid();
         assert_eq!(owner(&inner), owner(directory.path()));
         assert_eq!(owner(&file), owner(directory.path()));

@@ -18,9 +18,9 @@ const OPENRAFT_DIRECTIVE: &str = "openraft=error";
 /// The target of the audit log's lines.
 const AUDIT_TARGET: &str = "audit";
 
-/// The layers of a node were modules until release 0.5.0, and are crates now. So a directive for
-/// `holdfast_node::write` also applies to `holdfast_node_write`. One for `holdfast_node` matches
-/// both, because targets are compared by their beginning.
+/// The parts of a node were modules until release 0.5.0, and are crates now. So a filter directive
+/// for `holdfast_node::write` is also applied to `holdfast_node_write`. A directive for
+/// `holdfast_node` matches both, because log targets are matched by prefix.
 const NODE_MODULE_PREFIX: &str = "holdfast_node::";
 const NODE_CRATE_PREFIX: &str = "holdfast_node_";
 

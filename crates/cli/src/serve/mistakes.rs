@@ -48,7 +48,7 @@ pub(super) fn check_unexpanded_path(data_dir: &Path) -> Option<ConfigProblem> {
 /// Warnings about environment variables that are ignored because they have only one underscore
 /// after the section. Such a variable is not an error: a script may use it to choose the settings.
 /// If the setting has the variable's value, there is no warning.
-pub(super) fn ignored_variables(
+pub(super) fn ignored_env_var_warnings(
     settings: &config::Config,
     environment: impl Iterator<Item = (String, String)>,
 ) -> Vec<String> {
@@ -141,7 +141,7 @@ mod tests {
             .unwrap();
         let warnings = |variable: &str, value: &str| {
             let environment = [(variable.to_owned(), value.to_owned())];
-            ignored_variables(&settings, environment.into_iter())
+            ignored_env_var_warnings(&settings, environment.into_iter())
         };
         for (variable, right) in [
             ("HOLDFAST_LIMITS_MAX_STREAMS", "HOLDFAST_LIMITS__MAX_STREAMS"),

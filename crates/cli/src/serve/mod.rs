@@ -23,7 +23,7 @@ use holdfast_storage_rocksdb::OpenOptions;
 use tokio::signal::unix::{Signal, SignalKind};
 
 use self::logging::FilterReloader;
-use self::rebuild::Rebuild;
+use self::rebuild::RebuildPolicy;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals::{self, Signals};
 
@@ -50,8 +50,8 @@ pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) ->
     if config.limits.worker_threads > 0 {
         builder.worker_threads(config.limits.worker_threads);
     }
-    // While a disk stalls, each call may hold a blocking thread. If none were left, the runtime
-    // would hang.
+    // While a disk stalls, each client call may occupy a blocking thread. Allow enough threads for
+    // all calls, because the runtime hangs if none is left.
     let calls = config
         .limits
         .max_in_flight_reads
@@ -82,7 +82,8 @@ pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) ->
 fn exit_with_parent(parent: u32) -> Result<(), Failure> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
         .map_err(|error| Failure::io("cannot watch the parent process", &error.into()))?;
-    // The parent may have ended before the call above. Then this process has a new parent.
+    // The parent may have exited before the parent death signal was set. This process then has a
+    // different parent ID.
     let now = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
     if now == Some(parent) {
         Ok(())
@@ -96,11 +97,11 @@ fn exit_with_parent(parent: u32) -> Result<(), Failure> {
 
 /// The failure of a node that stopped by itself.
 fn fatal_failure(node_id: u64, reason: &str) -> Failure {
-    stop_failure(format!("node {node_id} stopped: {reason}"))
+    cannot_continue_failure(format!("node {node_id} stopped: {reason}"))
 }
 
-/// The failure of a node that has no data and reached no member before it started. With
-/// `automation.rebuild_empty`, its next start contacts the members again.
+/// The failure of a node that has an empty data directory and could not reach any member at
+/// startup. With `automation.rebuild_empty`, its next start contacts the members again.
 fn no_data_error(node_id: u64, reason: &str) -> Failure {
     Failure::new(
         Exit::Unavailable,
@@ -111,7 +112,7 @@ fn no_data_error(node_id: u64, reason: &str) -> Failure {
 
 /// The failure of a node that cannot continue. A lack of disk space or of file descriptors loses no
 /// data, so the node may be restarted.
-fn stop_failure(message: String) -> Failure {
+fn cannot_continue_failure(message: String) -> Failure {
     if is_disk_full_message(&message) {
         Failure::new(Exit::Unavailable, message)
             .hint("free some disk space and restart this node; its data is intact")
@@ -137,8 +138,8 @@ fn raise_open_file_limit(max_connections: u64) {
             tracing::warn!(%error, open_files_max = ?limit.current, "cannot raise the limit on open files")
         }
     }
-    // Four ports may each have `max_connections`, and the storage engine may use half of the file
-    // descriptors.
+    // Each of the four ports may have `max_connections` connections. Double that, because the
+    // storage engine may use half of all file descriptors.
     let needed = max_connections.saturating_mul(8);
     if let Some(limit) = getrlimit(Resource::Nofile)
         .current
@@ -175,7 +176,7 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
         .transpose()?;
     let configured_level = config.log.level.clone();
     let reserve_bytes = config.disk.reserve_mib * 1024 * 1024;
-    let rebuild = Rebuild::new(&config);
+    let rebuild = RebuildPolicy::new(&config);
     let returns_empty = config.automation.rebuild_empty;
     let start = async {
         // After a crash, opening RocksDB takes long, so it must not block the runtime.
@@ -206,7 +207,7 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
     if !former_ids.is_empty() {
         node.was_rebuilt(former_ids);
         let weak_node = Arc::downgrade(&node);
-        tokio::spawn(rebuild.clone().watch_damage(weak_node, 2 * reserve_bytes));
+        tokio::spawn(rebuild.clone().monitor_damaged_data(weak_node, 2 * reserve_bytes));
     }
     holdfast_storage_rocksdb::describe_metrics();
     node.change_log_level_with(move |level| {

@@ -17,11 +17,11 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage_rocksdb::{QuarantinedData, RocksEngine, without_advice};
 use holdfast_types::{NodeId, REBUILD_STEP};
 
-use super::{engine_options, stop_failure};
+use super::{engine_options, cannot_continue_failure};
 use crate::terminal::exit::{Exit, Failure};
 
 /// How often the size of the damaged data is measured.
-const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+const DAMAGED_SIZE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An open data directory.
 #[derive(Debug)]
@@ -35,14 +35,14 @@ pub(super) struct OpenedDataDir {
 
 /// Whether a node may be rebuilt, and where it moves its damaged data.
 #[derive(Debug, Clone)]
-pub(super) struct Rebuild {
+pub(super) struct RebuildPolicy {
     is_allowed: bool,
     aside: QuarantinedData,
 }
 
-impl Rebuild {
+impl RebuildPolicy {
     pub(super) fn new(config: &Config) -> Self {
-        Rebuild {
+        RebuildPolicy {
             is_allowed: config.automation.rebuild_damaged,
             aside: QuarantinedData::of(&config.node.data_dir),
         }
@@ -51,7 +51,7 @@ impl Rebuild {
     /// Opens the data directory. If its data is damaged and a rebuild is allowed, the directory is
     /// empty afterwards, and the node has a new ID.
     pub(super) fn open(&self, mut config: Config) -> Result<OpenedDataDir, Failure> {
-        let failed = |error: EngineError| stop_failure(error.to_string());
+        let failed = |error: EngineError| cannot_continue_failure(error.to_string());
         let stored = self.aside.new_id().map_err(failed)?;
         let mut former_ids = adopt_rebuilt_id(&mut config, stored.as_deref());
         let engine = match RocksEngine::open(engine_options(&config)) {
@@ -72,8 +72,7 @@ impl Rebuild {
         })
     }
 
-    /// Moves the damaged data aside. Returns the stored text with the cluster ID and the node's new
-    /// ID.
+    /// Moves the damaged data aside. Stores and returns the text `CLUSTER_ID NEW_NODE_ID`.
     fn set_data_aside(&self, config: &Config, message: &str) -> Result<String, EngineError> {
         let new_id = config.node.id.saturating_add(REBUILD_STEP);
         let stored = format!("{} {new_id}", config.cluster.id);
@@ -121,7 +120,7 @@ impl Rebuild {
     /// Reports the size of the damaged data to the node, as long as it runs. Deletes the damaged
     /// rows if less than `free_bytes_min` is free on the disk, but only once the node is a
     /// committed member again: until then, they may be needed to restore the cluster.
-    pub(super) async fn watch_damage(self, node: Weak<NodeHandle>, free_bytes_min: u64) {
+    pub(super) async fn monitor_damaged_data(self, node: Weak<NodeHandle>, free_bytes_min: u64) {
         while let Some(running) = node.upgrade() {
             let status = running.group().status();
             let is_member = status.members.iter().any(|member| member.id == status.node_id);
@@ -138,7 +137,7 @@ impl Rebuild {
                 Err(_) => return,
             }
             drop(running);
-            tokio::time::sleep(MEASURE_INTERVAL).await;
+            tokio::time::sleep(DAMAGED_SIZE_POLL_INTERVAL).await;
         }
     }
 }
@@ -159,12 +158,13 @@ fn trim_damaged_data(
     }))
 }
 
-/// Gives a rebuilt node its current ID, if its configuration has an earlier one. Returns its
-/// earlier IDs. `stored`: the cluster ID and the node ID, as in [`Rebuild::set_data_aside`].
+/// If the node was rebuilt under a new ID and `config` still has an old one, sets the new ID in
+/// `config`. Returns the old IDs. `stored` is the text from [`RebuildPolicy::set_data_aside`].
 fn adopt_rebuilt_id(config: &mut Config, stored: Option<&str>) -> Vec<NodeId> {
     let present = stored.and_then(|stored| {
         let (cluster, id) = stored.split_once(' ')?;
-        // Another cluster may have been restored into this directory since.
+        // Ignore an ID that was stored for another cluster. A restore may have reused this
+        // directory.
         let is_same = cluster == config.cluster.id.to_string();
         id.parse::<NodeId>().ok().filter(|_| is_same)
     });
@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn open(config: &Config) -> Result<OpenedDataDir, Failure> {
-        Rebuild::new(config).open(config.clone())
+        RebuildPolicy::new(config).open(config.clone())
     }
 
     fn corrupt_data_dir(data_dir: &Path) {
@@ -258,12 +258,12 @@ mod tests {
         corrupt_data_dir(root.path());
         config.automation.rebuild_damaged = false;
         let open_failure = || open(&config).unwrap_err();
-        let explained = Rebuild::new(&config).add_restart_hint(open_failure());
+        let explained = RebuildPolicy::new(&config).add_restart_hint(open_failure());
         assert_eq!(explained.exit, Exit::Fatal, "a rebuild is not allowed");
 
-        let allowed = Rebuild {
+        let allowed = RebuildPolicy {
             is_allowed: true,
-            ..Rebuild::new(&config)
+            ..RebuildPolicy::new(&config)
         };
         let explained = allowed.add_restart_hint(open_failure());
         assert_eq!(explained.exit, Exit::Unavailable);

@@ -29,7 +29,7 @@ pub(crate) struct SettingSources {
 pub(crate) fn configuration(file: &Path) -> Result<Config, Failure> {
     let sources = SettingSources {
         file: Some(file.to_owned()),
-        // No port is opened, so the check for unencrypted ports does not apply.
+        // This command opens no ports, so turn off the check that refuses ports without TLS.
         flags: vec![("insecure", Some(true.into()))],
         ..SettingSources::default()
     };
@@ -48,11 +48,11 @@ pub(crate) fn validate(
 ) -> Result<(Config, Vec<String>), Failure> {
     let given = settings.clone().try_deserialize().unwrap_or_default();
     read_and_check(sources, settings)
-        .map_err(|failure| with_character_note(failure, invisible::find_in_settings("", &given)))
+        .map_err(|failure| with_invisible_char_note(failure, invisible::find_in_settings("", &given)))
 }
 
 /// Appends the description of an invisible character to a failure that it may have caused.
-fn with_character_note(mut failure: Failure, invisible: Option<String>) -> Failure {
+fn with_invisible_char_note(mut failure: Failure, invisible: Option<String>) -> Failure {
     if let Some(found) = invisible {
         failure.message = format!("{}\n  {found}", failure.message.trim_end());
     }
@@ -63,7 +63,7 @@ fn read_and_check(
     sources: &SettingSources,
     settings: config::Config,
 ) -> Result<(Config, Vec<String>), Failure> {
-    let mut warnings = mistakes::ignored_variables(&settings, std::env::vars());
+    let mut warnings = mistakes::ignored_env_var_warnings(&settings, std::env::vars());
     let has_budget = settings.get::<config::Value>("limits.memory_budget_mib").is_ok();
     let mut config = deserialize_config(settings)?;
     if !has_budget {
@@ -85,7 +85,8 @@ fn read_and_check(
         .as_deref()
         .map_or("the configuration".into(), |path| path.display().to_string());
     let failure = Failure::usage(format!("{source} is invalid:{}", listed.concat()));
-    // A first `holdfast serve` without any configuration ends here, so it gets its own hint.
+    // A new user who runs `holdfast serve` without any configuration gets this error, so add a hint
+    // on how to get started.
     let is_first = sources.file.is_none() && config.node.id == 0;
     Err(match warnings.is_empty() {
         true if is_first => failure.hint(
@@ -142,7 +143,7 @@ pub(crate) fn merge_sources(
             .as_deref()
             .filter(|path| !is_stdin(path) && path.is_file());
         let text = file.and_then(|path| text::read(path).ok()).unwrap_or(text);
-        with_character_note(config_error(error), invisible::find_in_text(&text))
+        with_invisible_char_note(config_error(error), invisible::find_in_text(&text))
     })
 }
 

@@ -12,8 +12,8 @@ use holdfast_client::{CallOptions, Client, ClientConfig, Near, TlsOptions, Token
 use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
-    duration, duration_with_unit, field_name, not_empty, pair, parse_time_or_age, time_of_day, token_text,
-    unique_entries,
+    duration, duration_with_unit, field_name, not_empty, pair, parse_time_or_age, parse_time_of_day, token_text,
+    collect_unique_pairs,
 };
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
@@ -211,18 +211,18 @@ impl Global {
         CallOptions::deadline(self.timeout.unwrap_or(Duration::from_secs(10)))
     }
 
-    /// Options for a call that waits until data has been moved.
-    pub(crate) fn long_call(&self) -> CallOptions {
+    /// Options for a slow call, which waits until the cluster has copied or rewritten data.
+    pub(crate) fn long_call_options(&self) -> CallOptions {
         CallOptions::deadline(self.timeout.unwrap_or(Duration::from_secs(600)))
     }
 
     /// Options for a call that adds a node and waits until it has the data. The limit on attempts
     /// is just enough to outlast a leader election, so an address where nothing listens is reported
     /// quickly.
-    pub(crate) fn new_node_call(&self) -> CallOptions {
+    pub(crate) fn add_node_call_options(&self) -> CallOptions {
         CallOptions {
             attempts_max: Some(12),
-            ..self.long_call()
+            ..self.long_call_options()
         }
     }
 

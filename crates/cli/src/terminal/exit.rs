@@ -48,8 +48,8 @@ pub(crate) enum Exit {
 
 impl Exit {
     /// The exit code for an I/O error. A wrong path is a usage error, and a failing disk is an
-    /// internal one.
-    fn of_io(kind: ErrorKind) -> Self {
+    /// internal error.
+    fn from_io_error_kind(kind: ErrorKind) -> Self {
         match kind {
             ErrorKind::NotFound
             | ErrorKind::PermissionDenied
@@ -135,7 +135,7 @@ impl Failure {
 
     /// The failure for an I/O error on a file or the terminal.
     pub(crate) fn io(what: impl std::fmt::Display, error: &std::io::Error) -> Self {
-        Self::new(Exit::of_io(error.kind()), format!("{what}: {error}"))
+        Self::new(Exit::from_io_error_kind(error.kind()), format!("{what}: {error}"))
     }
 
     /// The failure of a command that the user interrupted. If it had sent a change, the hint says

@@ -25,7 +25,7 @@ use crate::edits::RemovalCounts;
 use crate::lines::{self, ConversionSettings};
 use crate::{Mode, Report};
 
-/// The caller of the requests that are only evaluated here.
+/// The caller name in the requests that a dry run evaluates locally and never sends.
 const CALLER: &str = "dry-run";
 /// The limits of a batch of lines, whose existing accounts are fetched in one call.
 const BATCH_LINES: usize = 100;
@@ -43,7 +43,7 @@ pub fn key(id: &AccountId) -> String {
 }
 
 /// The rules that decide whether an account can be imported. All others stay at their defaults.
-fn import_rules(config: v1::RealmConfig) -> RealmConfig {
+fn import_relevant_rules(config: v1::RealmConfig) -> RealmConfig {
     RealmConfig {
         max_record_bytes: config.max_record_bytes,
         email_local_part_case_insensitive: config.email_local_part_case_insensitive,
@@ -56,7 +56,7 @@ fn import_rules(config: v1::RealmConfig) -> RealmConfig {
 /// Computes the result that the cluster would give each record, and adds it to the report.
 /// `existing` fetches the accounts of some items, or returns `None` if the cluster cannot provide
 /// them.
-pub fn check_all<E: From<Error>>(
+pub fn validate_records<E: From<Error>>(
     records: Records,
     wanted: ConversionSettings,
     rules: ItemValidator,
@@ -64,13 +64,13 @@ pub fn check_all<E: From<Error>>(
     report: &mut Report,
 ) -> Result<(), E> {
     let mut cluster = SimulatedCluster::new(rules);
-    let mut lines = lines::read_all(records, wanted).peekable();
+    let mut lines = lines::read_and_convert(records, wanted).peekable();
     while let Some(first) = lines.next() {
         let (mut batch, mut bytes, mut next) = (Vec::new(), 0, Some(first));
         while let Some((mut pending, item)) = next.transpose()? {
             // Release the memory permit. Otherwise the reader could wait for memory that this batch
             // holds.
-            pending._room = None;
+            pending._memory_permit = None;
             bytes += pending.text.len();
             batch.push((pending, item));
             next = lines.next_if(|read| read.is_ok() && batch.len() < BATCH_LINES && bytes < BATCH_BYTES);
@@ -98,7 +98,8 @@ pub struct ItemValidator {
 }
 
 impl ItemValidator {
-    /// The rules of `realm`, or the defaults if the realm is not known.
+    /// Creates a validator with the rules of `realm`, or with the default rules if the realm is not
+    /// known.
     pub fn of(
         parent: String,
         mode: Mode,
@@ -118,7 +119,7 @@ impl ItemValidator {
         let config = realm.and_then(|realm| realm.config.clone());
         Ok(ItemValidator::new(
             options,
-            config.map(import_rules).unwrap_or_default(),
+            config.map(import_relevant_rules).unwrap_or_default(),
         ))
     }
 
@@ -157,12 +158,12 @@ impl ItemValidator {
     fn build_request(&self, item: v1::ImportItem) -> Result<Request, Problem> {
         let mutation = import::item(&self.options, self.options.import_id.birth(), item)?;
         let mut request = mutation.into_request(&self.realm, Caller::new(CALLER));
-        // Without a request id, the evaluation does not look for an earlier request.
+        // Clear the request ID, so that the evaluation skips its check for a retried request.
         request.request_id = None;
         Ok(request)
     }
 
-    /// What the cluster would do with a request. `None`: nothing.
+    /// The writes that the cluster would make for a request. `None`: it would write nothing.
     fn evaluate_request(&self, seen: &DryRunState, request: &Request) -> Result<Option<Box<Plan>>, Problem> {
         let now = Millis(jiff::Timestamp::now().as_millisecond().unsigned_abs());
         let context = Context {
@@ -229,7 +230,8 @@ impl SimulatedCluster {
         if !has_row {
             return Ok(v1::ImportAction::Skipped);
         }
-        // Without the cluster, each line is checked like a new account.
+        // If the existing accounts could not be read from the cluster, check each line as if it
+        // created a new account.
         if let (None, Operation::Import { mode, edit, .. }) = (&self.stored, &mut request.operation) {
             (*mode, *edit) = (ImportMode::Create, ImportEdit::default());
         }
@@ -238,7 +240,8 @@ impl SimulatedCluster {
             .as_ref()
             .and_then(|all| all.get(&key(&request.account)).cloned());
         let id = &request.account;
-        // The case of a UUID does not matter, except to a restore.
+        // UUIDs are compared case-insensitively, except by `--restore`, which keeps IDs exactly as
+        // they are.
         let id = match options.restore {
             true => id.as_str().to_owned(),
             false => key(id),
@@ -343,7 +346,7 @@ mod tests {
         let created = v1::Reason::Unspecified;
         let taken = v1::Reason::IdentifierUnavailable;
         for (displace_unverified, displaced) in [(false, taken), (true, created)] {
-            let config = import_rules(v1::RealmConfig {
+            let config = import_relevant_rules(v1::RealmConfig {
                 max_record_bytes: 4_096,
                 displace_unverified,
                 ..v1::RealmConfig::default()

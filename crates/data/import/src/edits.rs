@@ -45,7 +45,8 @@ impl EditArgs {
             .fold(condition.to_owned(), |word, name| word + "," + name)
     }
 
-    /// Adds the options to the item of a line with this [`exported_revision`].
+    /// Applies `--if-unchanged` and `--remove-attribute` to an import item. `revision` is the
+    /// line's [`exported_revision`].
     pub(super) fn add_to(
         &self,
         mut item: v1::ImportItem,
@@ -72,7 +73,8 @@ fn parse_attribute_name(text: &str) -> Result<String, &'static str> {
         .ok_or("must be the name of an attribute, such as `plan`, without `attributes.`")
 }
 
-/// The revision that a line's account had when it was exported. Tables have no etag.
+/// The revision that a line's account had when it was exported. A CSV table has no etag, so its
+/// `revision` column is used.
 pub(super) fn exported_revision(line: &AccountJson) -> Option<u64> {
     match line.etag.is_empty() {
         true => Some(line.revision).filter(|revision| *revision > 0),
@@ -82,15 +84,17 @@ pub(super) fn exported_revision(line: &AccountJson) -> Option<u64> {
 
 /// Counts the data that an import overwrites or removes in existing accounts.
 #[derive(Debug, Default)]
-pub(super) struct Losses {
-    /// Number of lines that are older than the accounts that they change, and the first of them.
+pub(super) struct OverwriteStats {
+    /// Number of lines whose account has changed since the line was exported. `first_stale` is the
+    /// first such line.
     stale: u64,
     first_stale: u64,
-    /// For a dry run that has read the cluster's accounts: how many things of each kind would go.
+    /// How many identifiers, attributes and so on the import would remove. Set only in a dry run
+    /// that has read the cluster's accounts.
     pub(super) removed: Option<RemovalCounts>,
 }
 
-impl Losses {
+impl OverwriteStats {
     /// Notes the result of a line whose account was exported at this revision.
     pub(super) fn record_result(&mut self, line: u64, exported: Option<u64>, result: &v1::ImportItemResult) {
         if result.action() == v1::ImportAction::Updated

@@ -11,7 +11,7 @@ use holdfast_formats::providers::{Mapping, Origin, PROGRAMS, Program, Service};
 use holdfast_formats::read::Records;
 use holdfast_formats::text::NamedEncoding;
 
-use super::source::is_special;
+use super::source::is_special_file;
 use super::survey::SharedIdentifiers;
 
 /// Which program wrote the file.
@@ -89,11 +89,11 @@ pub struct SourceFormatArgs {
 /// The programs that `--from` knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SourceFormat {
-    /// A service, with what it exports.
+    /// An identity service such as Auth0, with help text that describes its export files.
     Service(Service, &'static str),
-    /// A table. `None`: of any program.
+    /// A CSV table, with the program that wrote it. `None`: the program is not specified.
     Table(Option<&'static Program>),
-    /// JSON of any program.
+    /// A JSON file from an unspecified program.
     Json,
 }
 
@@ -148,13 +148,14 @@ impl ValueEnum for SourceFormat {
 }
 
 impl SourceFormatArgs {
-    /// Whether another program wrote the file.
+    /// Whether `--from` was given, which means that the file is another program's export.
     pub fn is_given(&self) -> bool {
         self.from.is_some()
     }
 
-    /// Refuses a mapping file for a service, whose fields have fixed meanings.
-    fn refuse_service_mapping(&self) -> Result<(), Error> {
+    /// Refuses a mapping file if `--from` names a known service, because its fields have fixed
+    /// meanings.
+    fn check_mapping_file_allowed(&self) -> Result<(), Error> {
         let Some(SourceFormat::Service(service, _)) = self.from else {
             return Ok(());
         };
@@ -167,8 +168,8 @@ impl SourceFormatArgs {
 
     /// Checks that a mapping for `file` can be written to `draft`, before the whole file is read.
     pub(super) fn check_mapping_output(&self, file: &Path, draft: &Path) -> Result<(), Error> {
-        self.refuse_service_mapping()?;
-        if is_special(file) || is_special(draft) {
+        self.check_mapping_file_allowed()?;
+        if is_special_file(file) || is_special_file(draft) {
             return Err(Error::invalid(
                 "--write-mapping reads and writes files, not streams",
             ));
@@ -180,11 +181,11 @@ impl SourceFormatArgs {
         Ok(())
     }
 
-    /// How the file is read for this realm.
+    /// The mapping from the file's columns or JSON paths to account fields, for this realm.
     pub(super) fn mapping(&self, realm: Option<&v1::Realm>) -> Result<Mapping, Error> {
         let mut mapping = match &self.mapping {
             Some(file) => {
-                self.refuse_service_mapping()?;
+                self.check_mapping_file_allowed()?;
                 Mapping::load(file)?
             }
             None => Mapping::new(&self.maps).map_err(Error::invalid)?,
@@ -216,7 +217,7 @@ impl SourceFormatArgs {
             return Ok(Origin::Holdfast);
         };
         match (writer, mapping.table_only_field()) {
-            (SourceFormat::Json, _) if is_special(file) && !mapping.is_confirmed() => Err(Error::invalid(
+            (SourceFormat::Json, _) if is_special_file(file) && !mapping.is_confirmed() => Err(Error::invalid(
                 "--from json needs --mapping for a stream, whose paths are not known in advance",
             )
             .hint("save the stream or a part of it, and draft one with `holdfast import --dry-run --write-mapping FILE`")),
@@ -233,10 +234,10 @@ impl SourceFormatArgs {
         }
     }
 
-    /// What to do about rejected lines if a service seems to have written the file, but the command
-    /// does not say so.
+    /// A hint to add `--from`, if that option is missing and the file looks like the export of a
+    /// known service.
     pub fn suggestion(&self, file: &Path, encoding: Option<NamedEncoding>) -> Option<String> {
-        if self.from.is_some() || is_special(file) {
+        if self.from.is_some() || is_special_file(file) {
             return None;
         }
         let writer = Records::guess_service(file, encoding)?.name();
@@ -245,7 +246,7 @@ impl SourceFormatArgs {
         ))
     }
 
-    /// Whether another program's credentials are stored.
+    /// Whether the import includes credentials from another program's export.
     pub fn has_credentials(&self) -> bool {
         self.from.is_some() && !self.without_credentials
     }

@@ -1,4 +1,5 @@
-//! Opens the file or stream, and refuses it before anything is written if it does not fit.
+//! Opens the file or stream to import. Input that does not suit the options is refused before
+//! anything is written.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -12,8 +13,8 @@ use holdfast_formats::text::{self, NamedEncoding};
 
 use crate::dry_run::ItemValidator;
 use crate::lines::ConversionSettings;
-use crate::rejects::refuse_other_content;
-use crate::source::{Source, add_options_to_hint, refuse_same_file};
+use crate::rejects::ensure_safe_to_overwrite;
+use crate::source::{Source, add_options_to_hint, ensure_different_files};
 use crate::survey::{ClaimSorter, Survey};
 use crate::{EditArgs, Mode, SourceFormatArgs};
 
@@ -59,8 +60,8 @@ impl Input {
         (mapping.mirrors, mapping.drafts) = (reading.mode.mirrors(), reading.write_mapping.is_some());
         let origin = foreign.origin(mapping, file, reading.encoding)?;
         if let Some(rejects) = &reading.rejects {
-            refuse_same_file(file, rejects)?;
-            refuse_other_content(rejects)?;
+            ensure_different_files(file, rejects)?;
+            ensure_safe_to_overwrite(rejects)?;
         }
         let mut input = Input {
             reading,
@@ -107,7 +108,7 @@ impl Input {
         self.reading.mode.check_table(records, self.reading.replace)
     }
 
-    /// What the index of an account counts: lines or items.
+    /// The unit in which records are numbered in messages: `line` or `item`.
     pub fn unit(&self) -> &'static str {
         match &self.opened {
             Some(records) if records.has_item_numbers() => "item",
@@ -115,8 +116,8 @@ impl Input {
         }
     }
 
-    /// The settings for converting records. They take over the results of the pre-scan (`survey`).
-    /// Only a mirror import needs `rules`.
+    /// The settings for converting records. The results of the pre-scan (`survey`) are moved into
+    /// them. Only a mirror import needs `rules`.
     pub fn conversion_settings(&mut self, rules: Option<ItemValidator>) -> ConversionSettings {
         let InputOptions { mode, restore, .. } = self.reading;
         ConversionSettings {

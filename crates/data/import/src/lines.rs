@@ -17,7 +17,7 @@ use super::Mode;
 use super::dry_run::ItemValidator;
 use super::edits::{self, EditArgs};
 use super::parallel;
-use super::repeated::FirstRows;
+use super::repeated::DuplicateUserDetector;
 use super::report::{PendingRecord, Report};
 use super::survey::Survey;
 
@@ -26,7 +26,7 @@ const READ_AHEAD_MAX: usize = 1_024;
 
 /// The settings for converting records into import items.
 pub struct ConversionSettings {
-    /// Which of the states and times in the record are used.
+    /// Which server-managed fields (state and timestamps) are taken from the record.
     pub(super) fields: ServerFields,
     /// The results of scanning the whole file in advance. Empty if it was not scanned.
     pub(super) survey: Survey,
@@ -42,8 +42,8 @@ pub struct ConversionSettings {
 pub type ConvertedRecord = (PendingRecord, Option<v1::ImportItem>);
 
 /// The items of the input that `open` returns. Every record, valid or not, is first added to
-/// `report`. Records up to `resume_after` are skipped. That value is set before the first item is
-/// requested.
+/// `report`. Records up to `resume_after` are skipped. The caller sets `resume_after` before the
+/// first item is requested.
 pub fn items(
     open: impl FnOnce() -> Result<Records, Error> + Send + 'static,
     wanted: ConversionSettings,
@@ -55,7 +55,7 @@ pub fn items(
         let send = |read| sender.blocking_send(read).ok();
         // Sending fails if the import has ended.
         let _ = match open() {
-            Ok(records) => read_all(records, wanted).try_for_each(send),
+            Ok(records) => read_and_convert(records, wanted).try_for_each(send),
             Err(failure) => send(Err(failure)),
         };
     });
@@ -92,7 +92,7 @@ pub fn items(
 
 /// The records with their items, in order. A record counts against the memory budget until its
 /// [`PendingRecord`] is dropped.
-pub(super) fn read_all(
+pub(super) fn read_and_convert(
     records: Records,
     wanted: ConversionSettings,
 ) -> impl Iterator<Item = Result<ConvertedRecord, Error>> {
@@ -103,7 +103,7 @@ pub(super) fn read_all(
     );
     let converted = parallel::convert_records(records, move |record, room| {
         let (mut pending, item) = wanted.convert(record, &parser, has_item_numbers)?;
-        pending._room = Some(room);
+        pending._memory_permit = Some(room);
         Ok((pending, item))
     });
     converted.map(move |read| read.flatten().map(&mut repeats))
@@ -134,12 +134,12 @@ impl ConversionSettings {
         })
     }
 
-    /// Returns the check for users with several rows. It must get all rows of such a user, in
-    /// order.
+    /// Returns a function that detects users with several rows. It must be called with all rows of
+    /// such a user, in order.
     pub fn repeated_user_check(&self) -> impl FnMut(ConvertedRecord) -> ConvertedRecord + use<> {
         let mode = self.mode;
         let mut first_rows =
-            (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign).then(FirstRows::default);
+            (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign).then(DuplicateUserDetector::default);
         move |read| match &mut first_rows {
             Some(first_rows) => check_repeated_user(read, first_rows, mode),
             None => read,
@@ -147,8 +147,8 @@ impl ConversionSettings {
     }
 }
 
-/// In mirror mode, turns an invalid line into an item that is marked unreadable. The line may have
-/// a ban or a new password, so its account must not stay as it is.
+/// In mirror mode, turns an invalid line into an item that is marked unreadable. The cluster then
+/// blocks the account, because the line may have held a ban or a new password.
 fn mark_unreadable(
     (mut pending, item): ConvertedRecord,
     rules: &ItemValidator,
@@ -176,10 +176,11 @@ fn mark_unreadable(
     (pending, Some(unreadable))
 }
 
-/// Compares the row of another program's user with the earlier rows of the same user.
+/// Checks whether a row repeats an earlier row's user ID in a way that would lose a restriction or
+/// a credential.
 fn check_repeated_user(
     (mut pending, item): ConvertedRecord,
-    first_rows: &mut FirstRows,
+    first_rows: &mut DuplicateUserDetector,
     mode: Mode,
 ) -> ConvertedRecord {
     let replaces = mode == Mode::Upsert;
@@ -218,7 +219,7 @@ fn convert_record(record: Record, wanted: &ConversionSettings, has_item_numbers:
         shared = wanted
             .survey
             .resolve_shared_identifiers(record.index, &mut account, &mut rest);
-        if let Some(shared) = shared.as_ref().filter(|shared| shared.is_ahead) {
+        if let Some(shared) = shared.as_ref().filter(|shared| shared.winner_comes_later) {
             return Err(shared.message.clone());
         }
         let item = rest
@@ -247,7 +248,8 @@ fn convert_record(record: Record, wanted: &ConversionSettings, has_item_numbers:
         revision,
         unreadable: None,
         is_foreign: wanted.survey.is_foreign,
-        // Only the files of other programs have columns whose meaning may have been missed.
+        // Only another program's export is checked, because there an identifier column may have
+        // gone unrecognized.
         lacks_identifier: wanted.survey.is_foreign && account.is_some_and(|one| one.identifiers.is_empty()),
         credentials: sent.map_or(0, |item| {
             item.secrets
@@ -257,7 +259,7 @@ fn convert_record(record: Record, wanted: &ConversionSettings, has_item_numbers:
         }),
         lost_credentials: rest.lost,
         remarks: if sent.is_some() { rest.remarks } else { Vec::new() },
-        _room: None,
+        _memory_permit: None,
     };
     (pending, item.ok())
 }

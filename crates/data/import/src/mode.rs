@@ -45,7 +45,8 @@ impl Mode {
         matches!(self, Mode::Mirror | Mode::Compare)
     }
 
-    /// Refuses a table with which this mode would not do what its user expects.
+    /// Refuses a CSV table of accounts if this mode would have an effect that the user probably
+    /// does not intend.
     pub(super) fn check_table(self, records: Records, replace: bool) -> Result<Records, Error> {
         let mode = match self {
             Mode::Create => return Ok(records),

@@ -96,7 +96,8 @@ fn take_batch<F, R>(
     Some((taken, results))
 }
 
-/// The error for a thread that has panicked, which must not look like the end of the input.
+/// The error for a worker thread that has panicked. Without it, a panic would look like the end of
+/// the input.
 fn panic_error() -> Error {
     Error::internal("reading the input failed because of a bug in Holdfast")
 }

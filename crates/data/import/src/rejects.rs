@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::source::is_special;
+use super::source::is_special_file;
 
 /// Maximum size of an entry, in bytes. Larger than any record, even if each character is escaped.
 const ENTRY_BYTES_MAX: u64 = 32 * 1024 * 1024;
@@ -35,12 +35,13 @@ struct RejectEntry {
     reason: String,
 }
 
-/// Refuses a file with other content than rejected records, because the list would replace it.
-pub fn refuse_other_content(path: &Path) -> Result<(), Error> {
-    if is_special(path) {
+/// Fails if the file exists and contains anything but rejected records, because the import would
+/// overwrite it.
+pub fn ensure_safe_to_overwrite(path: &Path) -> Result<(), Error> {
+    if is_special_file(path) {
         return Ok(());
     }
-    // If the file cannot be read, opening the list reports why.
+    // Ignore an unreadable file here. `Rejects::open` reports the error later.
     let Ok(file) = File::open(path) else {
         return Ok(());
     };
@@ -49,7 +50,7 @@ pub fn refuse_other_content(path: &Path) -> Result<(), Error> {
         .take(ENTRY_BYTES_MAX)
         .read_until(b'\n', &mut first)
         .map_err(|error| Error::io(path.display(), &error))?;
-    if first.is_empty() || is_entry(&first) {
+    if first.is_empty() || is_rejects_file_entry(&first) {
         return Ok(());
     }
     let what = format!(
@@ -59,9 +60,9 @@ pub fn refuse_other_content(path: &Path) -> Result<(), Error> {
     Err(Error::invalid(what).hint("name another file, or delete this one first"))
 }
 
-/// Whether this is an entry of a list, or its beginning. If an import is killed while it writes,
-/// the last entry has no end.
-fn is_entry(line: &[u8]) -> bool {
+/// Whether `line` is an entry of a rejects file, or the start of one. The last entry may be
+/// truncated if the import was killed while writing it.
+fn is_rejects_file_entry(line: &[u8]) -> bool {
     match serde_json::from_slice::<RejectEntry>(line) {
         Ok(entry) => !entry.reason.is_empty(),
         Err(_) => !line.ends_with(b"\n") && line.starts_with(b"{\"code\":\""),
@@ -74,7 +75,7 @@ impl Rejects {
     /// partly written, because their results arrive again. Also returns the number of remaining
     /// entries, by reason.
     pub fn open(path: &Path, after: u64) -> std::io::Result<(Self, BTreeMap<String, u64>)> {
-        if is_special(path) {
+        if is_special_file(path) {
             let file = match files::output_stream(path)? {
                 Some(stream) => stream,
                 None => OpenOptions::new().append(true).open(path)?,
@@ -110,7 +111,7 @@ impl Rejects {
         self.file.write_all(line.as_bytes())
     }
 
-    /// Syncs the list to disk.
+    /// Syncs the file of rejected records to disk.
     pub fn sync(&mut self) -> std::io::Result<()> {
         if self.regular {
             self.file.sync_data()
@@ -192,12 +193,12 @@ mod tests {
     fn only_a_list_of_rejected_records_is_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notes.txt");
-        assert!(refuse_other_content(&path).is_ok(), "the file does not exist");
+        assert!(ensure_safe_to_overwrite(&path).is_ok(), "the file does not exist");
         let entry = json!({ "line": 1, "code": "NOT_FOUND", "reason": "R", "message": "m" });
         let entry = entry_with_input(&entry, b"{}");
         for list in ["", &entry, &format!("{entry}\n{entry}\n"), &entry[..30]] {
             std::fs::write(&path, list).unwrap();
-            assert!(refuse_other_content(&path).is_ok(), "{list}");
+            assert!(ensure_safe_to_overwrite(&path).is_ok(), "{list}");
         }
         for other in [
             "buy milk\n",
@@ -207,7 +208,7 @@ mod tests {
             "{\"line\":1}\n",
         ] {
             std::fs::write(&path, other).unwrap();
-            let refused = refuse_other_content(&path).unwrap_err();
+            let refused = ensure_safe_to_overwrite(&path).unwrap_err();
             assert_eq!(refused.kind, ErrorKind::Invalid, "{other}");
         }
     }

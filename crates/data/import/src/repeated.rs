@@ -12,15 +12,15 @@ use prost::Message;
 
 /// The first row of each user. Only hashes are kept, because the file may be very large.
 #[derive(Default)]
-pub(super) struct FirstRows {
+pub(super) struct DuplicateUserDetector {
     hasher: RandomState,
     /// By hash of the account id: the row's line, and its number of restrictions and credentials.
     rows: HashMap<u64, (u64, usize)>,
-    /// The hashes of those restrictions and credentials, each combined with its account id.
-    protections: HashSet<u64>,
+    /// The hashes of the restrictions and credentials in `rows`, each combined with its account ID.
+    restriction_credential_hashes: HashSet<u64>,
 }
 
-impl FirstRows {
+impl DuplicateUserDetector {
     /// Adds the item in `line`. Returns a message if a restriction or credential is lost because an
     /// earlier row has the same id. `replaces`: a later row replaces the account.
     pub(super) fn add(&mut self, line: u64, item: &v1::ImportItem, replaces: bool) -> Option<String> {
@@ -32,8 +32,8 @@ impl FirstRows {
         };
         let restrictions = account.restrictions.iter();
         let own: HashSet<u64> = if replaces {
-            // A later row replaces the account. That keeps its credentials and may change a
-            // restriction's expiry, so only a missing restriction code is a loss.
+            // A later row replaces the account. Replacing keeps the account's credentials and may
+            // change a restriction's expiry, so only a missing restriction code is a loss.
             restrictions
                 .map(|one| self.hasher.hash_one((id, &one.code)))
                 .collect()
@@ -51,18 +51,18 @@ impl FirstRows {
             Entry::Occupied(row) => *row.get(),
             Entry::Vacant(row) => {
                 row.insert((line, own.len()));
-                self.protections.extend(own);
+                self.restriction_credential_hashes.extend(own);
                 return None;
             }
         };
-        let common = own.iter().filter(|one| self.protections.contains(one)).count();
+        let common = own.iter().filter(|one| self.restriction_credential_hashes.contains(one)).count();
         let what = match replaces {
             true if common < count => "replacing it would lift a restriction",
             false if common < own.len() => "a restriction or credential of this row is not imported",
             _ => {
                 if replaces {
                     self.rows.insert(id, (line, own.len()));
-                    self.protections.extend(own);
+                    self.restriction_credential_hashes.extend(own);
                 }
                 return None;
             }
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_skipped_row_may_only_repeat_the_first() {
-        let mut rows = FirstRows::default();
+        let mut rows = DuplicateUserDetector::default();
         let mut add = |line, item| rows.add(line, &item, false);
         assert_eq!(add(2, item("ann", &["locked"], &["h"])), None);
         assert_eq!(add(3, item("ben", &["banned"], &[])), None);
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_replacing_row_must_keep_all_restrictions() {
-        let mut rows = FirstRows::default();
+        let mut rows = DuplicateUserDetector::default();
         let mut add = |line, item| rows.add(line, &item, true);
         assert_eq!(add(2, item("ann", &[], &["h"])), None);
         assert_eq!(add(3, item("ann", &["banned"], &["new"])), None);

@@ -23,7 +23,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 pub use self::summary::Summary;
 use super::Mode;
-use super::edits::Losses;
+use super::edits::OverwriteStats;
 use super::rejects::Rejects;
 use super::saved_progress::{Checkpoint, SavedProgress};
 
@@ -48,13 +48,13 @@ pub trait ReportDisplay: Send {
     /// Lays out a table.
     fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> String;
 
-    /// An earlier run has completed the input up to this position.
+    /// Advances the display to this byte offset, up to which an earlier run has imported the input.
     fn resume_at(&self, _bytes: u64) {}
 
-    /// The record that ends at this position has its result.
+    /// Counts the result of the record that ends at this byte offset.
     fn add_result(&mut self, _accepted: bool, _bytes: u64) {}
 
-    /// No more progress follows.
+    /// Ends the progress display.
     fn finish(&self) {}
 }
 
@@ -65,37 +65,39 @@ pub struct PendingRecord {
     pub index: u64,
     /// Line number of the record's first line.
     pub(super) line: u64,
-    /// Whether the input is not one record per line. The index then differs from the line number.
+    /// Whether `index` counts records instead of lines, because the input is not one record per
+    /// line.
     pub(super) is_item: bool,
     pub(super) end: u64,
-    /// The original text, without surrounding white space. It is not serialized with the rest.
+    /// The original text, without surrounding white space. Serialization skips this field.
     #[serde(skip)]
     pub text: Vec<u8>,
     /// The error if the record could not be parsed.
     pub(super) wrong: Option<String>,
-    /// The error, if the record is sent to a mirror as unreadable.
+    /// Why the record is invalid, if a mirror import sends it anyway, marked as unreadable, so that
+    /// its account is blocked.
     pub(super) unreadable: Option<String>,
-    /// Names another record that has one of its identifiers, to explain a rejection for that
-    /// reason.
+    /// A message that names another record with the same identifier. It is shown if this record is
+    /// rejected because that identifier is taken.
     pub(super) shared: Option<String>,
     /// The message about lost data, in case the record is rejected because an earlier record has
     /// the same account id.
     pub(super) repeated: Option<String>,
     /// The revision that the account had when it was exported.
     pub(super) revision: Option<u64>,
-    /// Whether another program wrote the record.
+    /// Whether the record comes from another program's export (`--from`).
     pub(super) is_foreign: bool,
     /// Whether the account has no identifier, although it comes from another program.
     pub(super) lacks_identifier: bool,
     /// Number of credentials that are imported with the account.
     pub(super) credentials: u64,
-    /// What is wrong with the record's other credentials, which are not sent.
+    /// The validation errors of the record's invalid credentials. The account is sent without them.
     pub(super) lost_credentials: Vec<FieldViolation>,
     /// The values in the record that were left out or changed.
     pub(super) remarks: Vec<Remark>,
-    /// The record's permit from the memory budget for records without a result.
+    /// Holds the record's share of the memory budget until its result arrives.
     #[serde(skip)]
-    pub(super) _room: Option<OwnedSemaphorePermit>,
+    pub(super) _memory_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl PendingRecord {
@@ -114,7 +116,7 @@ impl PendingRecord {
     }
 }
 
-/// The report of one run.
+/// Collects and reports the results of one run of an import.
 pub struct Report {
     import_id: RequestId,
     /// What an index counts: `line`, or `item` if the input is not one record per line.
@@ -130,7 +132,7 @@ pub struct Report {
     created: u64,
     updated: u64,
     skipped: u64,
-    pub(super) losses: Losses,
+    pub(super) losses: OverwriteStats,
     /// Number of credentials that were stored.
     credentials: u64,
     rejected: BTreeMap<String, u64>,
@@ -145,12 +147,13 @@ pub struct Report {
     mode: Mode,
     /// Number of credentials that were not stored, because the accounts have newer ones.
     credentials_ignored: u64,
-    /// Number of rejected records whose accounts were imported without a credential.
-    incomplete: u64,
+    /// Number of records that count as rejected because a credential was invalid, although their
+    /// accounts were imported.
+    imported_without_credential: u64,
     /// The columns that became attributes only because their meaning is not known.
-    plain_columns: Vec<String>,
+    unrecognized_columns: Vec<String>,
     /// Number of rejected records that were not written to a `--rejects` file.
-    unlisted: u64,
+    unlisted_rejects: u64,
     /// Whether the user has been told that the progress cannot be stored.
     has_warned_unsaved: bool,
     failure: Option<Error>,
@@ -179,7 +182,7 @@ impl Report {
             created: 0,
             updated: 0,
             skipped: 0,
-            losses: Losses::default(),
+            losses: OverwriteStats::default(),
             credentials: 0,
             rejected: BTreeMap::new(),
             rejected_earlier: BTreeMap::new(),
@@ -188,9 +191,9 @@ impl Report {
             dry_run: false,
             mode: Mode::Create,
             credentials_ignored: 0,
-            incomplete: 0,
-            plain_columns: Vec::new(),
-            unlisted: 0,
+            imported_without_credential: 0,
+            unrecognized_columns: Vec::new(),
+            unlisted_rejects: 0,
             has_warned_unsaved: false,
             failure: None,
         }
@@ -210,9 +213,10 @@ impl Report {
         self
     }
 
-    /// Records what each column becomes, and prints that for people if `shows`.
+    /// Records which account field each column maps to. If `shows` is true, also prints the mapping
+    /// as a table.
     pub fn set_column_meanings(&mut self, meanings: ColumnMeanings, shows: bool) {
-        self.plain_columns = meanings.plain;
+        self.unrecognized_columns = meanings.plain;
         if !shows {
             return;
         }
@@ -277,7 +281,7 @@ impl Report {
         self.last_index = pending.index;
         self.remarks.add(&std::mem::take(&mut pending.remarks));
         self.pending.push_back(pending);
-        self.reject_unparsed();
+        self.reject_unparsable_records();
     }
 
     /// Stores the error that ended reading.
@@ -287,7 +291,7 @@ impl Report {
 
     /// Checks at the end of the input that it has at least as many records as earlier runs
     /// completed. Otherwise it is a different input.
-    pub fn check_end(&self) -> Result<(), Error> {
+    pub fn check_input_not_truncated(&self) -> Result<(), Error> {
         if self.last_index >= self.resumed_after {
             return Ok(());
         }
@@ -304,9 +308,9 @@ impl Report {
         self.failure.take()
     }
 
-    /// Warns that records are skipped although nothing shows that the earlier run read the same
-    /// input.
-    pub fn warn_input_unverified(&self) {
+    /// Warns that records are skipped as already imported, although it cannot be verified that the
+    /// earlier run read the same input.
+    pub fn warn_of_unverified_resume(&self) {
         let (unit, after) = (self.unit, thousands(self.resumed_after));
         self.progress.say(&format!(
             "warning: {unit}s up to {after} are skipped, because an earlier run of import {} completed them; if \
@@ -330,15 +334,15 @@ impl Report {
                 result.index
             )));
         };
-        if result.reason() == v1::Reason::RequestIdExpired && self.saved.has_no_path() {
+        if result.reason() == v1::Reason::RequestIdExpired && self.saved.lacks_writable_path() {
             // An earlier run completed the record, and the cluster has forgotten the result.
             self.resumed_after = pending.index;
             self.progress.resume_at(pending.end);
-            self.reject_unparsed();
+            self.reject_unparsable_records();
             return Ok(());
         }
         self.losses.record_result(pending.line, pending.revision, &result);
-        let result = self.reject_lost_credentials(result, &pending);
+        let result = self.reject_if_credentials_dropped(result, &pending);
         let action = result.action();
         if let Some(why) = pending.unreadable.as_ref().filter(|_| result.code == 0) {
             let message = format!("{why}. {ACCOUNT_BLOCKED_NOTE}");
@@ -380,7 +384,7 @@ impl Report {
         self.progress
             .add_result(result.code == 0 && pending.unreadable.is_none(), pending.end);
         self.save_progress_if_due(pending.index);
-        self.reject_unparsed();
+        self.reject_unparsable_records();
         match self.failure.take() {
             Some(failure) => Err(failure),
             None => Ok(()),
@@ -424,7 +428,7 @@ impl Report {
 
     /// Turns a success into a rejection if credentials were lost. The account was imported without
     /// them, but the record counts as rejected.
-    fn reject_lost_credentials(
+    fn reject_if_credentials_dropped(
         &mut self,
         result: v1::ImportItemResult,
         pending: &PendingRecord,
@@ -438,7 +442,7 @@ impl Report {
         {
             return result;
         }
-        self.incomplete += u64::from(self.mode != Mode::Compare);
+        self.imported_without_credential += u64::from(self.mode != Mode::Compare);
         let mut problem = Problem::invalid(pending.lost_credentials.clone());
         let was = match self.mode {
             Mode::Compare => "was compared",
@@ -457,7 +461,7 @@ impl Report {
     }
 
     /// Rejects the records at the front of the queue that could not be parsed.
-    fn reject_unparsed(&mut self) {
+    fn reject_unparsable_records(&mut self) {
         while self
             .pending
             .front()
@@ -495,8 +499,8 @@ impl Report {
     ) {
         *self.rejected.entry(reason.to_owned()).or_default() += 1;
         let Some(rejects) = &mut self.rejects else {
-            self.unlisted += 1;
-            if self.unlisted <= PRINTED_REJECTS_MAX {
+            self.unlisted_rejects += 1;
+            if self.unlisted_rejects <= PRINTED_REJECTS_MAX {
                 self.progress
                     .say(&format!("{}: {reason}: {message}", pending.position_label()));
             }
@@ -518,10 +522,10 @@ impl Report {
         }
     }
 
-    /// The number of rejected lines that were neither printed nor stored, if any.
+    /// A message with the number of rejected lines that were neither printed nor stored, if any.
     fn unlisted_rejects_note(&self) -> Option<String> {
         let more = self
-            .unlisted
+            .unlisted_rejects
             .checked_sub(PRINTED_REJECTS_MAX)
             .filter(|more| *more > 0)?;
         Some(format!(

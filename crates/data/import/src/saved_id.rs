@@ -15,8 +15,8 @@ use holdfast_types::RequestId;
 
 /// Returns the id of the import that was started with this file, or generates a new one and stores
 /// it before it is used. The stored digest covers the content at that time. Since the index of an
-/// account is its line number, lines may be appended later, but none may change. `reading` names
-/// the options for a file of another program, or is empty.
+/// account is its line number, lines may be appended later, but none may change. `reading` is a
+/// fingerprint of the options that affect how the file is read. It may be empty.
 pub fn load_or_create_id(path: &Path, input: &Path, reading: &str) -> Result<RequestId, Error> {
     let delete = || format!("delete {} to start a new import", path.display());
     match std::fs::read_to_string(path) {

@@ -49,7 +49,7 @@ pub struct SavedProgress {
     /// The checkpoints of this import, or `None` if no file was found.
     points: Option<VecDeque<Checkpoint>>,
     /// When the last checkpoint was stored.
-    pub(super) noted: Instant,
+    pub(super) last_saved_at: Instant,
 }
 
 impl SavedProgress {
@@ -69,24 +69,24 @@ impl SavedProgress {
             import_id,
             places,
             points,
-            noted: Instant::now(),
+            last_saved_at: Instant::now(),
         }
     }
 
-    /// The indexes up to which the report is complete. Empty if there is no place to store them:
-    /// everything is then reported again.
+    /// The record indexes of the saved checkpoints. Empty if checkpoints cannot be saved, so that
+    /// all results are reported again.
     ///
-    /// `None` if they could be stored, but no file exists. Then any earlier run has reported
+    /// `None` if checkpoints can be saved, but no file exists. Any earlier run has then reported
     /// everything and rejected nothing.
     pub fn indexes(&self) -> Option<Vec<u64>> {
         match &self.points {
             Some(points) => Some(points.iter().map(|point| point.index).collect()),
-            None => self.has_no_path().then(Vec::new),
+            None => self.lacks_writable_path().then(Vec::new),
         }
     }
 
     /// Whether there is no writable path for the progress file.
-    pub(super) fn has_no_path(&self) -> bool {
+    pub(super) fn lacks_writable_path(&self) -> bool {
         self.places.is_empty()
     }
 
@@ -105,12 +105,12 @@ impl SavedProgress {
 
     /// Whether it is time to store another checkpoint.
     pub(super) fn is_due(&self) -> bool {
-        !self.has_no_path() && self.noted.elapsed() >= CHECKPOINT_INTERVAL
+        !self.lacks_writable_path() && self.last_saved_at.elapsed() >= CHECKPOINT_INTERVAL
     }
 
     /// Stores a checkpoint. The report must be complete and synced up to it.
     pub(super) fn store(&mut self, point: Checkpoint) -> std::io::Result<()> {
-        self.noted = Instant::now();
+        self.last_saved_at = Instant::now();
         let points = self.points.get_or_insert_default();
         if points.back().is_none_or(|last| last.index < point.index) {
             points.push_back(point);

@@ -50,13 +50,13 @@ impl Source {
 
 /// Whether the path names a pipe or another special file. A file that does not exist yet is not
 /// special.
-pub fn is_special(path: &Path) -> bool {
+pub fn is_special_file(path: &Path) -> bool {
     is_descriptor_path(path) || std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file())
 }
 
-/// The file for rejected lines is truncated first, so it must not be the input file under another
-/// name.
-pub fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Error> {
+/// Fails if both paths are the same file. The rejects file is truncated first, which would destroy
+/// the input.
+pub fn ensure_different_files(input: &Path, rejects: &Path) -> Result<(), Error> {
     let input = match is_stdin(input) {
         true => Path::new("/dev/stdin"),
         false => input,
@@ -112,13 +112,13 @@ mod tests {
         std::fs::hard_link(&file, &hard).unwrap();
         for same in [&file, &soft, &hard] {
             assert_eq!(
-                refuse_same_file(&file, same).unwrap_err().kind,
+                ensure_different_files(&file, same).unwrap_err().kind,
                 ErrorKind::Invalid
             );
         }
         std::fs::write(directory.path().join("other"), "one\n").unwrap();
-        assert!(refuse_same_file(&file, &directory.path().join("other")).is_ok());
-        assert!(refuse_same_file(&file, &directory.path().join("absent")).is_ok());
+        assert!(ensure_different_files(&file, &directory.path().join("other")).is_ok());
+        assert!(ensure_different_files(&file, &directory.path().join("absent")).is_ok());
     }
 
     #[test]

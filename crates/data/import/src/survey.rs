@@ -43,7 +43,7 @@ pub(super) struct Survey {
     holders: HashMap<u64, IdentifierHolder>,
 }
 
-/// The record that gets an identifier which several records have.
+/// Of several records with the same identifier, the one that keeps it.
 #[derive(Clone, Copy)]
 struct IdentifierHolder {
     index: u64,
@@ -57,7 +57,7 @@ struct IdentifierHolder {
 /// first.
 pub type Claim = [u64; 5];
 
-/// Sorts the claims of a whole file.
+/// Sorts the identifier [`Claim`]s of all records in a file, to find duplicates.
 pub trait ClaimSorter {
     /// Adds a claim.
     fn add(&mut self, claim: Claim) -> Result<(), Error>;
@@ -82,14 +82,14 @@ impl ClaimSorter for Vec<Claim> {
 /// The bits of a claim's rank. The record with the lowest rank gets a shared identifier. A user who
 /// logs in at an external provider ranks worse, because that user does not need the identifier.
 const RANK_UNVERIFIED: u64 = 2;
-const RANK_HAS_PROVIDER: u64 = 1;
+const RANK_HAS_EXTERNAL_LOGIN: u64 = 1;
 
-/// An identifier of this record that another record gets.
+/// An identifier that this record shares with another record, which has priority for it.
 pub(super) struct IdentifierConflict {
     pub(super) message: String,
-    /// Whether the winning record comes later. The cluster would then give the identifier to this
-    /// one.
-    pub(super) is_ahead: bool,
+    /// Whether the record with priority comes later in the file. If this record were sent, the
+    /// cluster would wrongly give it the identifier.
+    pub(super) winner_comes_later: bool,
 }
 
 impl Survey {
@@ -111,7 +111,7 @@ impl Survey {
         let (mut ambiguous_fields, mut census, mut is_empty) = (BTreeMap::new(), records.census(), true);
         let mut bytes_read = 0;
         for read in parallel::convert_records(records, |record, room| (record, room)) {
-            let (mut record, _room) = read?;
+            let (mut record, _memory_permit) = read?;
             is_empty = false;
             if record.end > bytes_read {
                 advance(record.end - std::mem::replace(&mut bytes_read, record.end));
@@ -133,8 +133,8 @@ impl Survey {
                 }
             }
             // A mirror import must not reject a line for a shared identifier, because the account
-            // would keep its outdated credentials and restrictions. So it needs the claims only to
-            // move shared identifiers into an attribute.
+            // would keep its outdated credentials and restrictions. So it looks for duplicates only
+            // to move shared identifiers into an attribute.
             if !reading.mode.mirrors() || shared == SharedIdentifiers::Attribute {
                 survey.add_claims(&record, &mut claims)?;
             }
@@ -180,7 +180,7 @@ impl Survey {
         let claims = account.identifiers.iter().zip(&record.rest.claims);
         for (identifier, claim) in claims.filter(|(_, claim)| !claim.is_empty()) {
             let rank = RANK_UNVERIFIED * u64::from(identifier.verification.is_none())
-                + RANK_HAS_PROVIDER * u64::from(has_provider);
+                + RANK_HAS_EXTERNAL_LOGIN * u64::from(has_provider);
             all.add([self.hasher.hash_one(claim), rank, record.index, record.line, own])?;
         }
         Ok(())
@@ -207,8 +207,8 @@ impl Survey {
         })
     }
 
-    /// Handles the identifiers of a record that other records get: moves them into an attribute, or
-    /// returns the conflict.
+    /// Handles a record's identifiers for which another record has priority: moves them into an
+    /// attribute, or returns the conflict.
     pub(super) fn resolve_shared_identifiers(
         &self,
         index: u64,
@@ -256,13 +256,13 @@ impl Survey {
                  --shared-identifiers attribute",
                 holder.line, identifier.kind
             ),
-            is_ahead: holder.index > index,
+            winner_comes_later: holder.index > index,
         })
     }
 }
 
-/// Fails if a mapped field occurred in no record. A mistyped name of a field that blocks accounts
-/// would let blocked users log in.
+/// Fails if the mapping names a field that no record has. If the mistyped field marks banned users,
+/// they could otherwise log in.
 pub fn require_mapped_fields_seen(mapping: &Mapping) -> Result<(), Error> {
     let unmet = mapping.unmet();
     if unmet.is_empty() {
@@ -274,7 +274,8 @@ pub fn require_mapped_fields_seen(mapping: &Mapping) -> Result<(), Error> {
     )
 }
 
-/// Writes the mapping file. Fails if a person has to decide about a column.
+/// Writes a draft of the mapping file. Fails if the meaning of a column could not be guessed, so
+/// that the user must fill it in.
 fn write_mapping(census: Option<&MappingStats>, path: &Path, say: &dyn Fn(&str)) -> Result<(), Error> {
     let census =
         census.ok_or_else(|| Error::invalid("the input is empty, so there is no mapping to write"))?;

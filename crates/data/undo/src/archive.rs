@@ -1,7 +1,8 @@
 //! A full backup of a running cluster, and its archived log up to the present.
 //!
 //! An archived entry may have had no effect, so each entry is replayed through the state machine.
-//! The replay needs only the rows of the meta family, and is verified against the archived digests.
+//! The replay needs only the rows of the `Meta` column family, and is verified against the archived
+//! digests.
 
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ pub(crate) struct Archive {
     pub(crate) backups: Backups,
     pub(crate) manifest: Manifest,
     pub(crate) realm: RealmNumber,
-    /// The meta family of the full backup.
+    /// The rows of the full backup's `Meta` column family, which has the realms and the keys.
     pub(crate) meta: Rows,
     pub(crate) files_read: u64,
     reader: Reader,
@@ -72,7 +73,7 @@ impl Archive {
         Ok(Archive { meta, ..archive })
     }
 
-    /// The corrections of the log clock since the full backup.
+    /// The corrections that were made to the cluster's clock since the full backup.
     pub(crate) async fn clock_corrections(&self) -> Result<Corrections, Error> {
         let archive = LogArchive::new(&self.backups.place, &self.manifest.cluster_id);
         let found = archive.corrections(&self.log, &self.backups.keys).await?;
@@ -92,7 +93,7 @@ impl Archive {
     }
 
     /// Replays the archived log. For each entry, calls `visit` with its index, the rows that it
-    /// writes and the resulting meta family. Returns the final meta family and state.
+    /// writes and the `Meta` rows after it. Returns the final `Meta` rows and state.
     pub(crate) async fn replay(
         &self,
         mut visit: impl FnMut(u64, &[SequencedRow], &Rows) -> Result<(), Error>,
@@ -114,7 +115,7 @@ impl Archive {
             let content = archive.read(file.clone(), &self.backups.keys).await?;
             for entry in &content.entries {
                 let (position, command) = archived_command(entry).map_err(BackupError::from)?;
-                // Files may overlap.
+                // Log files may overlap, so skip entries that were already replayed.
                 if position.index != index + 1 {
                     continue;
                 }
@@ -138,7 +139,8 @@ impl Archive {
         Ok((tables.meta, state))
     }
 
-    /// Fails if the cluster's nodes may ignore etags, or if the erasure ledger is incomplete.
+    /// Fails if the cluster's feature level is too low for an undo, so that nodes may ignore its
+    /// etags, or if the erasure ledger is incomplete.
     pub(crate) async fn check_preconditions(&self, meta: &Rows, state: &State) -> Result<(), Error> {
         if !state.has(Feature::Undo) {
             return Err(Error::NotCovered(
@@ -155,7 +157,8 @@ impl Archive {
     }
 }
 
-/// Removes the guards that test builds add, because the replay lacks the rows that they check.
+/// Removes the consistency checks that test builds attach to a command, because the replay lacks
+/// the rows that they compare.
 fn without_guards(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
     if let holdfast_machine::Body::Sequenced(sequenced) = &mut command.body {
         sequenced.evaluated.clear();
@@ -199,7 +202,8 @@ async fn choose_backup(backups: &Backups, cluster: &str, time: Option<Millis>) -
         )));
     };
     let Some(time) = time else {
-        // A manual backup may be kept longer than the log files that follow it.
+        // A manual backup may outlive the log files that follow it, so choose the oldest backup
+        // whose log has no gap.
         let log = LogArchive::new(place, cluster).files().await?;
         let is_continued = |one: &&Manifest| {
             one.shard()
@@ -217,8 +221,8 @@ async fn choose_backup(backups: &Backups, cluster: &str, time: Option<Millis>) -
     }
     let mut moment = PointInTime::Time(time);
     if !own.iter().any(|one| one.is_at_or_before(moment)) {
-        // A backup taken while the clock was wrong has a wrong time, so look the time up in the
-        // log.
+        // A backup taken while the clock was wrong has a wrong timestamp. So convert `time` to a
+        // log index, and choose the backup by that.
         moment = match LogArchive::new(place, cluster)
             .resolve_point_in_time(time, &backups.keys)
             .await

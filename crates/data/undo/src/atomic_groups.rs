@@ -1,5 +1,5 @@
-//! Groups tied changes into *atomic groups*. An atomic group is reverted atomically by one request,
-//! or not at all.
+//! Collects changes that depend on each other into *atomic groups*. An atomic group is reverted
+//! atomically by one request, or not at all.
 //!
 //! A tied field has one change for each step of the job, newest first. So a long chain of transfers
 //! is reverted one transfer at a time, and the balances add up in every intermediate state.
@@ -11,7 +11,7 @@ use holdfast_client::v1;
 use crate::blame::Plan;
 use crate::field::is_same_value;
 use crate::sets::DisjointSets;
-use crate::write::{find_identifier, identifiers, identifiers_only_in, is_plain_update};
+use crate::write::{find_identifier, identifiers, identifiers_only_in, is_profile_update};
 use crate::{Change, Conflict, Edit, Field, Outcome};
 
 /// A set of changes that must be reverted atomically.
@@ -24,14 +24,14 @@ pub(crate) struct AtomicGroup {
     /// Why the atomic group cannot be reverted, regardless of the current values of its fields.
     pub(crate) conflict: Option<Conflict>,
     /// The identifiers that reverting the atomic group removes from accounts.
-    pub(crate) freed: Vec<v1::Identifier>,
+    pub(crate) freed_identifiers: Vec<v1::Identifier>,
 }
 
 /// The atomic groups, keyed by [`Change::atomic_group`].
 pub(crate) type AtomicGroups = BTreeMap<u64, AtomicGroup>;
 
-/// Builds the atomic groups. `plans` must include every account that is tied to one of its
-/// accounts.
+/// Builds the atomic groups. Accounts whose changes must be reverted together must all be in
+/// `plans`.
 pub(crate) fn build(plans: &mut [Plan]) -> AtomicGroups {
     let (mut sets, mut first, mut count) = (DisjointSets::default(), HashMap::new(), 0);
     for plan in plans.iter_mut() {
@@ -57,7 +57,7 @@ pub(crate) fn build(plans: &mut [Plan]) -> AtomicGroups {
             let atomic_group = atomic_groups.entry(*number).or_default();
             atomic_group.plans.insert(at);
             atomic_group
-                .freed
+                .freed_identifiers
                 .extend(identifiers_only_in(&change.from, &change.to).cloned());
         }
     }
@@ -70,8 +70,8 @@ pub(crate) fn build(plans: &mut [Plan]) -> AtomicGroups {
             };
             atomic_group.index = atomic_group.index.max(tied_set.index);
             atomic_group.conflict = atomic_group.conflict.take().or(tied_set.conflict);
-            // These fields have their previous value again, but not because this atomic group was
-            // reverted. That is a conflict.
+            // Someone else has set these fields back to their previous values, while the rest of
+            // the atomic group is not reverted. That is a conflict.
             for field in tied_set.fields {
                 atomic_group.plans.insert(at);
                 plan.edit.changes.push(Change {
@@ -84,8 +84,8 @@ pub(crate) fn build(plans: &mut [Plan]) -> AtomicGroups {
     atomic_groups
 }
 
-/// Whether two tied changes are consecutive changes of the same field.
-fn is_next_step(one: &Change, next: &Change) -> bool {
+/// Whether two changes are for the same field, and both belong to atomic groups.
+fn are_same_field_steps(one: &Change, next: &Change) -> bool {
     one.atomic_group.is_some() && next.atomic_group.is_some() && one.field == next.field
 }
 
@@ -95,7 +95,7 @@ fn drop_no_op_chains(plans: &mut [Plan], mut chains: DisjointSets) {
     let mut needed = Vec::new();
     for steps in plans
         .iter()
-        .flat_map(|plan| plan.edit.changes.chunk_by(is_next_step))
+        .flat_map(|plan| plan.edit.changes.chunk_by(are_same_field_steps))
     {
         let (newest, oldest) = (&steps[0], &steps[steps.len() - 1]);
         let Some(number) = newest.atomic_group else {
@@ -119,11 +119,11 @@ fn drop_no_op_chains(plans: &mut [Plan], mut chains: DisjointSets) {
         .for_each(|plan| plan.edit.changes.retain(is_needed));
 }
 
-/// Skips tied changes that could give someone unauthorized access. Restrictions and credentials
-/// must be written in their own order. And a run may stop after any step, so no step may restore an
-/// identifier or a secret that only the job had added.
+/// Skips the changes of atomic groups that could give someone unauthorized access. Restrictions and
+/// credentials need separate requests in a safe order. A run may stop after any request, so none
+/// may restore, even temporarily, an identifier or a secret that only the job had added.
 fn skip_unsafe_changes(edit: &mut Edit) {
-    for steps in edit.changes.chunk_by_mut(is_next_step) {
+    for steps in edit.changes.chunk_by_mut(are_same_field_steps) {
         let (newest, oldest) = (&steps[0], &steps[steps.len() - 1]);
         if newest.atomic_group.is_none() {
             continue;
@@ -135,7 +135,7 @@ fn skip_unsafe_changes(edit: &mut Edit) {
                 || identifiers_only_in(&step.to, &step.from).any(|one| find_identifier(before, one).is_none())
         };
         let why =
-            if !is_plain_update(newest) && !matches!(newest.field, Field::Item(..) | Field::Identifiers(_)) {
+            if !is_profile_update(newest) && !matches!(newest.field, Field::Item(..) | Field::Identifiers(_)) {
                 "restrictions, credentials and deletions need requests of their own"
             } else if steps.iter().any(revives) {
                 "the account would for a while get an identifier or a secret that only the job gave it"
@@ -148,11 +148,12 @@ fn skip_unsafe_changes(edit: &mut Edit) {
     }
 }
 
-/// Collapses the tied changes of a field into one for the reverted part and one for the skipped.
-pub(crate) fn collapse_steps(edit: &mut Edit) {
+/// Merges a field's consecutive changes for the report: at most one change for those that were
+/// reverted, and one for those that were skipped.
+pub(crate) fn merge_consecutive_changes(edit: &mut Edit) {
     let stays = |change: &Change| matches!(change.outcome, Outcome::Left(_));
     edit.changes.dedup_by(|older, newer| {
-        let is_one = is_next_step(newer, older) && stays(older) == stays(newer);
+        let is_one = are_same_field_steps(newer, older) && stays(older) == stays(newer);
         if is_one {
             newer.to = older.to.take();
         }

@@ -15,11 +15,11 @@ use holdfast_accounts::{ChangeEvent, ChangeKind, SESSIONS_FIELD};
 use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
-use crate::field::{is_same_after_logins, is_same_value};
+use crate::field::{is_same_ignoring_logins, is_same_value};
 use crate::sessions::AddedLoginMethods;
 use crate::sets::DisjointSets;
-use crate::survey::{Event, Survey};
-use crate::ties::{Tie, Ties};
+use crate::survey::{Event, JobScan};
+use crate::ties::{Tie, RevertDependencies};
 use crate::timeline::{Entry, Timeline};
 use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
@@ -28,16 +28,16 @@ const EXPIRED_CONFLICT: Conflict = Conflict::NotAtomic("a transaction has used a
 /// The changes that an undo plans for an account, and the archived state that they are based on.
 pub(crate) struct Plan {
     pub(crate) edit: Edit,
-    /// The account at the end of the archive.
+    /// The account as of the last entry in the archived log.
     pub(crate) account: v1::Account,
     /// The last archived event about the account's items.
-    pub(crate) item_event: Option<Event>,
+    pub(crate) last_item_event: Option<Event>,
     /// Whether the job has created the account.
     pub(crate) is_new: bool,
     /// The time of the account's last archived event.
     pub(crate) last_event: Millis,
-    /// The account's tied changes. Indexed by [`Change::atomic_group`] until the atomic groups are
-    /// built.
+    /// The sets of this account's changes that must be reverted together. Until the atomic groups
+    /// are built, [`Change::atomic_group`] is an index into this list.
     pub(crate) tied_sets: Vec<TiedChanges>,
 }
 
@@ -47,7 +47,8 @@ pub(crate) struct TiedChanges {
     pub(crate) index: u64,
     pub(crate) ties: Vec<Tie>,
     pub(crate) conflict: Option<Conflict>,
-    /// The changed fields. In a [`Plan`], only those that already have their previous value again.
+    /// The changed fields. Once the [`Plan`] is built, only the fields that need no revert remain,
+    /// because they already have their previous value again.
     pub(crate) fields: Vec<Field>,
 }
 
@@ -55,8 +56,8 @@ pub(crate) struct TiedChanges {
 struct FieldStep {
     before: Option<Value>,
     index: u64,
-    /// The index of the step's [`TiedChanges`]. `None`: the step covers any number of untied
-    /// changes.
+    /// The index of the [`TiedChanges`] that this change must be reverted with. `None`: the step
+    /// stands for one or more consecutive changes that can be reverted on their own.
     tied_set: Option<usize>,
 }
 
@@ -68,40 +69,42 @@ struct FieldHistory {
 }
 
 /// Tracks which of one account's fields the job has changed, and which of those have conflicts.
-pub(crate) struct Blame<'b> {
+pub(crate) struct JobChangeTracker<'b> {
     job: &'b Job,
     realm: &'b Realm,
-    ties: &'b Ties,
+    ties: &'b RevertDependencies,
     account: String,
     now: Millis,
     marks: BTreeMap<Field, FieldHistory>,
-    /// For each field that someone has reverted already: the value that the job had set.
-    repaired: BTreeMap<Field, Option<Value>>,
+    /// For each field that someone has already set back to its value before the job: the value that
+    /// the job had set.
+    reverted_job_values: BTreeMap<Field, Option<Value>>,
     pub(crate) tied_sets: Vec<TiedChanges>,
     /// The fields that belong to any [`TiedChanges`].
     tied: BTreeSet<Field>,
-    /// Items whose expiry prevents reverting a transaction. None of their other changes may be
-    /// reverted either.
-    lapsed: BTreeSet<Field>,
+    /// Items that have expired, so that a transaction which changed them cannot be reverted. No
+    /// other change of these items may be reverted either.
+    expired_items: BTreeSet<Field>,
     is_new: bool,
-    /// Whether anyone but the job has done something with the account.
+    /// Whether anyone other than the job has changed the account, logged in to it or written its
+    /// items.
     is_used: bool,
 }
 
 pub(crate) fn plan_account(
     mut timeline: Timeline<'_>,
     job: &Job,
-    survey: &Survey,
+    survey: &JobScan,
     now: Millis,
 ) -> Result<Plan, Error> {
-    let mut blame = Blame::new(
+    let mut blame = JobChangeTracker::new(
         job,
         &survey.realm.value,
         &survey.ties,
         timeline.id.to_string(),
         now,
     );
-    let (mut item_event, mut last_event) = (None, Millis(0));
+    let (mut last_item_event, mut last_event) = (None, Millis(0));
     let mut given = AddedLoginMethods::default();
     while let Some(entry) = timeline.next_entry()? {
         blame.add_entry(&entry);
@@ -110,11 +113,11 @@ pub(crate) fn plan_account(
             .events
             .last()
             .map_or(last_event, |event| job.corrections.time_of(event.stamp));
-        item_event = entry
+        last_item_event = entry
             .events
             .into_iter()
             .rfind(|event| !event.value.items.is_empty())
-            .or(item_event);
+            .or(last_item_event);
     }
     let account = timeline
         .account
@@ -122,7 +125,7 @@ pub(crate) fn plan_account(
     let mut edit = Edit {
         account: timeline.id.to_string(),
         revision: account.revision,
-        ends_sessions: given.is_end_owed,
+        ends_sessions: given.must_end_sessions,
         has_later_login_method: given.has_later_login_method(&timeline.fields),
         ..Edit::default()
     };
@@ -136,7 +139,8 @@ pub(crate) fn plan_account(
     if let Some(conflict) = survey.ties.deletion_conflict(&timeline.id) {
         edit.skip_changes(&conflict, |one| one.to == Some(Value::Pending));
     }
-    // A legal hold prevents the purge of the new account.
+    // The job created this account and placed a legal hold on it. The hold prevents its purge, so
+    // report a conflict.
     if blame.is_new && has_held {
         edit.changes
             .push(Change::skipped("legal_holds", Conflict::NotUndone));
@@ -152,7 +156,7 @@ pub(crate) fn plan_account(
     Ok(Plan {
         edit,
         account,
-        item_event,
+        last_item_event,
         is_new: blame.is_new,
         last_event,
         tied_sets: blame.tied_sets,
@@ -182,7 +186,7 @@ pub(crate) fn event_touches(event: &Event, field: &Field) -> bool {
 /// The fields that an event reports as changed: single items if it lists them, else field groups.
 fn changed_fields(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
     if event.items.is_empty() || event.items.iter().any(|item| item.place.key.is_empty()) {
-        // An undo never restores sessions, so ending them is not a conflict.
+        // An undo never restores sessions, so an event that ends sessions causes no conflict.
         let fields = event.fields.iter().filter(|field| *field != SESSIONS_FIELD);
         return fields.cloned().map(Field::Other).collect();
     }
@@ -193,8 +197,8 @@ fn changed_fields(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
         .collect()
 }
 
-/// Whether an entry may have taken (read and deleted) this item. The realm's items are shared by
-/// unrelated users, so for them only requests whose events name the item count.
+/// Whether a log entry may have consumed (read and deleted) this item. Unrelated users share
+/// realm-owned items, so such an item counts only if the consuming request's event names it.
 fn may_consume_item(entry: &Entry, field: &Field) -> bool {
     let naming = || entry.events.iter().filter(|event| event_touches(event, field));
     let is_shared = naming().any(|event| event.value.account.is_realm());
@@ -229,19 +233,19 @@ fn any_event_touches(events: &[&Event], field: &Field) -> bool {
     events.iter().any(|event| event_touches(event, field))
 }
 
-impl<'b> Blame<'b> {
-    pub(crate) fn new(job: &'b Job, realm: &'b Realm, ties: &'b Ties, account: String, now: Millis) -> Self {
-        Blame {
+impl<'b> JobChangeTracker<'b> {
+    pub(crate) fn new(job: &'b Job, realm: &'b Realm, ties: &'b RevertDependencies, account: String, now: Millis) -> Self {
+        JobChangeTracker {
             job,
             realm,
             ties,
             account,
             now,
             marks: BTreeMap::new(),
-            repaired: BTreeMap::new(),
+            reverted_job_values: BTreeMap::new(),
             tied_sets: Vec::new(),
             tied: BTreeSet::new(),
-            lapsed: BTreeSet::new(),
+            expired_items: BTreeSet::new(),
             is_new: false,
             is_used: false,
         }
@@ -251,10 +255,10 @@ impl<'b> Blame<'b> {
     pub(crate) fn revert_changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
         let mut changes = Vec::new();
         for (field, FieldHistory { steps, conflict }) in std::mem::take(&mut self.marks) {
-            let conflict = conflict.or(self.lapsed.contains(&field).then_some(EXPIRED_CONFLICT));
+            let conflict = conflict.or(self.expired_items.contains(&field).then_some(EXPIRED_CONFLICT));
             let has_ties = steps.iter().any(|step| step.tied_set.is_some());
-            // An account that the job created is deleted as a whole, so only its tied changes are
-            // reverted.
+            // The undo deletes an account that the job created, so its fields need no revert,
+            // except those that must be reverted together with other changes.
             if self.is_new && !has_ties {
                 continue;
             }
@@ -296,8 +300,8 @@ impl<'b> Blame<'b> {
         changes
     }
 
-    /// Records the [`TiedChanges`] of the job's events `own` in an entry. Returns its index, or
-    /// `None` if the events are tied to no other change.
+    /// Records which changes of `own`, the job's events in `entry`, must be reverted together.
+    /// Returns the index of the new [`TiedChanges`], or `None` if each can be reverted on its own.
     fn record_tied_set(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
         let (mut tied_set, mut tying, mut is_mixed) = (TiedChanges::default(), Vec::new(), false);
         for event in own {
@@ -325,13 +329,13 @@ impl<'b> Blame<'b> {
                     false => tied_set.fields.push(change.field.clone()),
                 }
             }
-            // An expired item cannot be restored, and it may have been spent before it expired,
-            // like a gift card.
+            // An expired item cannot be restored. It may also have been consumed before it expired
+            // (as when a gift card is redeemed), so the transaction cannot be reverted.
             let mut values = change.from.iter().chain(&change.to);
             if any_event_touches(&tying, &change.field)
                 && values.any(|one| matches!(one, Value::Item(_)) && !one.is_unexpired(self.now))
             {
-                self.lapsed.insert(change.field.clone());
+                self.expired_items.insert(change.field.clone());
                 tied_set.conflict.get_or_insert(EXPIRED_CONFLICT);
             }
             tied_set.ties.extend(handovers);
@@ -363,15 +367,15 @@ impl<'b> Blame<'b> {
             .iter()
             .filter_map(|own| self.record_tied_set(entry, own, &others))
             .collect();
-        // Events without a request ID are expiries. They follow from the job's change, so they are
-        // not conflicts.
+        // An event without a request ID is an automatic expiry. It is a consequence of the job's
+        // own change, so it is not a conflict.
         let asked: Vec<_> = others
             .iter()
             .copied()
             .filter(|event| event.value.request_id.is_some())
             .collect();
-        // Deleting a collection changes no row of an item that the job has already removed. It
-        // still conflicts with restoring that item.
+        // If someone deletes a whole collection, no row changes for an item that the job had
+        // already removed. That item must still not be restored, so record a conflict.
         if asked
             .iter()
             .flat_map(|event| &event.value.items)
@@ -387,8 +391,9 @@ impl<'b> Blame<'b> {
         for event in entry.events.iter().filter(|event| is_merge(event)) {
             self.add_merge(event);
         }
-        // Changes by which an interrupted undo reverted atomic groups do not count as use of a new
-        // account.
+        // Count the changes that revert part of an atomic group. They come from an earlier,
+        // interrupted undo, so they do not show that a user is using an account that the job
+        // created.
         let mut unwound = 0;
         for change in &entry.changes {
             let has_expired = change.to.is_none()
@@ -412,8 +417,9 @@ impl<'b> Blame<'b> {
                     if has_expired
                         && !may_consume_item(entry, &change.field)
                         && !any_event_touches(&asked, &change.field) => {}
-                // The job created this item and someone spent it, like a gift card. It is absent as
-                // before the job, but the job's effect remains.
+                // The job created this item, and someone else consumed it (as when a gift card is
+                // redeemed). The item is absent again, but it has had an effect, so this is a
+                // conflict.
                 (false, _)
                     if change.to.is_none()
                         && self.job_created_item(&change.field)
@@ -422,22 +428,24 @@ impl<'b> Blame<'b> {
                     self.force_conflict(change.field.clone(), Conflict::Taken)
                 }
                 (false, _) => {
-                    unwound += usize::from(self.add_other_change(change) && self.tied.contains(&change.field))
+                    unwound += usize::from(self.add_non_job_change(change) && self.tied.contains(&change.field))
                 }
             }
         }
         let is_unwinding = unwound > 0 && unwound == entry.changes.len();
         self.is_used |= (!others.is_empty() && !is_unwinding) || (entry.has_use && own.is_empty());
-        self.mark_unseen_conflicts(&own, &others);
+        self.mark_event_only_conflicts(&own, &others);
         if entry.events.iter().any(is_merge) {
-            self.mark_conflicts(&Conflict::Merged, is_moved_by_merge);
+            self.mark_conflicts(&Conflict::Merged, is_mergeable_field);
         }
     }
 
-    /// Records conflicts for the job's changes that appear in events but in no row of the timeline.
-    fn mark_unseen_conflicts(&mut self, own: &[&Event], others: &[&Event]) {
+    /// Records conflicts for changes that the job's events report, but that comparing row versions
+    /// does not reveal.
+    fn mark_event_only_conflicts(&mut self, own: &[&Event], others: &[&Event]) {
         for event in own.iter().map(|event| &event.value) {
-            // Two changes may have cancelled each other, so that no row shows them.
+            // The job and someone else may have made opposite changes in one log entry. The stored
+            // row then shows neither.
             for field in changed_fields(self.realm, event) {
                 if any_event_touches(others, &field) {
                     let name = field.to_string();
@@ -466,11 +474,11 @@ impl<'b> Blame<'b> {
 
     fn add_job_change(&mut self, change: &Change, entry: &Entry, tied_set: Option<usize>) {
         let [from, to] = self.unexpired_values(change);
-        // The item's previous expiry has passed, so reverting would delete an item whose
-        // transaction may not be revertible.
+        // The item's previous value has expired by now, so a revert would delete the item. But the
+        // item is part of an earlier transaction, which may not be revertible, so leave it.
         if matches!(change.from, Some(Value::Item(_))) && from.is_none() && self.tied.contains(&change.field)
         {
-            self.lapsed.insert(change.field.clone());
+            self.expired_items.insert(change.field.clone());
         }
         let conflict = self
             .marks
@@ -501,10 +509,10 @@ impl<'b> Blame<'b> {
 
     /// Records a change that the job did not make. Returns whether it reverted any of the job's
     /// changes.
-    fn add_other_change(&mut self, change: &Change) -> bool {
+    fn add_non_job_change(&mut self, change: &Change) -> bool {
         let [from, to] = self.unexpired_values(change);
         let Some(mark) = self.marks.get_mut(&change.field) else {
-            let taken_back = self.repaired.get(&change.field);
+            let taken_back = self.reverted_job_values.get(&change.field);
             if taken_back.is_some_and(|value| is_same_value(value.as_ref(), to)) && !is_same_value(from, to) {
                 let step = FieldStep {
                     before: from.cloned(),
@@ -518,7 +526,7 @@ impl<'b> Blame<'b> {
             }
             return false;
         };
-        let is_login = is_same_after_logins(change.from.as_ref(), to);
+        let is_login = is_same_ignoring_logins(change.from.as_ref(), to);
         let is_back = |step: &FieldStep| is_same_value(step.before.as_ref(), to);
         let kept = match mark.conflict {
             None => mark.steps.iter().rposition(is_back),
@@ -528,7 +536,7 @@ impl<'b> Blame<'b> {
         match kept {
             Some(0) => {
                 if mark.conflict.is_none() {
-                    self.repaired.insert(change.field.clone(), from.cloned());
+                    self.reverted_job_values.insert(change.field.clone(), from.cloned());
                 }
                 self.marks.remove(&change.field);
             }
@@ -542,11 +550,12 @@ impl<'b> Blame<'b> {
     fn add_merge(&mut self, event: &Event) {
         let is_emptied = event.value.fields.iter().any(|name| name == "merged_into");
         self.mark_conflicts(&Conflict::Merged, |field| {
-            is_moved_by_merge(field) || (is_emptied && !matches!(field, Field::Other(_)))
+            is_mergeable_field(field) || (is_emptied && !matches!(field, Field::Other(_)))
         });
         let other = event.value.other_account.as_ref().map_or("", |id| id.as_str());
         let field = Field::Other(format!("merge.{other}"));
-        // A merge and its undoing cancel each other.
+        // If an earlier merge with the same account is recorded, this event undoes it, and no
+        // conflict remains.
         if self.marks.remove(&field).is_none() && self.job.matches(event) {
             self.force_conflict(field, Conflict::NotUndone);
         }
@@ -571,7 +580,8 @@ impl<'b> Blame<'b> {
     }
 }
 
-/// Whether the survivor's value of this field affects what a merge moves into it.
-fn is_moved_by_merge(field: &Field) -> bool {
+/// Whether a merge can move a value of this field into the surviving account. What it moves depends
+/// on the value that the survivor already has.
+fn is_mergeable_field(field: &Field) -> bool {
     !matches!(field, Field::Text(_) | Field::Label(_) | Field::Other(_))
 }

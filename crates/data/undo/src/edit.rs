@@ -14,11 +14,13 @@ pub struct Edit {
     pub changes: Vec<Change>,
     /// Whether an undo ends the account's sessions.
     pub ends_sessions: bool,
-    /// Whether someone added an identifier or a credential after the job had added one.
+    /// Whether someone else added an identifier or a credential after the job had added one. It may
+    /// be an attacker's.
     pub(crate) has_later_login_method: bool,
     /// The revision that the account must have when the edit is written.
     pub(crate) revision: u64,
-    /// The account's labels at that revision. A request can only replace the labels as a whole.
+    /// The account's labels at `revision`. They are needed because a request can only replace all
+    /// labels at once.
     pub(crate) labels: BTreeMap<String, String>,
 }
 
@@ -32,8 +34,8 @@ pub struct Change {
     pub to: Option<Value>,
     /// The result of the change.
     pub outcome: Outcome,
-    /// The number of the atomic group that this change is reverted with, if any. Until those are
-    /// built, the index of its [`TiedChanges`].
+    /// The number of the atomic group that this change is reverted with, if any. Before the groups
+    /// are built, it is the index of the change's [`TiedChanges`] instead.
     pub(crate) atomic_group: Option<u64>,
 }
 
@@ -172,7 +174,7 @@ impl Edit {
     }
 
     /// Updates the expected revision and labels after a request wrote the changes at `positions`.
-    pub(crate) fn note_written(&mut self, positions: &[usize]) {
+    pub(crate) fn update_expected_state(&mut self, positions: &[usize]) {
         let written = || positions.iter().map(|at| &self.changes[*at]);
         self.revision += u64::from(written().any(|change| !matches!(change.field, Field::Item(..))));
         written().for_each(|change| change.apply_to_labels(&mut self.labels));

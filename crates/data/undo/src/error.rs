@@ -15,10 +15,10 @@ pub enum Error {
     /// The named caller lacks the operator role.
     #[error("an undo needs the role operator, which {0} does not have")]
     NoOperator(String),
-    /// What was asked for does not exist, or was erased.
+    /// The requested account or change does not exist, or was erased.
     #[error("{0}")]
     NotFound(String),
-    /// The backups do not cover the time, or are not those of this cluster.
+    /// The backups do not cover the requested time, or belong to another cluster.
     #[error("{0}")]
     NotCovered(String),
     /// The archived log did not catch up with the cluster in time.

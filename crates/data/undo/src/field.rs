@@ -29,7 +29,7 @@ pub enum Field {
     Credential(String),
     /// An item. In a secret collection, an alias is shown instead of its key.
     Item(ItemPlace, Option<String>),
-    /// A field that an undo never writes, by the name that events use for it.
+    /// A field that an undo never writes. The string is its name in change events.
     Other(String),
 }
 
@@ -38,7 +38,7 @@ pub(crate) const TEXT_FIELDS: [&str; 3] = ["display_name", "locale", "time_zone"
 /// The value of a field. It has no `Debug`, because it may be secret.
 #[derive(Clone, PartialEq)]
 pub enum Value {
-    /// A text or a label.
+    /// The value of a text field, such as `display_name`, or of a label.
     Text(String),
     /// An attribute.
     Attribute(v1::Attribute),
@@ -55,7 +55,7 @@ pub enum Value {
 }
 
 impl Field {
-    /// The name of the field's group, as events report it.
+    /// The name under which change events report this field, such as `labels` for any label.
     pub(crate) fn group(&self) -> String {
         match self {
             Field::Label(_) => "labels".into(),
@@ -81,7 +81,7 @@ impl Field {
     }
 
     /// A value of this field as JSON for display, with secrets redacted.
-    pub fn shown(&self, value: Option<&Value>) -> serde_json::Value {
+    pub fn to_redacted_json(&self, value: Option<&Value>) -> serde_json::Value {
         match value.cloned() {
             None => serde_json::Value::Null,
             Some(Value::Text(text)) => json!(text),
@@ -132,7 +132,7 @@ impl fmt::Display for Field {
 
 impl Value {
     /// A copy for comparisons, without the parts that no request can set or that logins change.
-    fn comparable(&self) -> Value {
+    fn normalized_for_comparison(&self) -> Value {
         let mut value = self.clone();
         match &mut value {
             Value::Text(_) | Value::Pending => {}
@@ -179,7 +179,7 @@ pub(crate) fn restriction_end(restriction: &v1::Restriction) -> (i64, i32) {
 
 /// Whether two values differ at most in times, revisions and ids.
 pub(crate) fn is_same_value(one: Option<&Value>, other: Option<&Value>) -> bool {
-    match (one.map(Value::comparable), other.map(Value::comparable)) {
+    match (one.map(Value::normalized_for_comparison), other.map(Value::normalized_for_comparison)) {
         (Some(Value::Credential(a)), Some(Value::Credential(b))) => {
             (a.value, a.display_name) == (b.value, b.display_name)
         }
@@ -188,14 +188,14 @@ pub(crate) fn is_same_value(one: Option<&Value>, other: Option<&Value>) -> bool 
     }
 }
 
-/// Whether two values differ only in what logins change. A login by an emailed link also renews the
-/// verification of the email address.
-pub(crate) fn is_same_after_logins(one: Option<&Value>, other: Option<&Value>) -> bool {
+/// Whether two values differ only in details that a login updates. That includes an email address's
+/// verification, which a login by emailed link renews.
+pub(crate) fn is_same_ignoring_logins(one: Option<&Value>, other: Option<&Value>) -> bool {
     let without_proofs = |all: &[v1::Identifier]| {
         let mut all = all.to_vec();
         let proofs = all.iter_mut().filter_map(|one| one.verification.as_mut());
         proofs.for_each(|proof| (proof.method, proof.verify_time) = (String::new(), None));
-        Value::Identifiers(all).comparable()
+        Value::Identifiers(all).normalized_for_comparison()
     };
     match (one, other) {
         (Some(Value::Identifiers(one)), Some(Value::Identifiers(other))) => {
@@ -248,7 +248,7 @@ pub(crate) fn credential_fields(realm: &Realm, all: Vec<Credential>) -> BTreeMap
                 "recovery_codes".to_owned()
             }
         };
-        // An account may have the same TOTP secret twice.
+        // An account may have the same TOTP secret twice, so append `+` until the name is unique.
         while fields.contains_key(&Field::Credential(name.clone())) {
             name.push('+');
         }

@@ -1,6 +1,6 @@
 //! Collects all versions of the wanted rows, by account. If they exceed the memory limit, the
 //! accounts with the highest keys are dropped and read in a later scan. So personal data is never
-//! spilled to disk. Accounts that are tied to each other are kept or dropped together.
+//! spilled to disk. Accounts that must be reverted together are kept or dropped together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +12,18 @@ use holdfast_types::{Family, ItemPlace, RowKind, Stamp, TAKEN_ITEMS};
 
 use crate::Error;
 use crate::archive::Archive;
-use crate::survey::{Survey, WantedRows, new_event};
+use crate::survey::{JobScan, WantedRows, decode_new_event};
 
 /// The memory overhead of one row version.
 const VERSION_OVERHEAD_BYTES: usize = 256;
 /// The length of an account key's prefix, before the account ID.
 const KEY_PREFIX_BYTES: usize = 8;
-/// The rows of a group are keyed by this prefix, the group's number and the account's key. No
-/// account has this placement, so groups sort last.
+/// Accounts that are reverted together are keyed by this prefix, their group's number and the
+/// account's key. No account key starts with these bytes, so groups sort last.
 const GROUP_PREFIX: [u8; 4] = [u8::MAX; 4];
 const GROUP_KEY_BYTES: usize = GROUP_PREFIX.len() + size_of::<u64>();
 /// The pseudo log index of the row versions from before the job.
-pub(crate) const BEFORE_JOB: u64 = 0;
+pub(crate) const PRE_JOB_LOG_INDEX: u64 = 0;
 
 /// The kinds of an account's rows, in the order in which the rows of one entry are read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,10 +34,11 @@ pub(crate) enum RowPart {
     Credentials,
     Inventory,
     Item(Box<ItemPlace>),
-    /// The request with this stamp took (read and deleted) an item. `None`: the stamp cannot be
-    /// read.
+    /// The request with this log timestamp consumed (read and deleted) an item. `None`: the
+    /// timestamp cannot be decoded.
     Take(Option<Stamp>),
-    /// A login, or an item outside the wanted collections. Either shows that the account is in use.
+    /// A login, or a write to a collection that the job did not change. Either shows that the
+    /// account is in use.
     Use,
 }
 
@@ -51,15 +52,16 @@ pub(crate) struct RowHistories {
     bytes_max: usize,
     from: Vec<u8>,
     /// The first [`eviction_key`] that exceeded the memory limit, where the next scan begins.
-    pub(crate) rest: Option<Vec<u8>>,
+    pub(crate) next_scan_start: Option<Vec<u8>>,
 }
 
 impl RowHistories {
     /// Reads the row versions of accounts, starting at the key `from`, until `bytes_max` is
-    /// reached. The first account, or group of tied accounts, is kept whatever its size.
+    /// reached. The first account, or the first set of accounts that are reverted together, is kept
+    /// whatever its size.
     pub(crate) async fn read(
         archive: &mut Archive,
-        survey: &Survey,
+        survey: &JobScan,
         from: Vec<u8>,
         bytes_max: usize,
     ) -> Result<Self, Error> {
@@ -73,13 +75,13 @@ impl RowHistories {
             let at = if wanted.first.is_some_and(|first| first <= index) {
                 index
             } else {
-                BEFORE_JOB
+                PRE_JOB_LOG_INDEX
             };
             for (position, row) in rows.iter().enumerate() {
                 if let Some((owner, part)) = histories.classify_row(wanted, row.0, &row.1) {
                     histories.add_version((owner, at, part), row.2.as_deref());
-                } else if at != BEFORE_JOB
-                    && let Some(event) = new_event(realm.number, index, row)?
+                } else if at != PRE_JOB_LOG_INDEX
+                    && let Some(event) = decode_new_event(realm.number, index, row)?
                     && let Some(owner) =
                         histories.history_key(wanted, &account::key(realm, &event.value.account))
                 {
@@ -90,7 +92,7 @@ impl RowHistories {
         });
         replay.await?;
         let slot = |key: &Vec<u8>| head(Family::Account, key).1;
-        let last = histories.rest.as_ref().map_or(GROUP_PREFIX, slot);
+        let last = histories.next_scan_start.as_ref().map_or(GROUP_PREFIX, slot);
         let mut slots: BTreeSet<_> = wanted.slots.range(slot(&histories.from)..=last).collect();
         slots.extend(wanted.grouped_slots.iter().filter(|_| last == GROUP_PREFIX));
         let families = [
@@ -106,7 +108,7 @@ impl RowHistories {
         let search = archive.scan_backup(&heads, |family, (key, value)| {
             let name = histories
                 .classify_row(wanted, family, key)
-                .map(|(owner, part)| (owner, BEFORE_JOB, part));
+                .map(|(owner, part)| (owner, PRE_JOB_LOG_INDEX, part));
             if let Some(name) = name.filter(|name| !histories.versions.contains_key(name)) {
                 histories.add_version(name, Some(value));
             }
@@ -151,7 +153,7 @@ impl RowHistories {
             None => owner.to_vec(),
         };
         let is_covered = *eviction_key(&name) >= *self.from
-            && self.rest.as_deref().is_none_or(|rest| eviction_key(&name) < rest);
+            && self.next_scan_start.as_deref().is_none_or(|next_scan_start| eviction_key(&name) < next_scan_start);
         is_covered.then_some(name)
     }
 
@@ -171,8 +173,8 @@ impl RowHistories {
             (_, Some(place)) if place.collection == TAKEN_ITEMS => RowPart::Take(None),
             (_, Some(place))
                 if is_realm
-                    && !wanted.of_realm.contains(&place)
-                    && !wanted.of_realm.contains(&ItemPlace::new(&place.collection, "")) =>
+                    && !wanted.realm_items.contains(&place)
+                    && !wanted.realm_items.contains(&ItemPlace::new(&place.collection, "")) =>
             {
                 return None;
             }
@@ -180,7 +182,7 @@ impl RowHistories {
             _ if RowKind::Inventory.has_key(key) => {
                 (!wanted.collections.is_empty()).then_some(RowPart::Inventory)?
             }
-            _ => (wanted.uses && !is_realm).then_some(RowPart::Use)?,
+            _ => (wanted.needs_logins && !is_realm).then_some(RowPart::Use)?,
         };
         Some((name, part))
     }
@@ -189,7 +191,7 @@ impl RowHistories {
         let size = |value: &Option<Bytes>| VERSION_OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
         let value = match (&mut name.2, value) {
             (RowPart::Take(_) | RowPart::Use, None) => return,
-            (RowPart::Take(_), _) if name.1 == BEFORE_JOB => return,
+            (RowPart::Take(_), _) if name.1 == PRE_JOB_LOG_INDEX => return,
             (RowPart::Take(stamp), Some(value)) => {
                 *stamp = envelope::decode(&Bytes::copy_from_slice(value))
                     .ok()
@@ -218,12 +220,13 @@ impl RowHistories {
             {
                 self.bytes -= size(&entry.remove());
             }
-            self.rest = Some(last);
+            self.next_scan_start = Some(last);
         }
     }
 }
 
-/// The prefix of `name` that is kept or dropped as a whole: a group, or an account without a group.
+/// The part of `name` by which rows are evicted together. It identifies a set of accounts that are
+/// reverted together, or else a single account.
 fn eviction_key(name: &[u8]) -> &[u8] {
     if name.starts_with(&GROUP_PREFIX) {
         &name[..GROUP_KEY_BYTES]

@@ -19,7 +19,7 @@ const SCANNED_STATES: [AccountState; 2] = [AccountState::Active, AccountState::S
 #[derive(Clone)]
 pub struct Condition {
     field: Field,
-    /// `None` matches any value.
+    /// The value to compare the field with. `None` matches any value.
     value: Option<String>,
     is_negated: bool,
 }
@@ -108,18 +108,18 @@ fn equals_text(value: &Value, text: &str) -> bool {
 }
 
 /// A scan over the active and suspended accounts of a realm.
-pub struct Matching {
+pub struct BulkUpdate {
     writer: Writer,
     conditions: Vec<Condition>,
     wanted: BTreeMap<Field, Option<Value>>,
     /// How many more accounts may change.
     left: u64,
     page: VecDeque<v1::Account>,
-    /// `None`: the last page has been read.
+    /// The token of the next page of accounts. `None`: the last page has been read.
     next_page: Option<String>,
 }
 
-impl Matching {
+impl BulkUpdate {
     /// `values` has the names of fields and their new values; `None` removes one. The scan ends
     /// once `limit` accounts have needed a change.
     ///
@@ -149,7 +149,7 @@ impl Matching {
                 return Err(invalid("it is named twice"));
             }
         }
-        Ok(Matching {
+        Ok(BulkUpdate {
             writer,
             conditions,
             wanted,

@@ -14,15 +14,16 @@ use crate::archive::Archive;
 use crate::blame::event_touches;
 use crate::field::is_same_value;
 use crate::histories::RowHistories;
-use crate::survey::{Event, Survey};
+use crate::survey::{Event, JobScan};
 use crate::timeline::{Entry, Timeline};
 use crate::{Backups, Change, Cluster, Error, Field, Job, Outcome};
 
 /// An account at a point in time, and its changes since then.
-pub struct Past {
+pub struct ArchivedHistory {
     /// The account at that point in time.
     ///
-    /// An error if it did not exist, or had the data of a person who is erased.
+    /// This is an error if the account did not exist then, or held data of a person who has been
+    /// erased since.
     pub account: Result<v1::Account, Error>,
     /// The changes since then, oldest first.
     pub steps: Vec<PastChange>,
@@ -42,9 +43,9 @@ pub struct PastChange {
     pub changes: Option<Vec<Change>>,
 }
 
-impl Past {
+impl ArchivedHistory {
     /// Reads the history of an account since `moment`, or else since the oldest backup. With
-    /// `with_sealed`, the steps include credentials and items.
+    /// `include_encrypted`, the history includes credentials and items, which are encrypted.
     ///
     /// # Errors
     /// If the person was erased, or the backups do not reach from `moment` to the present.
@@ -53,7 +54,7 @@ impl Past {
         backups: Backups,
         id: &str,
         moment: Option<Millis>,
-        with_sealed: bool,
+        include_encrypted: bool,
     ) -> Result<Self, Error> {
         let erased = || Error::NotFound(format!("account {id} was purged, so its past is not shown"));
         let live = cluster.account(id).await?.ok_or_else(erased)?;
@@ -65,10 +66,11 @@ impl Past {
             since: moment.unwrap_or_default().plus(1),
             ..Job::default()
         };
-        let mut survey = Survey::scan_log(&archive, &job, with_sealed).await?;
+        let mut survey = JobScan::scan_log(&archive, &job, include_encrypted).await?;
         survey.wanted.add(&survey.realm.value, &stored);
         let mut histories = RowHistories::read(&mut archive, &survey, Vec::new(), usize::MAX).await?;
-        // The realm has no row of its own.
+        // The ID may name the realm itself, which owns items but has no account row. Its history
+        // may then be empty.
         let empty = stored
             .is_realm()
             .then(|| (account::key(&survey.realm.value, &stored).to_vec(), Vec::new()));
@@ -77,7 +79,7 @@ impl Past {
             histories.pop().or(empty).ok_or_else(Error::diverged_history)?,
         )?;
         let absent = || Error::NotFound(format!("account {id} did not exist at that time"));
-        let mut past = Past {
+        let mut past = ArchivedHistory {
             account: timeline.account.clone().ok_or_else(absent),
             steps: Vec::new(),
             since: moment.or(archive.manifest.shard()?.time()).unwrap_or_default(),
@@ -105,7 +107,7 @@ impl Past {
                 if let Some(other) = &event.value.other_account
                     && is_erased(cluster, other.as_str()).await?
                 {
-                    past.hide_merge(&cluster.name(other.as_str()));
+                    past.hide_values_since_merge(&cluster.name(other.as_str()));
                 }
             }
         }
@@ -122,7 +124,7 @@ impl Past {
     }
 
     /// Hides all values since the merge with the account `other`.
-    fn hide_merge(&mut self, other: &str) {
+    fn hide_values_since_merge(&mut self, other: &str) {
         for step in self.steps.iter_mut().rev() {
             step.changes = None;
             for context in step.events.iter_mut().filter_map(|event| event.context.as_mut()) {

@@ -8,7 +8,7 @@ use holdfast_types::{ItemPlace, ItemValue, Realm};
 use holdfast_wire::convert::time;
 
 use crate::write::{
-    find_identifier, identifier_changes, identifiers, identifiers_only_in, is_plain_update,
+    find_identifier, identifier_changes, identifiers, identifiers_only_in, is_profile_update,
     is_same_identifier, refusal_to_conflict, update_request,
 };
 use crate::{Change, Cluster, Conflict, Edit, Field, Outcome, Value, Writer};
@@ -24,7 +24,7 @@ pub(crate) struct Reversal {
     /// The accounts in the request, in the order of its parts.
     accounts: Vec<String>,
     /// The accounts from which the request moves identifiers, with their expected revisions.
-    givers: Vec<(String, u64)>,
+    source_accounts: Vec<(String, u64)>,
     has_secret: bool,
 }
 
@@ -50,7 +50,7 @@ impl Reversal {
         let mut reversal = Reversal {
             request: v1::TransactRequest::default(),
             accounts: Vec::new(),
-            givers: Vec::new(),
+            source_accounts: Vec::new(),
             has_secret: changes().any(|change| change.field.is_secret()),
         };
         if changes().any(|change| matches!(change.field, Field::Identifiers(_))) {
@@ -68,8 +68,8 @@ impl Reversal {
         Ok(reversal)
     }
 
-    /// Builds a transaction that changes identifiers. It can change only one account, so the other
-    /// accounts can only have identifiers moved away to that one.
+    /// Builds a transaction that changes identifiers. It can name only one account, so the only
+    /// possible change to other accounts is that identifiers move from them to that one.
     fn build_identifier_move(
         &mut self,
         cluster: &Cluster,
@@ -92,7 +92,7 @@ impl Reversal {
                     .into_iter()
                     .map(|one| (one, name.clone())),
             );
-            self.givers
+            self.source_accounts
                 .push((giver.edit.account.clone(), giver.edit.revision));
         }
         let changes = taker
@@ -126,7 +126,7 @@ impl Reversal {
             return Ok((Outcome::Planned, etags));
         }
         // Moving an identifier takes no etag for the source account, so check its revision here.
-        for (id, revision) in &self.givers {
+        for (id, revision) in &self.source_accounts {
             let giver = Box::pin(cluster.account(id)).await?;
             if giver.is_none_or(|giver| giver.revision != *revision) {
                 return Ok((Outcome::Left(Conflict::Meanwhile), etags));
@@ -210,7 +210,7 @@ impl<'p> AccountChanges<'p> {
             .changes
             .iter()
             .copied()
-            .filter(|change| is_plain_update(change));
+            .filter(|change| is_profile_update(change));
         let update = update_request(self.edit.labels.clone(), updated);
         let mut part = v1::TransactionPart {
             name: cluster.name(&self.edit.account),

@@ -1,8 +1,8 @@
 //! Ends sessions that may have been opened with an identifier or a credential that the job added.
 //!
-//! Sessions are ended after the removal. Otherwise an attacker could log in between the two steps.
-//! A run may be interrupted between them, so the next run reads from the timeline whether the
-//! sessions must still be ended.
+//! Sessions are ended after that identifier or credential is removed. Otherwise an attacker could
+//! log in between the two steps. A run may be interrupted between them, so the next run reads from
+//! the timeline whether the sessions must still be ended.
 //!
 //! Such a session can also add credentials and identifiers. The undo cannot tell them from the
 //! owner's, so it keeps them and reports the account.
@@ -24,11 +24,11 @@ pub(crate) struct AddedLoginMethods {
     identifiers: Vec<v1::Identifier>,
     /// True if an identifier that the job added was removed or lost its verification, and the
     /// sessions have not been ended since.
-    pub(crate) is_end_owed: bool,
+    pub(crate) must_end_sessions: bool,
     /// Whether the job has added an identifier, a verification or a credential.
-    has_opened: bool,
+    job_added_login_method: bool,
     /// The original value of each identifier or credential field that the job changed, or that
-    /// others changed after `has_opened` became true.
+    /// others changed after the job had added a login method.
     originals: BTreeMap<Field, Option<Value>>,
     /// The fields to which others added an identifier or a credential after the job had added one.
     added_by_others: BTreeSet<Field>,
@@ -46,12 +46,12 @@ impl AddedLoginMethods {
         let gives = own
             .any(|event| event.value.kind != ChangeKind::Created && !event.value.identifier_kinds.is_empty());
         for Change { from, to, .. } in &entry.changes {
-            self.is_end_owed |=
+            self.must_end_sessions |=
                 lost_identifiers(from, to).any(|old| find_identifier(&self.identifiers, old).is_some());
             self.identifiers
                 .extend(lost_identifiers(to, from).filter(|_| gives).cloned());
         }
-        self.is_end_owed &= !entry.ends_sessions;
+        self.must_end_sessions &= !entry.ends_sessions;
         self.track_login_methods(job, entry);
     }
 
@@ -62,8 +62,8 @@ impl AddedLoginMethods {
             }
             let mut events = entry.events.iter();
             if let Some(own) = events.find(|event| is_job_event(job, event) && event_touches(event, field)) {
-                self.has_opened |= own.value.kind != ChangeKind::Created && adds_login_method(from, to);
-            } else if self.has_opened {
+                self.job_added_login_method |= own.value.kind != ChangeKind::Created && adds_login_method(from, to);
+            } else if self.job_added_login_method {
                 self.added_by_others
                     .extend(adds_login_method(from, to).then(|| field.clone()));
             } else {
@@ -75,7 +75,7 @@ impl AddedLoginMethods {
         }
         let mut others = entry.events.iter().filter(|event| !is_job_event(job, event));
         let mut fields = entry.changes.iter().map(|change| &change.field);
-        self.has_unread_credential |= self.has_opened
+        self.has_unread_credential |= self.job_added_login_method
             && others.any(|event| event.value.fields.iter().any(|name| name == "credentials"))
             && !fields.any(|field| matches!(field, Field::Credential(_)));
     }
@@ -154,7 +154,8 @@ pub(crate) async fn end_sessions(writer: &Writer, edit: &mut Edit) -> Result<(),
         context: writer.context.clone(),
         ..Default::default()
     };
-    // A purged or merged account has no sessions, and neither has a cluster before release 0.6.0.
+    // These errors mean that there are no sessions to end: the account is purged or merged, or the
+    // cluster is older than release 0.6.0.
     let has_none = ["ACCOUNT_PURGED", "STATE_FORBIDS", "UPGRADE_UNFINISHED"];
     match Box::pin(cluster.client.end_sessions(request, &cluster.call)).await {
         Err(error) if has_none.contains(&error.reason.as_str()) => edit.ends_sessions = false,

@@ -19,7 +19,7 @@ use holdfast_types::{
 use crate::Error;
 use crate::archive::Archive;
 use crate::sets::DisjointSets;
-use crate::ties::Ties;
+use crate::ties::RevertDependencies;
 
 pub(crate) type Event = Versioned<ChangeEvent>;
 
@@ -38,8 +38,8 @@ pub struct Job {
     pub since: Millis,
     /// Only changes before this time.
     pub until: Option<Millis>,
-    /// The clock corrections that convert stamps to real times. They are read from the archived
-    /// log.
+    /// The clock corrections that convert log timestamps to wall-clock times. They are read from
+    /// the archived log.
     pub corrections: Corrections,
 }
 
@@ -63,8 +63,9 @@ pub(crate) fn decode_event(value: &Bytes) -> Result<(RealmNumber, Event), Error>
     Ok((realm, Event { value, stamp }))
 }
 
-/// The event in a row of the entry at `index`. An old event that is rewritten does not count.
-pub(crate) fn new_event(realm: RealmNumber, index: u64, row: &SequencedRow) -> Result<Option<Event>, Error> {
+/// Decodes the change event in `row`, if the log entry at `index` created it. Returns `None` for an
+/// older event that the entry only rewrites.
+pub(crate) fn decode_new_event(realm: RealmNumber, index: u64, row: &SequencedRow) -> Result<Option<Event>, Error> {
     let (Family::Change, key, Some(value)) = row else {
         return Ok(None);
     };
@@ -75,7 +76,7 @@ pub(crate) fn new_event(realm: RealmNumber, index: u64, row: &SequencedRow) -> R
     Ok((of == realm).then_some(event))
 }
 
-/// The hash of an account's key, and its placement and slot.
+/// The hash of an account's key, and the key's four-byte prefix (placement and hash slot).
 pub(crate) type AccountRef = (u64, [u8; 4]);
 
 /// The rows that must be read from the backups.
@@ -84,20 +85,21 @@ pub(crate) struct WantedRows {
     /// Hashes of the account keys, to save memory. A collision only causes a needless read.
     accounts: HashSet<u64>,
     hasher: RandomState,
-    /// The placements and slots of the accounts.
+    /// The key prefixes (placement and hash slot) of the accounts. They select the parts of the
+    /// backup to read.
     pub(crate) slots: BTreeSet<[u8; 4]>,
-    /// The sets of accounts whose changes must be reverted together, by hash. Each is read as a
-    /// whole.
+    /// The sets of accounts whose changes must be reverted together, by key hash. All accounts of a
+    /// set are read in the same scan.
     groups: DisjointSets,
-    /// The placements and slots of the accounts in `groups`.
+    /// The key prefixes (placement and hash slot) of the accounts in `groups`.
     pub(crate) grouped_slots: BTreeSet<[u8; 4]>,
     pub(crate) credentials: bool,
     pub(crate) collections: BTreeSet<String>,
     /// The realm's own items that the job changed. Only these are read, because the realm may have
     /// millions. An empty key stands for a whole collection.
-    pub(crate) of_realm: HashSet<ItemPlace>,
+    pub(crate) realm_items: HashSet<ItemPlace>,
     /// Whether logins must be read, to detect that an account created by the job is in use.
-    pub(crate) uses: bool,
+    pub(crate) needs_logins: bool,
     /// The log index of the job's first change.
     pub(crate) first: Option<u64>,
 }
@@ -132,7 +134,8 @@ impl WantedRows {
         }
     }
 
-    /// The number of an account's group, if it is in one.
+    /// The number of the set of accounts that are reverted together with this one. `None` if the
+    /// account is reverted alone.
     pub(crate) fn group(&self, account_key: &[u8]) -> Option<u64> {
         let hash = self.hasher.hash_one(account_key);
         (!self.groups.is_singleton(hash)).then(|| self.groups.root(hash))
@@ -142,12 +145,12 @@ impl WantedRows {
         self.add(realm, &event.account);
         self.first.get_or_insert(index);
         match event.kind {
-            ChangeKind::Created => self.uses = true,
+            ChangeKind::Created => self.needs_logins = true,
             ChangeKind::Purged | ChangeKind::Merged | ChangeKind::MergeUndone => {}
             _ => self.credentials |= event.fields.iter().any(|name| name == "credentials"),
         }
         if event.account.is_realm() {
-            self.of_realm
+            self.realm_items
                 .extend(event.items.iter().map(|item| item.place.clone()));
         }
         self.collections
@@ -159,7 +162,7 @@ impl WantedRows {
 #[derive(Default)]
 struct CollectionHistory {
     secret: BTreeSet<String>,
-    unseen: BTreeSet<String>,
+    collections_without_feed: BTreeSet<String>,
 }
 
 impl CollectionHistory {
@@ -170,33 +173,33 @@ impl CollectionHistory {
         };
         let time = job.corrections.time_of(stamp);
         if time < job.since {
-            self.unseen.clear();
+            self.collections_without_feed.clear();
         }
         for (name, rules) in &value.config.collections {
             if rules.is_secret() || rules.may_have_tokens() {
                 self.secret.insert(name.clone());
             }
             if !rules.feed && !rules.sessions && job.until.is_none_or(|until| time < until) {
-                self.unseen.insert(name.clone());
+                self.collections_without_feed.insert(name.clone());
             }
         }
     }
 }
 
-pub(crate) struct Survey {
+pub(crate) struct JobScan {
     /// The collections that had no change feed at some time during the job.
-    pub(crate) unseen: BTreeSet<String>,
+    pub(crate) collections_without_feed: BTreeSet<String>,
     /// The current realm, except that every collection that was ever secret is marked as secret.
     pub(crate) realm: Arc<Versioned<Realm>>,
     pub(crate) wanted: WantedRows,
-    pub(crate) ties: Ties,
+    pub(crate) ties: RevertDependencies,
     pub(crate) ring: Arc<Keyring>,
 }
 
-impl Survey {
-    /// Scans the log for the job's changes. With `with_sealed`, credentials and items are read too,
-    /// if the job changed any.
-    pub(crate) async fn scan_log(archive: &Archive, job: &Job, with_sealed: bool) -> Result<Self, Error> {
+impl JobScan {
+    /// Scans the log for the job's changes. With `include_encrypted`, credentials and items are
+    /// read too, if the job changed any.
+    pub(crate) async fn scan_log(archive: &Archive, job: &Job, include_encrypted: bool) -> Result<Self, Error> {
         let (mut wanted, mut wrapped, mut found) = (WantedRows::default(), BTreeMap::new(), None);
         let mut note_keys = |meta: &Rows| {
             let stored = keys::read(meta)?.value.keys;
@@ -207,7 +210,7 @@ impl Survey {
         note_keys(&archive.meta)?;
         let (mut past, realm_key) = (CollectionHistory::default(), realm::key(archive.realm));
         past.add_realm_version(job, realm::read(&archive.meta, archive.realm)?);
-        let mut ties = Ties::default();
+        let mut ties = RevertDependencies::default();
         let replay = archive.replay(|index, rows, meta| {
             let mut events = Vec::new();
             for row in rows {
@@ -217,7 +220,7 @@ impl Survey {
                 if row.0 == Family::Meta && row.1 == realm_key {
                     past.add_realm_version(job, realm::read(meta, archive.realm)?);
                 }
-                events.extend(new_event(archive.realm, index, row)?);
+                events.extend(decode_new_event(archive.realm, index, row)?);
             }
             if events.iter().any(|event| job.matches(event)) {
                 let realm = match &found {
@@ -233,7 +236,7 @@ impl Survey {
         });
         let (meta, state) = replay.await?;
         archive.check_preconditions(&meta, &state).await?;
-        if !with_sealed {
+        if !include_encrypted {
             (wanted.credentials, wanted.collections) = (false, BTreeSet::new());
         }
         wrapped.remove(&keys::RECEIPT_KEY);
@@ -252,8 +255,8 @@ impl Survey {
                 rules.secret = Some(true);
             }
         }
-        Ok(Survey {
-            unseen: past.unseen,
+        Ok(JobScan {
+            collections_without_feed: past.collections_without_feed,
             realm: Arc::new(realm),
             wanted,
             ties,

@@ -1,8 +1,8 @@
 //! Finds the changes of a job that may only be reverted together.
 //!
 //! Changes are *tied* in two cases. First, one request changed several accounts, or an item and
-//! anything else. The events of a request have the same stamp. Second, in a *handover*, the job
-//! moved an identifier or a unique key from one account to another, perhaps in two requests.
+//! anything else. The events of a request have the same log timestamp. Second, in a *handover*, the
+//! job moved an identifier or a unique key from one account to another, perhaps in two requests.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -15,46 +15,50 @@ use holdfast_types::{AccountId, Family, Millis, Realm, Stamp};
 use crate::archive::Archive;
 use crate::blame::{event_touches, is_job_event};
 use crate::histories::{RowHistories, parse_item_suffix, split_key};
-use crate::survey::{Event, Survey, WantedRows};
+use crate::survey::{Event, JobScan, WantedRows};
 use crate::timeline::Timeline;
 use crate::write::identifiers_only_in;
 use crate::{Change, Conflict, Error, Field, Job};
 
-/// The request or handover that makes changes revertible only together.
+/// Why changes must be reverted together: one request made them, or they moved an identifier or a
+/// unique item key between accounts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Tie {
     Request(Stamp),
     Handover(usize),
 }
 
-/// An account gains or loses an identifier or a unique key. The sort order puts each loss directly
-/// before the next gain of the same claim.
+/// An account's gain or loss of an identifier or a unique item key. Sorting puts each loss directly
+/// before the next gain of the same identifier or key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct OwnershipChange {
-    /// A hash of the identifier or key, to save memory. A collision only ties changes needlessly.
+    /// A hash of the identifier or key, to save memory. A collision only causes unrelated changes
+    /// to be reverted together.
     claim: u64,
     index: u64,
     is_gain: bool,
 }
 
-/// The requests and handovers of a job that force changes to be reverted together.
+/// The job's requests and ownership transfers whose changes must be reverted together.
 #[derive(Default)]
-pub(crate) struct Ties {
-    /// Each request that ties changes, and why it cannot be reverted, if that is already known.
+pub(crate) struct RevertDependencies {
+    /// Each request whose changes must be reverted together, by its log timestamp. The value is the
+    /// conflict that prevents the revert, if one is known.
     requests: HashMap<Stamp, Option<Box<Conflict>>>,
-    /// Accounts that must not be deleted, because they may hold one side of a request that is not
-    /// reverted.
-    kept: HashMap<AccountId, Conflict>,
+    /// Accounts that must not be deleted, because they may hold one half of a transaction that is
+    /// not reverted, such as the credit of a transfer.
+    undeletable_accounts: HashMap<AccountId, Conflict>,
     handovers: HashMap<OwnershipChange, usize>,
     hasher: RandomState,
     /// Whether an account may have lost an identifier.
     has_lost_identifier: bool,
     /// The collections in which an account has lost an item.
-    lost_in: HashSet<String>,
+    collections_with_deletions: HashSet<String>,
 }
 
-impl Ties {
-    /// Records the job's requests in one log entry. `events` holds all of the realm's events in it.
+impl RevertDependencies {
+    /// Records which of the job's requests in one log entry must be reverted atomically. `events`
+    /// holds all of the entry's events for this realm.
     pub(crate) fn record_requests(
         &mut self,
         (realm, job): (&Realm, &Job),
@@ -69,10 +73,11 @@ impl Ties {
                 self.has_lost_identifier |=
                     event.kind != ChangeKind::Created && !event.identifier_kinds.is_empty();
                 let lost = event.items.iter().filter(|item| item.deleted);
-                self.lost_in
+                self.collections_with_deletions
                     .extend(lost.map(|item| item.place.collection.clone()));
             }
-            // Expiries have no request ID, and do not tie their items to each other.
+            // Automatic expiries have no request ID. Items that expire together need not be
+            // reverted together.
             let Some(first) = own.first().filter(|event| event.value.request_id.is_some()) else {
                 continue;
             };
@@ -83,7 +88,8 @@ impl Ties {
             let created = request
                 .iter()
                 .find(|event| parts > 0 && event.value.kind == ChangeKind::Created);
-            // A new account's own items are deleted with the account, so they need no tie.
+            // The transaction only created an account with its items. Deleting the account reverts
+            // all of it, so there is nothing to record.
             if created.is_some_and(|new| {
                 parts == 1
                     && request
@@ -92,18 +98,18 @@ impl Ties {
             }) {
                 continue;
             }
-            let unseen = silent.changed_by_request(request);
-            self.kept.extend(
+            let unseen = silent.possibly_changed_collections(request);
+            self.undeletable_accounts.extend(
                 unseen
                     .iter()
                     .map(|(account, name)| (account.clone(), Conflict::NoFeed(name.clone()))),
             );
-            self.kept
+            self.undeletable_accounts
                 .extend(created.map(|new| (new.value.account.clone(), Conflict::NotUndone)));
             let conflict = match others.first() {
                 Some(other) => Some(Conflict::NotSelected(other.value.account.to_string())),
-                // No single request can both delete an account and restore the invitation that it
-                // used.
+                // The transaction created an account and changed something else, such as an
+                // invitation. No single request can both delete the account and revert the rest.
                 None if created.is_some() => Some(Conflict::NotUndone),
                 None => unseen.first().map(|item| Conflict::NoFeed(item.1.clone())),
             };
@@ -121,7 +127,8 @@ impl Ties {
         Ok(())
     }
 
-    /// The tie of an event's request, if it has one, and why that request cannot be reverted.
+    /// If the changes of this event's request must be reverted together, returns the [`Tie`], and
+    /// the conflict that prevents the revert, if any.
     pub(crate) fn request_tie(&self, event: &Event) -> Option<(Tie, Option<&Conflict>)> {
         let conflict = self.requests.get(&event.stamp)?;
         Some((Tie::Request(event.stamp), conflict.as_deref()))
@@ -129,10 +136,11 @@ impl Ties {
 
     /// Why an account must not be deleted: it may hold one side of a transfer that is not reverted.
     pub(crate) fn deletion_conflict(&self, account: &AccountId) -> Option<Conflict> {
-        self.kept.get(account).cloned()
+        self.undeletable_accounts.get(account).cloned()
     }
 
-    /// The handovers (moves of an identifier or a unique key between accounts) that a change is in.
+    /// The handovers that this change is part of. A handover moves an identifier or a unique item
+    /// key from one account to another.
     pub(crate) fn handover_ties(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Tie> {
         let turns = self.ownership_changes(realm, index, change, now);
         let known = turns.iter().filter_map(|turn| self.handovers.get(turn));
@@ -175,15 +183,16 @@ fn has_unique_keys(realm: &Realm, collection: &str) -> bool {
     rules.is_some_and(|rules| rules.unique_keys)
 }
 
-/// Finds the handovers. Events do not contain identifiers, so this reads the rows of all accounts.
+/// Finds the identifiers and unique item keys that the job moved between accounts. Events do not
+/// contain identifiers, so this reads the rows of all accounts that the job changed.
 pub(crate) async fn find_handovers(
     archive: &mut Archive,
-    survey: &mut Survey,
+    survey: &mut JobScan,
     (job, now): (&Job, Millis),
     memory_bytes: usize,
 ) -> Result<(), Error> {
     let (realm, ties) = (&survey.realm.value, &survey.ties);
-    let has_lost = ties.has_lost_identifier || ties.lost_in.iter().any(|name| has_unique_keys(realm, name));
+    let has_lost = ties.has_lost_identifier || ties.collections_with_deletions.iter().any(|name| has_unique_keys(realm, name));
     let (mut turns, mut from) = (Vec::new(), (has_lost && survey.wanted.count() > 1).then(Vec::new));
     while let Some(first) = from {
         let mut histories = RowHistories::read(archive, survey, first, memory_bytes).await?;
@@ -208,7 +217,7 @@ pub(crate) async fn find_handovers(
             // Yield, so that open connections can answer keepalive pings.
             tokio::task::yield_now().await;
         }
-        from = histories.rest;
+        from = histories.next_scan_start;
     }
     turns.sort_unstable();
     for (number, pair) in turns.windows(2).enumerate() {
@@ -224,10 +233,11 @@ pub(crate) async fn find_handovers(
 /// The item changes of a log entry that have no event, because their collection had no change feed.
 #[derive(Default)]
 struct EventlessItemChanges {
-    /// The account, the collection and the stamp of each such item. A deletion has no stamp.
+    /// The account, the collection and the write timestamp of each item that changed without an
+    /// event. A deleted item has no timestamp.
     items: Vec<(AccountId, String, Option<Stamp>)>,
-    /// The results of the entry's transactions. Filled only if the entry has such items or creates
-    /// an account.
+    /// The results of the log entry's transactions. Filled only if the entry changes items without
+    /// an event, or creates an account.
     records: HashMap<Stamp, ItemStepResults>,
 }
 
@@ -268,9 +278,10 @@ impl EventlessItemChanges {
         Ok(silent)
     }
 
-    /// The accounts and collections that the request with these events may have changed without an
-    /// event. An entry has only the last version of a row, so rows with a later stamp count too.
-    fn changed_by_request(&self, events: &[Event]) -> Vec<(AccountId, String)> {
+    /// The accounts and collections that the request behind `events` may have changed without an
+    /// event. A log entry keeps only each row's last version, so rows that a later request
+    /// overwrote count too.
+    fn possibly_changed_collections(&self, events: &[Event]) -> Vec<(AccountId, String)> {
         let stamp = events[0].stamp;
         let Some(done) = self.records.get(&stamp).filter(|done| !done.is_all_announced) else {
             return Vec::new();

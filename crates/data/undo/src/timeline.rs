@@ -13,9 +13,9 @@ use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Inventory, Stamp};
 use holdfast_wire::convert::accounts;
 
-use crate::histories::{BEFORE_JOB, RowHistory, RowPart};
-use crate::survey::{Event, Survey, decode_event};
-use crate::write::realm_as_account;
+use crate::histories::{PRE_JOB_LOG_INDEX, RowHistory, RowPart};
+use crate::survey::{Event, JobScan, decode_event};
+use crate::write::realm_placeholder_account;
 use crate::{Change, Error, Field, Outcome, Value, field};
 
 /// What one log entry did to an account.
@@ -31,7 +31,7 @@ pub(crate) struct Entry {
 }
 
 pub(crate) struct Timeline<'s> {
-    survey: &'s Survey,
+    survey: &'s JobScan,
     history: Peekable<<RowHistory as IntoIterator>::IntoIter>,
     inventory: Inventory,
     sessions_ended_ms: u64,
@@ -43,18 +43,18 @@ pub(crate) struct Timeline<'s> {
 
 impl<'s> Timeline<'s> {
     /// Begins with the state before the job.
-    pub(crate) fn new(survey: &'s Survey, (key, history): (Vec<u8>, RowHistory)) -> Result<Self, Error> {
+    pub(crate) fn new(survey: &'s JobScan, (key, history): (Vec<u8>, RowHistory)) -> Result<Self, Error> {
         let id = schema::account::decode_key(&key)?.id;
         let mut timeline = Timeline {
             survey,
             history: history.into_iter().peekable(),
             inventory: Inventory::default(),
             sessions_ended_ms: 0,
-            account: id.is_realm().then(realm_as_account),
+            account: id.is_realm().then(realm_placeholder_account),
             id,
             fields: BTreeMap::new(),
         };
-        timeline.read_entry(BEFORE_JOB)?;
+        timeline.read_entry(PRE_JOB_LOG_INDEX)?;
         Ok(timeline)
     }
 
@@ -103,7 +103,8 @@ impl<'s> Timeline<'s> {
                         .decode_row::<kind::Inventory>(&self.id, stored)?
                         .unwrap_or_default();
                     // Deleting a collection writes no item rows. It only raises the collection's
-                    // `floor` in the inventory.
+                    // `floor` in the account's inventory row, which marks all older items as
+                    // deleted.
                     if inventory
                         .collections
                         .values()
@@ -151,7 +152,7 @@ impl<'s> Timeline<'s> {
 
     /// Decodes and decrypts a stored row as a node would.
     fn decode_row<K: Kind>(&self, key: &K::Key, stored: Option<Bytes>) -> Result<Option<K::Value>, Error> {
-        let Survey { realm, ring, .. } = self.survey;
+        let JobScan { realm, ring, .. } = self.survey;
         let mut rows = Rows::default();
         rows.set(
             &schema::key(&realm.value, &K::key(key.clone())).1,

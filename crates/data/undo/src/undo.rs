@@ -1,9 +1,9 @@
 //! Undoes a job, a few accounts at a time. The archive is read only up to the start of the run, so
 //! each plan is checked against the live cluster before it is shown or written.
 //!
-//! Untied changes are written first, so that a deleted account is undeleted before its atomic
-//! groups need it. Deletions and the lifting of restrictions wait until the atomic groups are
-//! reverted.
+//! Changes outside atomic groups are written first, so that a deleted account is undeleted before
+//! an atomic group changes it. Deletions and the lifting of restrictions wait until the atomic
+//! groups are reverted.
 
 use futures::future::try_join_all;
 use holdfast_client::v1::{self, AccountState, ChangeKind};
@@ -17,14 +17,14 @@ use crate::atomic_groups::{self, AtomicGroups};
 use crate::blame::{self, Plan};
 use crate::field::restriction_end;
 use crate::histories::RowHistories;
-use crate::survey::Survey;
+use crate::survey::JobScan;
 use crate::ties::find_handovers;
 use crate::timeline::Timeline;
 use crate::unwind::unwind;
 use crate::write::{WRITE_ATTEMPTS_MAX, find_identifier, identifier_reference, identifiers_only_in};
 use crate::{Backups, Change, Cluster, Conflict, Edit, Error, Field, Job, Outcome, Value, Writer, sessions};
 
-/// What an undo may do.
+/// The options and limits of an undo.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
     /// Remove or shorten restrictions.
@@ -41,7 +41,7 @@ pub struct Options {
 pub struct Undo {
     writer: Writer,
     archive: Archive,
-    survey: Survey,
+    survey: JobScan,
     job: Job,
     options: Options,
     histories: RowHistories,
@@ -82,12 +82,12 @@ impl Undo {
         }
         let mut archive = Archive::open(&writer.cluster, backups, Some(job.since.minus(1))).await?;
         job.corrections = archive.clock_corrections().await?;
-        let mut survey = Survey::scan_log(&archive, &job, true).await?;
+        let mut survey = JobScan::scan_log(&archive, &job, true).await?;
         if survey.wanted.count() == 0 {
             let mut why = format!("no change in {} matches", writer.cluster.realm);
-            if !survey.unseen.is_empty() {
+            if !survey.collections_without_feed.is_empty() {
                 why += "; changes in collections without a feed are not found: ";
-                why += &Vec::from_iter(survey.unseen).join(", ");
+                why += &Vec::from_iter(survey.collections_without_feed).join(", ");
             }
             return Err(Error::NotFound(why));
         }
@@ -114,13 +114,14 @@ impl Undo {
         self.survey.wanted.count()
     }
 
-    /// The collections whose changes cannot be found, because they had no feed at some time.
-    pub fn unseen_collections(&self) -> Vec<String> {
-        self.survey.unseen.iter().cloned().collect()
+    /// The collections in which the job's changes cannot be found, because they were not in the
+    /// change feed for some of the time.
+    pub fn collections_without_feed(&self) -> Vec<String> {
+        self.survey.collections_without_feed.iter().cloned().collect()
     }
 
-    /// The collections that are affected when an account's sessions are ended, and those that are
-    /// not.
+    /// The collections whose sessions end when the undo logs an account out, and those whose
+    /// sessions it cannot end.
     pub fn reach(&self) -> SessionReach {
         SessionReach::of_account(&self.survey.realm.value.config)
     }
@@ -145,9 +146,9 @@ impl Undo {
                     // Yield, so that open connections can answer keepalive pings.
                     tokio::task::yield_now().await;
                 }
-            } else if let Some(rest) = self.histories.rest.clone() {
+            } else if let Some(next_scan_start) = self.histories.next_scan_start.clone() {
                 self.histories =
-                    RowHistories::read(&mut self.archive, &self.survey, rest, self.options.memory_bytes)
+                    RowHistories::read(&mut self.archive, &self.survey, next_scan_start, self.options.memory_bytes)
                         .await?;
             } else {
                 break;
@@ -180,7 +181,7 @@ impl Undo {
             )
             .await?;
         }
-        edits.iter_mut().for_each(atomic_groups::collapse_steps);
+        edits.iter_mut().for_each(atomic_groups::merge_consecutive_changes);
         Ok(Some(edits).filter(|edits| !edits.is_empty()))
     }
 
@@ -222,7 +223,7 @@ impl Undo {
         for attempt in 1..=WRITE_ATTEMPTS_MAX {
             Box::pin(refresh_plan(cluster, plan)).await?;
             Box::pin(skip_taken_identifiers(cluster, &mut plan.edit, atomic_groups)).await?;
-            skip_tied_deletion(&mut plan.edit);
+            skip_deletion_if_unreverted(&mut plan.edit);
             skip_reverts_of_replacements(&mut plan.edit);
             if self.writer.write(&mut plan.edit).await? {
                 break;
@@ -253,16 +254,16 @@ async fn require_operator(cluster: &Cluster) -> Result<(), Error> {
     Ok(())
 }
 
-fn undeletes(change: &Change) -> bool {
+fn is_undeletion(change: &Change) -> bool {
     change.field == Field::Deletion && change.to.is_none()
 }
 
-/// Whether a conflict prevents restoring a restriction or a deletion that the job removed or
-/// shortened, or may have.
+/// Whether the job removed or shortened (or may have) a restriction or a pending deletion, and a
+/// conflict prevents the undo from restoring it.
 fn is_unrestorable_ban(change: &Change) -> bool {
     match (&change.outcome, &change.from, &change.to) {
-        // With these conflicts, the field's value before the job is unknown, so it may have been a
-        // ban.
+        // With these conflicts, the field's value before the job is unknown, so the job may have
+        // removed a restriction.
         (Outcome::Left(Conflict::SameEntry | Conflict::Merged), ..) => change.field.group() == "restrictions",
         (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
             restriction_end(from) < restriction_end(to)
@@ -274,15 +275,15 @@ fn is_unrestorable_ban(change: &Change) -> bool {
 
 /// Skips a planned undeletion, and the changes that depend on it.
 fn skip_undeletion(edit: &mut Edit, why: &Conflict) {
-    if edit.planned().any(|change| undeletes(change)) {
-        edit.skip_changes(why, undeletes);
+    if edit.planned().any(|change| is_undeletion(change)) {
+        edit.skip_changes(why, is_undeletion);
         edit.skip_changes(&Conflict::Deleted, |change| !change.adds_restriction());
     }
 }
 
 /// Skips the deletion of an account if one of its atomic groups is not reverted. Otherwise the
-/// purge would remove one side of a transfer or handover.
-fn skip_tied_deletion(edit: &mut Edit) {
+/// purge would remove one half of a change that spans several accounts.
+fn skip_deletion_if_unreverted(edit: &mut Edit) {
     let stays = |change: &Change| change.atomic_group.is_some() && matches!(change.outcome, Outcome::Left(_));
     if edit.changes.iter().any(stays) {
         let conflict = Conflict::Tied(edit.account.clone());
@@ -290,12 +291,13 @@ fn skip_tied_deletion(edit: &mut Edit) {
     }
 }
 
-/// Whether, until this change is made, the account has a credential set by the job or lacks a
-/// second factor.
-fn is_credential_risk(change: &Change) -> bool {
+/// Whether the account is unsafe until this change is written: it has a credential that the job
+/// set, or lacks a second factor that the job removed.
+fn fixes_unsafe_credentials(change: &Change) -> bool {
     match (&change.from, &change.to) {
         (None, Some(Value::Credential(lost))) => !matches!(lost.value, CredentialValue::PasswordHash(_)),
-        // After a merge, only the group of the field is known.
+        // For a change with a merge conflict, only the field's category is known, not the
+        // credential.
         _ => change.field.group() == "credentials",
     }
 }
@@ -304,14 +306,14 @@ fn is_merge(change: &Change) -> bool {
     matches!(&change.field, Field::Other(name) if name.starts_with("merge."))
 }
 
-/// Skips an undeletion that no permanent restriction protects, if the account would briefly have
-/// the job's credentials or lack its second factor.
+/// Skips an undeletion if the account would briefly be usable with the job's credentials or without
+/// its second factor. If the undo also adds a permanent restriction, undeleting is safe.
 fn skip_unsafe_undeletion(edit: &mut Edit) {
     let lasts =
         |change: &mut Change| matches!(&change.to, Some(Value::Restriction(to)) if to.expire_time.is_none());
     // The job may have changed the credentials of an account that it then merged into this one.
     let has_merge = edit.changes.iter().any(is_merge);
-    if (has_merge || edit.changes.iter().any(is_credential_risk)) && !edit.planned().any(lasts) {
+    if (has_merge || edit.changes.iter().any(fixes_unsafe_credentials)) && !edit.planned().any(lasts) {
         skip_undeletion(edit, &Conflict::Unprotected);
     }
 }
@@ -329,22 +331,23 @@ fn skip_reverts_of_replacements(edit: &mut Edit) {
         }
     }
     let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
-    let stays_unsafe = edit.changes.iter().filter(is_left).any(is_credential_risk);
+    let stays_unsafe = edit.changes.iter().filter(is_left).any(fixes_unsafe_credentials);
     let is_lost_factor =
-        |change: &Change| change.from.is_none() && change.to.is_some() && is_credential_risk(change);
+        |change: &Change| change.from.is_none() && change.to.is_some() && fixes_unsafe_credentials(change);
     let lacks_factor = edit.changes.iter().filter(is_left).any(is_lost_factor);
     if lacks_ban {
         skip_undeletion(edit, &Conflict::Replacement);
     }
     edit.skip_changes(&Conflict::Replacement, |change| {
         match (&change.from, &change.to) {
-            // A second factor may have replaced one of another kind.
+            // The job may have replaced a second factor with one of another kind. Keep the new one
+            // if the old one cannot be restored.
             (Some(Value::Credential(from)), None) => {
                 let is_factor = !matches!(from.value, CredentialValue::PasswordHash(_));
                 lost.contains(&from.value.kind()) || (is_factor && lacks_factor)
             }
             // A password must not be restored without its second factor.
-            (None, Some(Value::Credential(_))) => !lost.is_empty() && !is_credential_risk(change),
+            (None, Some(Value::Credential(_))) => !lost.is_empty() && !fixes_unsafe_credentials(change),
             _ => (lacks_ban || stays_unsafe) && change.lifts_restriction(),
         }
     });
@@ -397,9 +400,9 @@ async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
         edit.skip_changes(&Conflict::Used, |_| plan.is_new);
         skip_changed_fields(cluster, edit, false, |change| change.revision <= known).await?;
     }
-    // No etag shows whether an absent item was written and consumed again since the plan was made.
-    // So check the account's history for later item changes.
-    if let Some(last) = &plan.item_event {
+    // An absent item has no etag, so nothing shows whether it was written and consumed again after
+    // the plan was made. Check the account's history for later item changes instead.
+    if let Some(last) = &plan.last_item_event {
         let time = Some(time::timestamp(last.stamp.millis()));
         let request = last.value.request_id.map(|id| id.to_string()).unwrap_or_default();
         skip_changed_fields(cluster, edit, true, |change| {
@@ -418,7 +421,8 @@ async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     Ok(())
 }
 
-/// Skips the fields that, by the account's history, have changed since the change `is_known`.
+/// Skips the fields that have changed recently. Reads the account's history from the newest change
+/// back to the first for which `is_known` returns true.
 async fn skip_changed_fields(
     cluster: &Cluster,
     edit: &mut Edit,
@@ -450,7 +454,8 @@ async fn skip_changed_fields(
             });
         }
         if page.next_page_token.is_empty() {
-            // The known change is no longer in the history, so later changes may be missing too.
+            // The history no longer reaches back to the last known change, so it may also lack
+            // later ones. Assume a conflict, unless this is the history of items.
             edit.skip_changes(&Conflict::Meanwhile, |_| !of_items);
             return Ok(());
         }
@@ -469,7 +474,7 @@ async fn skip_taken_identifiers(
     for change in edit.planned() {
         let moved = change
             .atomic_group
-            .map_or(&[][..], |number| &atomic_groups[&number].freed);
+            .map_or(&[][..], |number| &atomic_groups[&number].freed_identifiers);
         for new in
             identifiers_only_in(&change.to, &change.from).filter(|new| find_identifier(moved, new).is_none())
         {

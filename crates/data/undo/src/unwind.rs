@@ -1,5 +1,5 @@
 //! Reverts atomic groups, newest first, in topological order (Kahn's algorithm). An atomic group
-//! waits for the later steps of its fields, and is skipped if one of those steps is skipped.
+//! waits until newer changes of its fields are reverted, and is skipped if one of those is skipped.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
@@ -17,9 +17,10 @@ type ChangesByPlan = BTreeMap<usize, Vec<usize>>;
 struct RevertScheduler<'u> {
     plans: &'u mut [Plan],
     atomic_groups: &'u AtomicGroups,
-    /// The atomic groups without an outcome, each with the number of later steps that it waits for.
+    /// The atomic groups without an outcome, each with the number of newer changes to its fields
+    /// that must be reverted first.
     open: BTreeMap<u64, (ChangesByPlan, usize)>,
-    /// The log index and number of each atomic group that waits for no other step.
+    /// The log index and number of each atomic group that can be reverted now.
     ready: BinaryHeap<(u64, u64)>,
 }
 
@@ -52,7 +53,7 @@ pub(crate) async fn unwind(
 }
 
 /// Whether the change at `at` must wait for the previous one, a newer change of the same field.
-fn waits_for_previous(plan: &Plan, at: usize) -> bool {
+fn waits_for_newer_change(plan: &Plan, at: usize) -> bool {
     let (newer, older) = (
         at.checked_sub(1).map(|at| &plan.edit.changes[at]),
         plan.edit.changes.get(at),
@@ -70,7 +71,7 @@ impl<'u> RevertScheduler<'u> {
                 if let Some(number) = change.atomic_group {
                     let (members, waits) = open.entry(number).or_default();
                     members.entry(position).or_default().push(at);
-                    *waits += usize::from(waits_for_previous(plan, at));
+                    *waits += usize::from(waits_for_newer_change(plan, at));
                 }
             }
         }
@@ -123,12 +124,13 @@ impl<'u> RevertScheduler<'u> {
         let (atomic_group, members) = (&self.atomic_groups[&number], &self.open[&number].0);
         let in_plan = |plan: &usize| {
             let (account, changes) = (&self.plans[*plan].edit.account, &self.plans[*plan].edit.changes);
-            // The plan of a purged or merged account no longer has its changes.
+            // If an account was purged or merged, its changes were dropped from its plan. The
+            // atomic group is then incomplete, and cannot be reverted.
             let Some(positions) = members.get(plan) else {
                 return Some(Conflict::Tied(account.clone()));
             };
             positions.iter().find_map(|at| {
-                let newer = waits_for_previous(&self.plans[*plan], *at).then(|| &changes[at - 1]);
+                let newer = waits_for_newer_change(&self.plans[*plan], *at).then(|| &changes[at - 1]);
                 match &newer.unwrap_or(&changes[*at]).outcome {
                     Outcome::Left(first @ Conflict::Tied(_)) => Some(first.clone()),
                     Outcome::Left(_) => Some(Conflict::Tied(account.clone())),
@@ -150,13 +152,13 @@ impl<'u> RevertScheduler<'u> {
             let plan = &mut self.plans[plan];
             let etag = etags.get(&plan.edit.account);
             if *outcome == Outcome::Done {
-                plan.edit.note_written(&positions);
+                plan.edit.update_expected_state(&positions);
             }
             for at in positions {
                 if plan.edit.changes[at].outcome == Outcome::Planned {
                     plan.edit.changes[at].outcome = outcome.clone();
                 }
-                if !waits_for_previous(plan, at + 1) {
+                if !waits_for_newer_change(plan, at + 1) {
                     continue;
                 }
                 let older = &mut plan.edit.changes[at + 1];

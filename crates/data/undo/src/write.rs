@@ -17,11 +17,11 @@ use crate::{Change, Conflict, Edit, Field, Outcome, Value};
 const CONCURRENT_ACCOUNTS_MAX: usize = 32;
 /// The maximum number of attempts for an account whose etag keeps changing.
 pub(crate) const WRITE_ATTEMPTS_MAX: usize = 8;
-/// The [`write_rank`] of a deletion. Changes of this rank or higher wait for the account's atomic
-/// groups.
-const AFTER_GROUPS_RANK: u8 = 7;
+/// The [`write_rank`] of a deletion. Changes of this rank or higher are written only after the
+/// account's atomic groups have been reverted.
+const DELETION_WRITE_RANK: u8 = 7;
 
-/// A realm of a running cluster.
+/// A connection to one realm of a running cluster.
 pub struct Cluster {
     /// The client for the cluster.
     pub client: Client,
@@ -39,7 +39,7 @@ impl Cluster {
     /// An account as it is now. `None`: it was purged.
     pub(crate) async fn account(&self, id: &str) -> Result<Option<v1::Account>, ClientError> {
         if id == AccountId::realm().as_str() {
-            return Ok(Some(realm_as_account()));
+            return Ok(Some(realm_placeholder_account()));
         }
         let request = v1::GetAccountRequest {
             name: self.name(id),
@@ -53,7 +53,7 @@ impl Cluster {
 }
 
 /// A placeholder account for the realm, which owns items like an account but has no record.
-pub(crate) fn realm_as_account() -> v1::Account {
+pub(crate) fn realm_placeholder_account() -> v1::Account {
     v1::Account {
         account_id: AccountId::realm().to_string(),
         ..Default::default()
@@ -70,7 +70,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Without a `context`, all changes stay planned. `rate` is in accounts per second.
+    /// Creates a writer. Without a `context`, it is a dry run and sends nothing. `rate` is in
+    /// accounts per second.
     pub fn new(mut cluster: Cluster, context: Option<v1::RequestContext>, rate: NonZeroU32) -> Self {
         cluster.client = cluster.client.gathering();
         Writer {
@@ -85,7 +86,7 @@ impl Writer {
         CONCURRENT_ACCOUNTS_MAX.min(self.rate.get() as usize)
     }
 
-    /// Waits until this many more accounts may change.
+    /// Waits until the rate limit allows changing this many more accounts.
     pub(crate) async fn throttle(&mut self, accounts: usize) {
         if self.context.is_some() && accounts > 0 {
             sleep_until(self.next_round).await;
@@ -107,9 +108,9 @@ impl Writer {
             .changes
             .iter_mut()
             .filter(|one| one.outcome == Outcome::Planned && one.atomic_group.is_none())
-            .filter(|one| !waits || write_rank(one) < AFTER_GROUPS_RANK)
+            .filter(|one| !waits || write_rank(one) < DELETION_WRITE_RANK)
             .collect();
-        for changes in planned.chunk_by_mut(|one, next| is_plain_update(one) && is_plain_update(next)) {
+        for changes in planned.chunk_by_mut(|one, next| is_profile_update(one) && is_profile_update(next)) {
             let (name, etag) = (name.clone(), edit.revision.to_string());
             let (first, labels) = (&*changes[0], edit.labels.clone());
             let sent = match &first.field {
@@ -126,9 +127,9 @@ impl Writer {
             };
             let outcome = match sent {
                 Ok(revision) => {
-                    // A request that checks only a credential's etag misses concurrent changes of
-                    // the account. So advance the expected revision by one at most. The next
-                    // request's etag check then detects such a change.
+                    // Replacing a credential checks only the credential's etag, so it misses
+                    // concurrent changes of the account. Advance the expected revision by at most
+                    // one, so that the next request's etag check detects such a change.
                     edit.revision = revision.min(edit.revision + 1);
                     changes
                         .iter()
@@ -323,8 +324,8 @@ impl Writer {
                 ItemValue::Json(text) => v1::put_item_request::Value::Json(text),
             }),
             expire_time: to.expire_time.map(time::timestamp),
-            // Without a restored update time, an item that has no expiry would get the collection's
-            // default TTL.
+            // Pass the original update time. Otherwise an item that had no expiry would get the
+            // collection's default TTL.
             restored_update_time: Some(time::timestamp(to.update_time)),
             ..Default::default()
         };
@@ -382,8 +383,8 @@ pub(crate) fn identifier_changes(
             .find(|(one, _)| is_same_identifier(one, new))
             .map(|(_, name)| name.clone())
     };
-    // A move cannot set the primary flag. The first identifier without an explicit flag becomes
-    // primary, so the primary one is sent first.
+    // A request that moves an identifier between accounts cannot set its primary flag. The first
+    // identifier without an explicit flag becomes primary, so send the primary one first.
     let moves_primary = to.iter().any(|new| new.primary() && giver(new).is_some());
     let mut set: Vec<_> = to
         .iter()
@@ -410,8 +411,8 @@ pub(crate) fn identifier_changes(
         .collect()
 }
 
-/// Whether UpdateAccount makes this change.
-pub(crate) fn is_plain_update(change: &Change) -> bool {
+/// Whether this change is written with an `UpdateAccount` request.
+pub(crate) fn is_profile_update(change: &Change) -> bool {
     matches!(
         change.field,
         Field::Text(_) | Field::Attribute(_) | Field::Label(_)
@@ -419,21 +420,22 @@ pub(crate) fn is_plain_update(change: &Change) -> bool {
 }
 
 /// The order in which an account's changes are written. A run may stop after any change, so
-/// protections are added first and removed last. On a deleted account, only restrictions can
-/// change.
+/// restrictions and second factors are added first and removed last. On a deleted account, only
+/// restrictions can change.
 fn write_rank(change: &Change) -> u8 {
     match (&change.field, &change.to) {
-        // Tied changes all sort last, so that those of one field keep their order.
+        // Changes in atomic groups all get the last rank, so that the stable sort keeps several
+        // changes of one field in order.
         _ if change.atomic_group.is_some() => u8::MAX,
         _ if change.adds_restriction() => 0,
         (Field::Deletion, None) => 1,
-        // A password must not work without its second factor.
+        // Restore second factors before passwords, so that a password alone never allows a login.
         (_, Some(Value::Credential(one))) if !matches!(one.value, CredentialValue::PasswordHash(_)) => 2,
-        _ if is_plain_update(change) => 3,
+        _ if is_profile_update(change) => 3,
         (Field::Identifiers(_) | Field::Item(..), None) => 4,
         (Field::Credential(_), None) => 6,
-        (Field::Deletion, Some(_)) => AFTER_GROUPS_RANK,
-        (Field::Restriction(_), _) => AFTER_GROUPS_RANK + 1,
+        (Field::Deletion, Some(_)) => DELETION_WRITE_RANK,
+        (Field::Restriction(_), _) => DELETION_WRITE_RANK + 1,
         _ => 5,
     }
 }
@@ -448,7 +450,8 @@ pub(crate) fn refusal_to_conflict(error: ClientError, has_secret: bool) -> Resul
     if !error.had_no_effect() || error.is_retryable() || error.reason.is_empty() || is_general {
         return Err(error);
     }
-    // The message might name a secret key.
+    // For a secret field, keep only the reason code, because the full message might contain a
+    // secret item key.
     Ok(Conflict::Refused(if has_secret {
         error.reason.clone()
     } else {

@@ -11,14 +11,15 @@ use crate::layout::Endpoint;
 use crate::node::LocalNode;
 use crate::{ROOT_KEY_TABLE, configuration, ensure_root_key, environment, wait_until};
 
-/// The id of the account that shows that the cluster works.
+/// The ID of a sample account, which is created and read to check that the cluster works.
 pub const FIRST_ACCOUNT: &str = "first-account";
 
 /// Time limit for the nodes to elect a leader and respond. An election takes about a second. The
 /// rest is for slow disks and busy machines.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The timeout of one command. The caller can stop waiting only between commands.
+/// The timeout of one `holdfast` command. It is short, because a wait can be interrupted only
+/// between commands.
 const ATTEMPT_TIMEOUT: &str = "3s";
 
 /// Time limit for the last node to join the others, or to stop because they reject it.
@@ -70,8 +71,8 @@ impl LocalCluster {
         nodes.filter(|node| node.pid().is_some()).collect()
     }
 
-    /// The base port that was given to [`lay_out`](Self::lay_out), or `None` if `home` is not the
-    /// home of such a cluster.
+    /// The base port that was given to [`lay_out`](Self::lay_out), or `None` if the directory has
+    /// no generated configuration.
     pub fn base_port(&self) -> Option<u16> {
         let text = fs::read_to_string(self.nodes()[0].config()).ok()?;
         if !configuration::is_generated(&text) {
@@ -161,7 +162,7 @@ impl LocalCluster {
     /// created if it does not exist. The read is linearizable, so it needs a leader that has passed
     /// a read barrier. Then gives the last node some time to join.
     ///
-    /// Fails if a node ends, and soon after `interrupted` returns `true`.
+    /// Fails if a node exits. Also fails shortly after `interrupted` returns `true`.
     pub fn wait_until_ready(&self, binary: &Path, interrupted: &dyn Fn() -> bool) -> Result<(), LocalError> {
         let mut last = String::new();
         let answered = self.wait_while_nodes_run(READY_TIMEOUT, interrupted, || {
@@ -180,8 +181,9 @@ impl LocalCluster {
                 home: self.home.clone(),
             });
         }
-        // Two of three nodes are enough for the cluster to respond, even if they reject the third.
-        // If an alarm remains, the status shows it.
+        // The cluster responds with two of three nodes, so also wait until the status shows no
+        // alarm, which means that the third has joined. A timeout is no error: the user sees the
+        // alarm.
         self.wait_while_nodes_run(JOIN_TIMEOUT, interrupted, || {
             self.run(binary, &["cluster", "status", "--timeout", ATTEMPT_TIMEOUT])
                 .is_ok_and(|status| !String::from_utf8_lossy(&status.stdout).contains("ALARM"))

@@ -7,7 +7,7 @@ use crate::layout::{Endpoint, Layout};
 /// The first line of each generated configuration file. It marks a directory as a local cluster's.
 const HEADER_LINE: &str = "# One of three nodes on this machine, without certificates.";
 
-/// The configuration of a node. Its paths are relative to the cluster's home.
+/// The configuration file of a node. Its paths are relative to the cluster's directory.
 pub(crate) fn render(node: u64, base_port: u16, cluster_id: &str) -> String {
     let data_dir = format!("node{node}");
     let sections = Layout::new(base_port, cluster_id).configuration(node, Path::new(&data_dir), true);

@@ -13,17 +13,16 @@ pub const BASE_PORT_DEFAULT: u16 = 7100;
 /// The largest base port. The highest port in use is 303 above the base port.
 pub const BASE_PORT_MAX: u16 = u16::MAX - 303;
 
-/// The purposes of a node's ports. Node N listens on port `base port + value + N`, with the value
-/// below.
+/// The kinds of port that a node listens on. Node N uses the port `base port + discriminant + N`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
-    /// For applications.
+    /// The port for applications.
     Client = 0,
-    /// For operators.
+    /// The port for operators.
     Admin = 100,
-    /// For the other nodes.
+    /// The port for traffic between nodes.
     Peer = 200,
-    /// For metrics and the console.
+    /// The port for metrics and the web console.
     Metrics = 300,
 }
 
@@ -120,7 +119,7 @@ metrics = "{metrics}"
 }
 
 /// A port that three nodes would use with this base port, but that is taken by another program.
-pub fn taken_port(base: u16) -> Option<u16> {
+pub fn find_occupied_port(base: u16) -> Option<u16> {
     (1..=INITIAL_MEMBERS_DEFAULT)
         .flat_map(|node| Endpoint::ALL.map(|endpoint| endpoint.port(base, node)))
         .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err())
@@ -138,7 +137,7 @@ pub fn free_base_port() -> Option<u16> {
 pub fn free_base_port_from(first: u16) -> Option<u16> {
     (first..32_000)
         .step_by(1_000)
-        .find(|base| taken_port(*base).is_none())
+        .find(|base| find_occupied_port(*base).is_none())
 }
 
 #[cfg(test)]
@@ -166,6 +165,6 @@ mod tests {
         // not 500.
         let base = free_base_port_from(10_500).unwrap();
         let _other = TcpListener::bind((Ipv4Addr::LOCALHOST, base + 203)).unwrap();
-        assert_eq!(taken_port(base), Some(base + 203));
+        assert_eq!(find_occupied_port(base), Some(base + 203));
     }
 }

@@ -32,7 +32,7 @@ pub use environment::client_command;
 pub use error::LocalError;
 pub use layout::{
     BASE_PORT_DEFAULT, BASE_PORT_MAX, Endpoint, INITIAL_MEMBERS_DEFAULT, Layout, free_base_port,
-    free_base_port_from, taken_port,
+    free_base_port_from, find_occupied_port,
 };
 pub use node::LocalNode;
 pub use processes::Processes;

@@ -11,9 +11,9 @@ use std::time::Duration;
 use crate::error::LocalError;
 use crate::{environment, processes, wait_until};
 
-/// Sections of the configuration that differ between nodes. `HOLDFAST_` variables for them are
-/// meant for another node, and are removed. Others, such as `HOLDFAST_LOG__LEVEL`, apply to these
-/// nodes too.
+/// Sections of the configuration that differ between nodes. Inherited `HOLDFAST_` variables for
+/// these sections are removed, because they are meant for another node. Other variables, such as
+/// `HOLDFAST_LOG__LEVEL`, apply to these nodes too.
 const PER_NODE_SECTIONS: [&str; 4] = ["NODE__", "CLUSTER__", "LISTEN__", "TLS__"];
 
 /// How many of the last log lines an error message includes.
@@ -83,7 +83,7 @@ impl LocalNode {
         command
     }
 
-    /// Lets `command` run in the cluster's home, and append its output to the node's log.
+    /// Makes `command` run in the cluster's directory, and append its output to the node's log.
     pub fn log_output(&self, command: &mut Command) -> Result<(), LocalError> {
         let log = File::options()
             .create(true)
@@ -125,7 +125,8 @@ impl LocalNode {
             let _ = child.wait();
             return Err(self.io_error("cannot write its pid file", why));
         }
-        // The command line, by which `pid` recognises the process, may take a moment to appear.
+        // Wait until `/proc` shows the new process's command line, because `pid` uses it to
+        // recognize the process.
         wait_until(Duration::from_secs(1), || {
             self.pid().is_some() || !matches!(child.try_wait(), Ok(None))
         });

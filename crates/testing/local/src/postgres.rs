@@ -76,7 +76,7 @@ pub fn unprivileged(program: &Path) -> Command {
     command
 }
 
-/// The user that runs the server, unless it is the user of this process.
+/// The user ID to run the server as. `None`: the same user as this process.
 fn server_uid() -> Option<u32> {
     // The standard library has no `geteuid`, but `/proc/self` belongs to the effective user.
     let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);

@@ -1,4 +1,5 @@
-//! The processes of a cluster that ends with its owner, such as a test or a benchmark.
+//! The node processes of a cluster that is killed when its owner, such as a test or a benchmark,
+//! drops it.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -8,8 +9,8 @@ use std::time::Duration;
 use crate::error::LocalError;
 use crate::wait::wait_exit;
 
-/// One process for each running node, by the node's id. Dropping this kills them. They stay in the
-/// owner's process group, so Ctrl-C ends them too.
+/// One process for each running node, by the node's id. Dropping this kills them. They stay in this
+/// process's process group, so Ctrl-C ends them too.
 #[derive(Debug, Default)]
 pub struct Processes {
     children: BTreeMap<u64, Child>,

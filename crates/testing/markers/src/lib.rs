@@ -43,7 +43,7 @@ macro_rules! crash_point {
     };
 }
 
-/// Whether the bug with this name is planted in this run.
+/// Whether the deliberate bug with this name is enabled in this simulated run.
 #[macro_export]
 macro_rules! planted {
     ($name:literal) => {

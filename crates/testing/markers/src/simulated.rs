@@ -1,5 +1,5 @@
-//! The state behind the marks in a simulation. It can be global, because a process runs only one
-//! simulation.
+//! The state that the marker macros, such as `reached!`, use in a simulation. It can be global,
+//! because a process runs only one simulation.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,12 +28,13 @@ pub fn set_luck_hook(hook: LuckHook) {
     *lock(&LUCK_HOOK) = Some(hook);
 }
 
-/// How often each branch and crash point was reached, and each unlikely branch taken, so far.
+/// How often each branch marker and crash point has been reached so far, and how often each
+/// `unlucky!` was true.
 pub fn counts() -> BTreeMap<&'static str, u64> {
     lock(&REACHED_COUNTS).clone()
 }
 
-/// Plants a bug for the rest of this process.
+/// Enables the deliberate bug with this name for the rest of this process.
 #[cfg(feature = "planted")]
 pub fn plant(name: &str) {
     *lock(&PLANTED) = Some(name.to_owned());

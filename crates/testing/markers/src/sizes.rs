@@ -1,7 +1,7 @@
 //! The sizes and times that are smaller in a simulation.
 //!
-//! A simulated run is short, and has few accounts and clients. With the real values, it would never
-//! need a second step, file or entry.
+//! A simulated run is short, and has few accounts and clients. With the production values, it would
+//! never reach a limit, so the code that continues past one would go untested.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ pub const STEP_ITEMS_MAX: usize = real_or_simulated(128, 2);
 /// Maximum number of rows that one step of a realm's purge reads.
 pub const PURGE_ROWS_MAX: usize = real_or_simulated(512, 8);
 
-/// Maximum number of rows that one step of a redaction reads.
+/// Maximum number of rows that one step reads while deleting free text about erased people from the
+/// change log and the audit log.
 pub const REDACTION_ROWS_MAX: usize = real_or_simulated(512, 64);
 
 /// Maximum number of rows that one step of the re-encryption scan reads.
@@ -25,26 +26,27 @@ pub const VISIT_ROWS_MAX: usize = real_or_simulated(4_096, 32);
 /// Maximum number of rows that one step of the re-encryption scan writes.
 pub const VISIT_WRITES_MAX: usize = real_or_simulated(128, 4);
 
-/// Number of write-tracking slots in the cache of hot rows. Each takes 8 bytes. The simulation has
-/// few, so that keys share them.
+/// Number of hash slots in which the cache of hot rows tracks writes. Each takes 8 bytes. The
+/// simulation has few, so that keys collide.
 pub const HOT_ROW_MARKS: usize = real_or_simulated(1 << 18, 1 << 8);
 
-/// The size from which a state counts as large. A snapshot of a smaller state takes only seconds.
+/// The size above which a node's stored data counts as large. Sending less as a snapshot takes only
+/// seconds.
 pub const LARGE_STATE_BYTES: u64 = real_or_simulated(1 << 30, 0);
 
-/// Maximum number of entries in a file of the erasure ledger. Copying the ledger also checks about
-/// this many at most.
+/// Maximum number of entries in a file of the erasure ledger. It also roughly limits how many
+/// entries are verified each time the ledger is copied.
 pub const LEDGER_FILE_ENTRIES: u64 = real_or_simulated(50_000, 2);
 
-/// How many accounts a step of bulk work writes when the CPU budget allows one concurrent step, and
-/// the minimum and maximum at other budgets.
+/// The number of accounts that one step of a background job writes, as `(base, [min, max])`. `base`
+/// is scaled by the number of concurrent steps that the CPU budget allows, then clamped.
 pub const STEP_ACCOUNTS: (f64, [usize; 2]) = real_or_simulated((96.0, [16, 256]), (6.0, [2, 256]));
 
 /// While other log entries are in progress, a new entry is proposed only once it has this many
 /// requests. An entry's fixed cost on all members is about that of ten requests.
 pub const ROUND_REQUESTS: usize = real_or_simulated(32, 1);
 
-/// Maximum number of items in one job of an import.
+/// Maximum number of items that an import commits as one batch (a job).
 pub const IMPORT_JOB_ITEMS_MAX: usize = real_or_simulated(256, 4);
 
 /// Maximum number of scheduled changes, such as purges, that are read at once.
@@ -59,8 +61,8 @@ pub const TIME_SERVER_WAIT_MS: u64 = real_or_simulated(900_000, 60_000);
 /// The progress of the scan of the archived log is saved after this many files.
 pub const EXAMINED_FILES: usize = real_or_simulated(1_000, 2);
 
-/// Sliding a session records its account's activity for retention, if the last record is this old,
-/// in milliseconds.
+/// When a session's idle timeout is renewed, the account's last-use time (for retention rules) is
+/// updated only if it is at least this old, in milliseconds.
 pub const ACCOUNT_USE_RESOLUTION_MS: u64 = real_or_simulated(3_600_000, 1_000);
 
 /// The shortest time after which retention may delete an unused account, in milliseconds.

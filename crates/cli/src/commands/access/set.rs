@@ -67,7 +67,7 @@ pub(crate) fn parse_role(name: &str) -> Result<v1::Role, String> {
 
 /// Refuses a cluster's first access rules unless they include the default rule `*`. Without it, all
 /// other callers would be refused at once, and every application would stop.
-fn check_first_rules(current: &[v1::AccessRule], new: &[v1::AccessRule]) -> Result<(), Failure> {
+fn require_initial_default_rule(current: &[v1::AccessRule], new: &[v1::AccessRule]) -> Result<(), Failure> {
     if !current.is_empty() || new.iter().any(|rule| rule.caller == DEFAULT_CALLER) {
         return Ok(());
     }
@@ -83,7 +83,7 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
         .get_access(v1::GetAccessRequest::default(), &global.call())
         .await?;
     let current = found.access.unwrap_or_default();
-    check_first_rules(&current.rules, &set.rules)?;
+    require_initial_default_rule(&current.rules, &set.rules)?;
     for v1::AccessRule { caller, roles } in &set.rules {
         // A pattern cannot grant the operator role, so a `*` in an operator's name is meant
         // literally.
@@ -158,10 +158,10 @@ mod tests {
             texts.iter().map(|text| parse_rule(text).unwrap()).collect()
         };
         let mine = rules(&["ops.internal=operator"]);
-        assert!(check_first_rules(&[], &mine).is_err());
-        assert!(check_first_rules(&mine, &mine).is_ok());
+        assert!(require_initial_default_rule(&[], &mine).is_err());
+        assert!(require_initial_default_rule(&mine, &mine).is_ok());
         for others in ["*=login", "*="] {
-            assert!(check_first_rules(&[], &rules(&["ops.internal=operator", others])).is_ok());
+            assert!(require_initial_default_rule(&[], &rules(&["ops.internal=operator", others])).is_ok());
         }
     }
 }

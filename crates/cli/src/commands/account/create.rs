@@ -10,9 +10,9 @@ use holdfast_formats::json::{
 };
 use holdfast_formats::read::one_account;
 
-use super::reference::{issuer_and_subject, parse_value};
+use super::reference::{split_issuer_and_subject, parse_value};
 use super::show;
-use crate::terminal::args::{ChangeArgs, Global, not_empty, pair, unique_entries};
+use crate::terminal::args::{ChangeArgs, Global, not_empty, pair, collect_unique_pairs};
 use crate::terminal::exit::Failure;
 
 /// Create an account.
@@ -40,7 +40,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "NAME", value_parser = |text: &str| parse_value(v1::IdentifierKind::Username, text))]
     username: Vec<String>,
     /// Subject at an external issuer. May be repeated.
-    #[arg(long, value_name = "ISSUER=SUBJECT", value_parser = issuer_and_subject)]
+    #[arg(long, value_name = "ISSUER=SUBJECT", value_parser = split_issuer_and_subject)]
     external: Vec<(String, String)>,
     /// Mark the identifiers as verified by this method, such as import.
     #[arg(long, value_name = "METHOD")]
@@ -82,7 +82,7 @@ pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     json.identifiers.extend(given_identifiers(create));
     json.attributes
         .extend(parse_attributes("attribute", &create.attribute)?);
-    json.labels.extend(unique_entries("label", &create.label)?);
+    json.labels.extend(collect_unique_pairs("label", &create.label)?);
     json.restrictions
         .extend(create.restriction.iter().map(RestrictionJson::new));
     let account_id = std::mem::take(&mut json.account_id);
@@ -147,7 +147,7 @@ pub(super) fn parse_attributes(
     pairs: &[(String, String)],
 ) -> Result<BTreeMap<String, AttributeForm>, Failure> {
     let mut attributes = BTreeMap::new();
-    for (name, text) in unique_entries(option, pairs)? {
+    for (name, text) in collect_unique_pairs(option, pairs)? {
         let form = AttributeForm::from_argument(&text)
             .map_err(|why| Failure::usage(format!("attribute {name}: {why}")))?;
         attributes.insert(name, form);

@@ -83,7 +83,7 @@ pub(crate) async fn show_held_account(held: &Held, global: &Global) -> Result<()
 }
 
 /// Whether the account was updated after the legal hold was placed. If so, `account` is not the
-/// copy that the hold preserves, because that copy's last update is the hold itself.
+/// copy that the hold preserves: in that copy, placing the hold is the last update.
 fn changed_since_hold(account: &v1::Account, case: &str) -> bool {
     let order = |time: Option<prost_types::Timestamp>| time.map(|time| (time.seconds, time.nanos));
     let mut holds = account.legal_holds.iter();

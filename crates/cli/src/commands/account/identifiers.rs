@@ -64,7 +64,7 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
         seen.at_least_token = found.consistency_token;
         found.account.unwrap_or_default().identifiers
     };
-    let rules = if needs_rules(identifiers, &known) {
+    let rules = if needs_spelling_rules(identifiers, &known) {
         fetch_spelling_rules(&client, global, &known, seen).await
     } else {
         RealmConfig::default()
@@ -96,7 +96,7 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
 /// Whether the realm's rules are needed to find the identifiers that `--primary` and `--verify`
 /// refer to. They are not needed if both options name the same identifier, spelled exactly as the
 /// account has it or as `--add` adds it.
-fn needs_rules(identifiers: &Identifiers, known: &[v1::Identifier]) -> bool {
+fn needs_spelling_rules(identifiers: &Identifiers, known: &[v1::Identifier]) -> bool {
     let mut marks = identifiers.primary.iter().chain(&identifiers.verify);
     let Some(typed) = marks.next() else {
         return false;
@@ -133,10 +133,10 @@ fn build_changes(
         verify_time: None,
     };
     for typed in &identifiers.primary {
-        find_mark_target(typed, known, rules, &mut added, &mut replaced).primary = Some(true);
+        find_identifier_to_mark(typed, known, rules, &mut added, &mut replaced).primary = Some(true);
     }
     for typed in &identifiers.verify {
-        find_mark_target(typed, known, rules, &mut added, &mut replaced).verification =
+        find_identifier_to_mark(typed, known, rules, &mut added, &mut replaced).verification =
             Some(verification.clone());
     }
     let removed = identifiers.remove.iter().cloned().map(OneChange::Remove);
@@ -170,7 +170,7 @@ fn identifier_moves(identifiers: &Identifiers, global: &Global) -> Result<Vec<On
 /// Finds the identifier to mark as primary or verified. It may be added by the same command, as a
 /// new identifier or as a replacement. Otherwise it is an existing identifier of the account, which
 /// then replaces itself in its stored form, so that neither its spelling nor its meaning changes.
-fn find_mark_target<'c>(
+fn find_identifier_to_mark<'c>(
     typed: &v1::IdentifierReference,
     known: &[v1::Identifier],
     rules: &RealmConfig,
@@ -183,16 +183,16 @@ fn find_mark_target<'c>(
     let at = match find_identifier(typed, replaced.iter().map(|(_, new)| new), rules) {
         Some(at) => at,
         None => {
-            replaced.push(self_replacement(typed, known, rules));
+            replaced.push(replace_with_itself(typed, known, rules));
             replaced.len() - 1
         }
     };
     &mut replaced[at].1
 }
 
-/// A change that replaces an identifier by itself, so that it can be marked. If the identifier is
-/// not among the known ones, it is sent as typed, and the server decides.
-fn self_replacement(
+/// A change that replaces an identifier by itself, so that it can be marked as primary or verified.
+/// If the account is not known to have the identifier, it is sent as typed, and the server decides.
+fn replace_with_itself(
     typed: &v1::IdentifierReference,
     known: &[v1::Identifier],
     rules: &RealmConfig,
@@ -280,7 +280,7 @@ mod tests {
                 ("phone=044/668 18 00", 1),
                 ("username=ΝΙΚΟΣ", 2),
             ] {
-                let (old, new) = self_replacement(&parse_ref(spelling), &known, &rules);
+                let (old, new) = replace_with_itself(&parse_ref(spelling), &known, &rules);
                 assert_eq!(new, known[at], "{spelling}");
                 assert_eq!(
                     old,
@@ -290,13 +290,13 @@ mod tests {
             }
         }
         // The realm's default phone region may have changed since the number was added.
-        let (old, new) = self_replacement(
+        let (old, new) = replace_with_itself(
             &parse_ref("phone=044 668 18 00"),
             &known,
             &realm_config(true, "DE"),
         );
         assert_eq!((old.value.as_str(), new), ("+41446681800", known[1].clone()));
-        let (old, new) = self_replacement(&parse_ref("username=ada"), &known, &realm_config(true, ""));
+        let (old, new) = replace_with_itself(&parse_ref("username=ada"), &known, &realm_config(true, ""));
         assert_eq!(
             (old, new),
             (
@@ -317,16 +317,16 @@ mod tests {
             ("email=ann@example.com", 1),
             ("email=ann@EXAMPLE.com", 1),
         ] {
-            let (_, new) = self_replacement(&parse_ref(spelling), &known, &realm_config(false, ""));
+            let (_, new) = replace_with_itself(&parse_ref(spelling), &known, &realm_config(false, ""));
             assert_eq!(new, known[at], "{spelling}");
         }
-        let (_, new) = self_replacement(
+        let (_, new) = replace_with_itself(
             &parse_ref("email=ann@example.com"),
             &known,
             &realm_config(true, ""),
         );
         assert_eq!(new, known[1], "the exact spelling needs no rules");
-        let (_, new) = self_replacement(
+        let (_, new) = replace_with_itself(
             &parse_ref("email=ANN@example.com"),
             &known,
             &realm_config(false, ""),
@@ -335,7 +335,7 @@ mod tests {
 
         // Another address is added, and the existing one is verified.
         let command = identifiers_command(&["email=Ann@example.com"], &["email=ann@example.com"]);
-        assert!(needs_rules(&command, &known[1..]));
+        assert!(needs_spelling_rules(&command, &known[1..]));
         let changes = build_changes(&command, &known[1..], &realm_config(false, "")).unwrap();
         let [OneChange::Add(added), OneChange::Replace(_)] = &changes[..] else {
             panic!("{changes:?}");
@@ -350,7 +350,7 @@ mod tests {
             ("phone=+41446681800", "phone=044 668 18 00"),
         ] {
             let command = identifiers_command(&[add], &[verify]);
-            assert!(needs_rules(&command, &[]));
+            assert!(needs_spelling_rules(&command, &[]));
             let changes = build_changes(&command, &[], &realm_config(true, "CH")).unwrap();
             let [OneChange::Add(added)] = &changes[..] else {
                 panic!("{changes:?}");
@@ -374,7 +374,7 @@ mod tests {
         ];
         for (add, verify, needed) in commands {
             assert_eq!(
-                needs_rules(&identifiers_command(add, verify), &known),
+                needs_spelling_rules(&identifiers_command(add, verify), &known),
                 needed,
                 "{add:?} {verify:?}"
             );

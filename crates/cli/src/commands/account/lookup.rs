@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use holdfast_formats::json::kind;
 
-use super::reference::{issuer_and_subject, parse_value};
+use super::reference::{split_issuer_and_subject, parse_value};
 use super::{lookup_many, show};
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
@@ -58,7 +58,7 @@ pub(crate) async fn run(lookup: &Lookup, global: &Global) -> Result<(), Failure>
 fn parse_identifier(lookup: &Lookup, text: &str) -> Result<v1::IdentifierReference, Failure> {
     let is_pair = lookup.kind == v1::IdentifierKind::External && lookup.issuer.is_empty();
     let (issuer, value) = match is_pair {
-        true => issuer_and_subject(text).map_err(|why| {
+        true => split_issuer_and_subject(text).map_err(|why| {
             Failure::usage(why).hint("or give only the subject here, and the issuer with --issuer")
         })?,
         false if lookup.kind == v1::IdentifierKind::External => (lookup.issuer.clone(), text.to_owned()),

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use clap::{ArgGroup, Args};
-use holdfast_undo::Matching;
+use holdfast_undo::BulkUpdate;
 
 use crate::commands::undo::writing::WriteArgs;
 use crate::terminal::args::{Global, pair};
@@ -53,7 +53,7 @@ pub(crate) async fn run(command: &Where, global: &Global) -> Result<(), Failure>
         return Err(Failure::usage("--apply needs --set or --unset"));
     }
     let limit = command.limit.map_or(u64::MAX, NonZeroU64::get);
-    let mut matching = Matching::new(
+    let mut matching = BulkUpdate::new(
         command.writing.writer(global, "where")?,
         conditions,
         &values,

@@ -10,7 +10,7 @@ pub(crate) fn parse_reference(text: &str) -> Result<v1::IdentifierReference, Str
     let kind = kind(kind_text)?;
     let has_issuer = text[kind_text.len()..].starts_with(':');
     let parts = match has_issuer {
-        true => issuer_and_subject(rest),
+        true => split_issuer_and_subject(rest),
         false => Ok((String::new(), rest.to_owned())),
     };
     match parts {
@@ -31,8 +31,8 @@ pub(crate) fn parse_reference(text: &str) -> Result<v1::IdentifierReference, Str
 }
 
 /// Parses the value of an identifier whose kind is already known. Other options need the form
-/// `email=ada@example.com`, so users may type it here too. The kind is then removed, because it
-/// would become part of the value.
+/// `email=ada@example.com`, so users may type it here too. The `email=` prefix is then stripped, so
+/// that it does not become part of the value.
 pub(super) fn parse_value(kind: v1::IdentifierKind, text: &str) -> Result<String, String> {
     let Some((prefix, rest)) = text.split_once('=') else {
         return Ok(text.to_owned());
@@ -70,11 +70,11 @@ pub(super) fn reference_text(identifier: &v1::IdentifierReference) -> String {
 
 /// Splits `ISSUER=SUBJECT` at the first `=` that is not part of the issuer's query string. Google's
 /// issuers look like `https://accounts.google.com/o/saml2?idpid=C01abc`.
-pub(super) fn issuer_and_subject(text: &str) -> Result<(String, String), String> {
+pub(super) fn split_issuer_and_subject(text: &str) -> Result<(String, String), String> {
     let first = text.find('=').unwrap_or_default();
     let cut = match text[..first].find('?') {
         None => first,
-        Some(mark) => end_of_query(text, mark + 1).ok_or_else(|| {
+        Some(mark) => find_query_string_end(text, mark + 1).ok_or_else(|| {
             format!(
                 "`{text}` ends with the query string of the issuer; add the subject after it, as in \
                  {text}=42"
@@ -93,12 +93,12 @@ pub(super) fn issuer_and_subject(text: &str) -> Result<(String, String), String>
 
 /// Position of the `=` after the query string that begins at `from`. That is the first `=` after a
 /// parameter that already has its own `=`.
-fn end_of_query(text: &str, from: usize) -> Option<usize> {
+fn find_query_string_end(text: &str, from: usize) -> Option<usize> {
     let value = from + text[from..].find('=')? + 1;
     let end = value + text[value..].find(['=', '&'])?;
     match text[end..].starts_with('=') {
         true => Some(end),
-        false => end_of_query(text, end + 1),
+        false => find_query_string_end(text, end + 1),
     }
 }
 
@@ -170,13 +170,13 @@ mod tests {
         ] {
             let text = format!("{issuer}={subject}");
             assert_eq!(
-                issuer_and_subject(&text),
+                split_issuer_and_subject(&text),
                 Ok((issuer.into(), subject.into())),
                 "{text}"
             );
         }
         for bad in ["", "=", "issuer", "=subject", "issuer="] {
-            assert!(issuer_and_subject(bad).is_err(), "{bad}");
+            assert!(split_issuer_and_subject(bad).is_err(), "{bad}");
         }
     }
 
@@ -186,7 +186,7 @@ mod tests {
             "https://accounts.google.com/o/saml2?idpid=C01abc",
             "https://accounts.google.com/o/saml2?idpid=C01abc&x=1",
         ] {
-            let why = issuer_and_subject(issuer).unwrap_err();
+            let why = split_issuer_and_subject(issuer).unwrap_err();
             assert!(why.contains("add the subject"), "{why}");
             assert_eq!(parse_reference(&format!("external:{issuer}")), Err(why));
         }

@@ -10,7 +10,7 @@ use holdfast_wire::convert::time;
 use prost_types::Timestamp;
 
 use super::show;
-use crate::commands::reach::BAN_NOTE;
+use crate::commands::reach::RESTRICTION_LIMITS_NOTE;
 use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
@@ -77,7 +77,7 @@ pub(crate) async fn add_restriction(restrict: &Restrict, global: &Global) -> Res
         &response.consistency_token,
     )?;
     if global.output != Format::Json {
-        note!("{BAN_NOTE}");
+        note!("{RESTRICTION_LIMITS_NOTE}");
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use holdfast_formats::json::ServerFields;
 
 use super::create::parse_attributes;
 use super::show;
-use crate::terminal::args::{ChangeArgs, Global, not_empty, pair, unique_entries};
+use crate::terminal::args::{ChangeArgs, Global, not_empty, pair, collect_unique_pairs};
 use crate::terminal::exit::Failure;
 
 /// Change the fields and attributes of an account.
@@ -169,7 +169,7 @@ fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRe
     }
     if !update.label.is_empty() || update.clear_labels {
         paths.push("labels".to_owned());
-        account.labels = unique_entries("label", &update.label)?;
+        account.labels = collect_unique_pairs("label", &update.label)?;
     }
     if !update.restriction.is_empty() || update.clear_restrictions {
         paths.push("restrictions".to_owned());
@@ -188,8 +188,8 @@ fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRe
         set_attributes,
         remove_attributes: update.unset.clone(),
         etag: update.etag.clone().unwrap_or_default(),
-        // A command that changes single restrictions is retried without a request ID. So none is
-        // generated here, and the message after Ctrl-C names none.
+        // A command that adds or removes single restrictions is idempotent without a request ID. Do
+        // not generate one, or the message after Ctrl-C would tell the user to retry with it.
         request_id: match update.edits_restriction_list() {
             true => String::new(),
             false => update.change.request_id(),

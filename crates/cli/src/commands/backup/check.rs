@@ -7,7 +7,7 @@ use holdfast_backup::{BackupError, BackupQuery, Generations, Liveness, Place, St
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{StateArgs, failed, open_place};
+use super::{StateArgs, backup_failure, open_backup_location};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
@@ -32,15 +32,15 @@ pub(crate) struct Check {
 
 /// Runs the command.
 pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
-    let (place, keys) = (open_place(&check.selected.place)?, check.selected.keys()?);
+    let (place, keys) = (open_backup_location(&check.selected.place)?, check.selected.keys()?);
     let new_id = check.new_cluster.map(|id| id.to_string());
     let generations = Generations::read(vec![place.clone()], keys, new_id.clone()).await;
-    let (generations, wanted) = (generations.map_err(failed)?, check.selected.backup_query());
-    let newest = Box::pin(newest_cluster(generations, &place, &wanted)).await;
+    let (generations, wanted) = (generations.map_err(backup_failure)?, check.selected.backup_query());
+    let newest = Box::pin(find_newest_cluster(generations, &place, &wanted)).await;
     // Report a conflict as a usage error. Exit code 4 must mean only that writes may be missing,
     // because scripts then wait for the log archive.
     let newest = newest.map_err(|error| {
-        let mut failure = failed(error);
+        let mut failure = backup_failure(error);
         if failure.exit == Exit::Conflict {
             failure.exit = Exit::Usage;
         }
@@ -61,7 +61,7 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
     };
     if let Some(new_id) = new_id.filter(|_| check.confirmed) {
         let stops = StopRecords::new(life.place(), &cluster_id);
-        if !stops.is_confirmed(stop, &new_id).await.map_err(failed)? {
+        if !stops.is_confirmed(stop, &new_id).await.map_err(backup_failure)? {
             let why = format!("too few data directories have confirmed the end of cluster {cluster_id}");
             let hint = format!("run `holdfast backup archive --new-cluster {new_id}` on them");
             return Err(Failure::new(Exit::Conflict, why).hint(hint));
@@ -74,9 +74,9 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
     })
 }
 
-/// The newest cluster that has run, among the backup's cluster and its restored successors. Also
-/// returns the reasons why later successors may be unknown.
-async fn newest_cluster(
+/// Finds the newest cluster that has ever run, among the backup's cluster and those restored from
+/// it. Also returns the reasons why the search may have missed a newer one.
+async fn find_newest_cluster(
     mut generations: Generations,
     place: &Place,
     wanted: &BackupQuery,

@@ -7,13 +7,13 @@ use crate::terminal::{output, progress};
 
 /// The lowest rate limit, in MB per second. With a lower one, the node's stream could time out
 /// while it waits for its data to be read.
-const RATE_MIN: f64 = 0.1;
+const RATE_MB_PER_S_MIN: f64 = 0.1;
 
 /// Parses a rate in MB per second.
 pub(super) fn parse_rate(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
-        Ok(rate) if rate.is_finite() && rate >= RATE_MIN => Ok(rate),
-        _ => Err(format!("must be a number of MB per second, at least {RATE_MIN}")),
+        Ok(rate) if rate.is_finite() && rate >= RATE_MB_PER_S_MIN => Ok(rate),
+        _ => Err(format!("must be a number of MB per second, at least {RATE_MB_PER_S_MIN}")),
     }
 }
 
@@ -21,8 +21,9 @@ pub(super) fn parse_rate(text: &str) -> Result<f64, String> {
 pub(super) struct CopyProgress {
     bar: ProgressBar,
     visible: bool,
-    /// The log index at which the bar begins, once it shows the replay of the archived log.
-    first_entry: Option<u64>,
+    /// The log index at 0% of the bar. Set when the bar switches to showing the replay of the
+    /// archived log.
+    replay_start_index: Option<u64>,
 }
 
 impl CopyProgress {
@@ -32,7 +33,7 @@ impl CopyProgress {
         CopyProgress {
             bar: progress::bar(Some(bytes_total), template, visible),
             visible,
-            first_entry: None,
+            replay_start_index: None,
         }
     }
 
@@ -54,7 +55,7 @@ impl CopyProgress {
             }
             RestoreStep::Loaded(bytes) => self.add_copied_bytes(bytes),
             RestoreStep::Applied { index, last } => {
-                let first = *self.first_entry.get_or_insert_with(|| {
+                let first = *self.replay_start_index.get_or_insert_with(|| {
                     let template =
                         "{bar:32} {percent:>3}% of the archived log  {elapsed} elapsed, {eta} left";
                     self.bar.finish_and_clear();

@@ -12,7 +12,7 @@ use prost_types::Timestamp;
 
 use super::copy_progress::{self, CopyProgress};
 use super::source::{SourceNodes, StateStream};
-use super::{document, failed, read_key, retry_policy};
+use super::{document, backup_failure, read_key, retry_policy};
 use crate::serve::data_dir;
 use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
@@ -75,7 +75,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
             format!("names that begin with {SCHEDULED} are for backups that the cluster makes and deletes");
         return Err(Failure::usage(why).hint("choose another name"));
     }
-    let place = Place::create(&create.place).map_err(failed)?;
+    let place = Place::create(&create.place).map_err(backup_failure)?;
     let place = place.with_retries(retry_policy());
     let client = global.client()?;
     let nodes = SourceNodes {
@@ -85,10 +85,11 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         chosen: create.node.as_deref(),
         now: jiff::Timestamp::now(),
     };
-    let earlier = find_interrupted(create, &place, key.as_ref())
+    let earlier = find_interrupted_backup(create, &place, key.as_ref())
         .await
-        .map_err(failed)?;
-    // If no node responds, the command leaves nothing behind.
+        .map_err(backup_failure)?;
+    // Contact a node before reserving the name, so that nothing is left in the backup location if
+    // no node responds.
     let mut opened = nodes.open(earlier.as_ref(), true).await?;
     let earlier = earlier.filter(|earlier| earlier.is_of(&opened.source));
     let reserved = match reserve_name(create, &place, earlier.as_ref(), nodes.now).await {
@@ -97,7 +98,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
             if earlier.is_none() {
                 nodes.release_state(&opened).await;
             }
-            return Err(failed(error));
+            return Err(backup_failure(error));
         }
     };
     let writer = match earlier {
@@ -130,7 +131,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
 }
 
 /// The progress of the interrupted backup that `--resume` continues.
-async fn find_interrupted(
+async fn find_interrupted_backup(
     create: &Create,
     place: &Place,
     key: Option<&Key>,
@@ -139,7 +140,8 @@ async fn find_interrupted(
         return Ok(None);
     }
     let mut found = Vec::new();
-    // The list has complete backups last, ordered by creation time.
+    // The list has incomplete backups first, then complete ones by creation time. So each complete
+    // backup can rule out the interrupted ones that are older.
     for backup in place.list().await? {
         if let (Some(complete), None) = (&backup.manifest, &create.name)
             && !backup.name.starts_with(SCHEDULED)
@@ -210,18 +212,18 @@ async fn copy_with_retries<'r>(
         let before = writer.progress().bookmark().bytes();
         let failure = match copy_chunks(create, nodes.global, &mut opened.export, &mut writer).await {
             Ok(manifest) => return Ok(manifest),
-            Err(CopyError::Backup(error @ BackupError::TakenOver(_))) => return Err(failed(error)),
+            Err(CopyError::Backup(error @ BackupError::TakenOver(_))) => return Err(backup_failure(error)),
             Err(CopyError::Backup(error)) => {
                 let is_resumable = error.is_resumable();
-                break (failed(error), is_resumable);
+                break (backup_failure(error), is_resumable);
             }
             Err(CopyError::Node(error)) => Failure::from(error),
         };
         if failure.exit != Exit::Unavailable || attempt == ATTEMPTS_MAX {
             break (failure, true);
         }
-        // Do not ask the node to keep a new snapshot for resuming. If it has released the earlier
-        // snapshot, it is short of disk space and would release the new one too.
+        // Do not ask the node to retain a new snapshot. If it has dropped the earlier snapshot, it
+        // is short of disk space and would drop the new one too.
         let earlier = match nodes.open(Some(writer.progress()), false).await {
             Ok(again) => std::mem::replace(opened, again),
             Err(failure) => break (failure, true),

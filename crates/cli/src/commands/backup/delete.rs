@@ -6,7 +6,7 @@ use holdfast_types::counted;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{failed, open_place};
+use super::{backup_failure, open_backup_location};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, bytes};
@@ -35,19 +35,19 @@ pub(crate) struct Delete {
 
 /// Runs the command.
 pub(super) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure> {
-    let (place, id) = (open_place(&delete.place)?, delete.cluster.to_string());
+    let (place, id) = (open_backup_location(&delete.place)?, delete.cluster.to_string());
     let mut generations = Generations::read(vec![place.clone()], Keys::default(), None)
         .await
-        .map_err(failed)?;
+        .map_err(backup_failure)?;
     let removal = generations
         .removal(&place, &id, delete.even_if_last)
         .await
-        .map_err(failed)?;
+        .map_err(backup_failure)?;
     if delete.apply {
         removal
             .carry_out()
             .await
-            .map_err(|error| failed(error).hint("the same command deletes the rest"))?;
+            .map_err(|error| backup_failure(error).hint("the same command deletes the rest"))?;
         if place.keeps_versions() {
             note!("the bucket keeps deleted files as old versions, until a lifecycle rule removes them");
         }

@@ -7,7 +7,7 @@ use clap::Args;
 use holdfast_backup::{LedgerProblem, Place};
 use uuid::Uuid;
 
-use super::open_place;
+use super::open_backup_location;
 use crate::terminal::args::not_empty;
 use crate::terminal::exit::{Exit, Failure};
 
@@ -31,11 +31,11 @@ pub(super) struct LedgerArgs {
 impl LedgerArgs {
     /// Opens the backup locations named by `--ledger`.
     pub(super) fn ledger_locations(&self) -> Result<Vec<Place>, Failure> {
-        self.ledger.iter().map(|name| open_place(name)).collect()
+        self.ledger.iter().map(|name| open_backup_location(name)).collect()
     }
 
     /// For each cluster named by the options, whether its erasures are re-applied.
-    pub(super) fn reapply_by_cluster(&self) -> Result<BTreeMap<String, bool>, Failure> {
+    pub(super) fn erasure_reapply_choices(&self) -> Result<BTreeMap<String, bool>, Failure> {
         if let Some(both) = self
             .erasures_of
             .iter()

@@ -13,7 +13,7 @@ use serde_json::json;
 
 const FILE_NAME: &str = "left-out.jsonl";
 
-pub(super) struct LeftOut {
+pub(super) struct LeftOutChangesFile {
     pub(super) path: PathBuf,
     file: Option<BufWriter<File>>,
 }
@@ -29,7 +29,7 @@ struct Line<'f> {
     part: Option<PartJson<'f>>,
     #[serde(flatten)]
     last: AuthorJson<'f>,
-    /// The other authors who have changed the same restriction, credential or identifier.
+    /// The other callers or actors who have changed the same restriction, credential or identifier.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     also_by: Vec<AuthorJson<'f>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,9 +95,9 @@ fn part_json(part: &Part) -> PartJson<'_> {
     }
 }
 
-impl LeftOut {
+impl LeftOutChangesFile {
     pub(super) fn new(directory: &Path) -> Self {
-        LeftOut {
+        LeftOutChangesFile {
             path: directory.join(FILE_NAME),
             file: None,
         }
@@ -122,7 +122,7 @@ impl LeftOut {
         })
     }
 
-    /// Appends the reasons why changes may be missing, and syncs the file.
+    /// Appends the reasons why this list of changes may be incomplete, and syncs the file.
     pub(super) fn finish(&mut self, changes: &Changes) -> Result<(), BackupError> {
         for why in changes.unknown.iter().chain([&changes.end()]) {
             self.write(&json!({ "change": "unknown", "why": why }))?;
@@ -193,8 +193,8 @@ fn reapply_command(finding: &Finding) -> Option<String> {
     Some(Vec::from_iter(repair.restrictions.iter().map(with_terms).chain(revocations)).join(" && "))
 }
 
-/// Quotes one argument for a shell. Callers choose IDs and case references, so those can have any
-/// character.
+/// Quotes one argument for a shell. Account IDs and case references come from API clients, so they
+/// can contain any character.
 fn single_quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -9,7 +9,7 @@ use holdfast_types::Clock;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{failed, open_place, read_keys};
+use super::{backup_failure, open_backup_location, read_keys};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -37,14 +37,14 @@ pub(crate) struct LiftFence {
 
 /// Runs the command.
 pub(super) async fn run(lift: &LiftFence, global: &Global) -> Result<(), Failure> {
-    let (place, keys) = (open_place(&lift.place)?, read_keys(&lift.key_file, false)?);
-    let mut generations = Generations::read(vec![place], keys, None).await.map_err(failed)?;
+    let (place, keys) = (open_backup_location(&lift.place)?, read_keys(&lift.key_file, false)?);
+    let mut generations = Generations::read(vec![place], keys, None).await.map_err(backup_failure)?;
     let lifting = LiftRequest {
         cluster_id: lift.cluster.to_string(),
         test: lift.not_erasures_of.map(|id| id.to_string()),
         now: SystemClock.now(),
     };
-    let lifted = generations.lift(&lifting).await.map_err(failed)?;
+    let lifted = generations.lift(&lifting).await.map_err(backup_failure)?;
     let (old, document) = (
         lift.cluster,
         json!({ "cluster_id": lifting.cluster_id, "lifted": lifted }),

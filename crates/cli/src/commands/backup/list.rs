@@ -8,7 +8,7 @@ use holdfast_backup::{
 };
 use serde_json::{Value, json};
 
-use super::{failed, retry_policy};
+use super::{backup_failure, retry_policy};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format, bytes, table};
@@ -94,14 +94,14 @@ impl BackupEntry {
 
 /// Runs the command.
 pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
-    let place = Place::open(&list.place).map_err(failed)?;
+    let place = Place::open(&list.place).map_err(backup_failure)?;
     let place = place.with_retries(retry_policy().brief());
-    let backups = place.list().await.map_err(failed)?;
-    let entries = attach_logs(&place, backups).await?;
+    let backups = place.list().await.map_err(backup_failure)?;
+    let entries = with_archived_logs(&place, backups).await?;
     let generations = Generations::read(vec![place.clone()], Keys::default(), None)
         .await
-        .map_err(failed)?;
-    let clusters = generations.summaries(&place).await.map_err(failed)?;
+        .map_err(backup_failure)?;
+    let clusters = generations.summaries(&place).await.map_err(backup_failure)?;
     if global.output == Format::Json {
         let documents: Vec<Value> = entries.iter().map(BackupEntry::to_json).collect();
         let document = json!({ "place": place.shown(), "keeps_versions": place.keeps_versions(), "backups": documents, "clusters": Vec::from_iter(clusters.iter().map(cluster_json)) });
@@ -161,7 +161,7 @@ fn role_name(role: &Role) -> &'static str {
     }
 }
 
-/// The id of a cluster's successor, and that successor's backup location.
+/// The ID and the backup location of the restored cluster that has replaced this one, if any.
 fn successor(role: &Role) -> (Option<&str>, Option<&str>) {
     match role {
         Role::Claimed(id) => (Some(id), None),
@@ -184,7 +184,8 @@ fn cluster_json(one: &Summary) -> Value {
     })
 }
 
-/// Prints the table of generations, unless there is only one cluster and it was never restored.
+/// Prints a table of the clusters that have backups here, and which was restored from which. Prints
+/// nothing for a single cluster that was never restored.
 fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
     if clusters.len() < 2
         && clusters
@@ -214,7 +215,7 @@ fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
 }
 
 /// Finds the archived log after each backup.
-async fn attach_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<BackupEntry>, Failure> {
+async fn with_archived_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<BackupEntry>, Failure> {
     let mut logs: BTreeMap<String, Vec<LogFile>> = BTreeMap::new();
     let mut entries = Vec::new();
     for backup in backups {
@@ -226,7 +227,7 @@ async fn attach_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<BackupEn
                 btree_map::Entry::Occupied(known) => known.into_mut(),
                 btree_map::Entry::Vacant(new) => {
                     let archive = LogArchive::new(place, &manifest.cluster_id);
-                    new.insert(archive.files().await.map_err(failed)?)
+                    new.insert(archive.files().await.map_err(backup_failure)?)
                 }
             };
             log = Some(Continuation::after(shard.log_index, files));

@@ -35,7 +35,7 @@ use uuid::Uuid;
 
 use self::point_in_time::TargetArgs;
 pub(super) use self::report::RenderedReport;
-pub(super) use self::restoring::{RestoreArgs, TerminalHost};
+pub(super) use self::restoring::{RestoreArgs, TerminalRestoreHost};
 pub(super) use self::secrets::RootKeyArgs;
 use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
@@ -110,8 +110,8 @@ impl StateArgs {
 }
 
 /// Opens a backup location that the command line names.
-pub(super) fn open_place(name: &str) -> Result<Place, Failure> {
-    Ok(Place::open(name).map_err(failed)?.with_retries(retry_policy()))
+pub(super) fn open_backup_location(name: &str) -> Result<Place, Failure> {
+    Ok(Place::open(name).map_err(backup_failure)?.with_retries(retry_policy()))
 }
 
 /// Reads the backup encryption keys from these files.
@@ -125,7 +125,7 @@ pub(super) fn read_keys(files: &[PathBuf], allow_unencrypted: bool) -> Result<Ke
     })
 }
 
-/// Warns if no digest has verified a restored state.
+/// Warns if the restored state could not be verified against a state digest from the archived log.
 fn warn_if_no_digest(is_proven: bool) {
     if !is_proven {
         note!(
@@ -146,7 +146,7 @@ fn retry_policy() -> RetryPolicy {
 }
 
 /// Converts the error of a backup or a restore into an exit code, a message and a hint.
-pub(super) fn failed(error: BackupError) -> Failure {
+pub(super) fn backup_failure(error: BackupError) -> Failure {
     let exit = match &error {
         BackupError::Invalid(_)
         | BackupError::Key(_)
@@ -215,8 +215,8 @@ pub(super) fn failed(error: BackupError) -> Failure {
     }
 }
 
-fn unreadable(error: EngineError) -> Failure {
-    failed(error.into())
+fn engine_failure(error: EngineError) -> Failure {
+    backup_failure(error.into())
 }
 
 /// Adds a hint if the failure is a full disk.
@@ -284,7 +284,7 @@ pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCl
 
 /// Refuses a cluster ID that the configured backup location already knows. Otherwise, running a
 /// restore again after the loss of a disk would create two clusters with the same ID.
-pub(super) async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
+pub(super) async fn require_unused_cluster_id(config: &Config) -> Result<(), Failure> {
     let Some(place) = config.ledger_place() else {
         return Ok(());
     };

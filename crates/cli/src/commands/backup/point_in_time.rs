@@ -6,7 +6,7 @@ use holdfast_formats::json;
 use holdfast_types::Millis;
 use jiff::ZonedDateTime;
 
-use crate::terminal::args::time_of_day;
+use crate::terminal::args::parse_time_of_day;
 
 /// The point in time to restore.
 #[derive(Debug, Args)]
@@ -30,13 +30,13 @@ impl TargetArgs {
 }
 
 fn parse_past_time(text: &str) -> Result<Millis, String> {
-    parse_time_before(text, &ZonedDateTime::now())
+    parse_time_relative_to(text, &ZonedDateTime::now())
 }
 
 /// Reads a time, or a time of day before `now`.
-fn parse_time_before(text: &str, now: &ZonedDateTime) -> Result<Millis, String> {
+fn parse_time_relative_to(text: &str, now: &ZonedDateTime) -> Result<Millis, String> {
     let text = text.trim();
-    let time = match time_of_day(text, now) {
+    let time = match parse_time_of_day(text, now) {
         Some(time) => time?,
         // `json::time` would read `90s` as a time in 1970.
         None if text.ends_with('s') => {
@@ -71,7 +71,7 @@ mod tests {
             ("2026-03-01T14:32:10+01:00", "2026-03-01T13:32:10Z"),
         ] {
             let expected: Timestamp = utc.parse().unwrap();
-            let found = parse_time_before(text, &now).unwrap();
+            let found = parse_time_relative_to(text, &now).unwrap();
             assert_eq!(
                 i128::from(found.0),
                 i128::from(expected.as_millisecond()),
@@ -87,7 +87,7 @@ mod tests {
             ("12:30Z", "is not a time such as"),
             ("90s", "is not a time such as"),
         ] {
-            let error = parse_time_before(wrong, &now).unwrap_err();
+            let error = parse_time_relative_to(wrong, &now).unwrap_err();
             assert!(error.contains(why), "{wrong}: {error}");
         }
     }

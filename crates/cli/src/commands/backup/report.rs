@@ -9,7 +9,7 @@ use holdfast_restore::{
 use holdfast_types::{Millis, counted};
 use serde_json::{Value, json};
 
-use super::TerminalHost;
+use super::TerminalRestoreHost;
 use crate::commands::reach::{SESSION_STAMP_NOTE, SessionOwner};
 
 const ACCESS_WARNING: &str = "certificates that were revoked after the restored time work again; revoke them anew, and \
@@ -23,10 +23,10 @@ pub(crate) struct RenderedReport {
 
 impl RenderedReport {
     /// Renders a restore report, and prints its warnings.
-    pub(crate) fn of(report: &Report, host: &TerminalHost) -> Self {
+    pub(crate) fn of(report: &Report, host: &TerminalRestoreHost) -> Self {
         let (erasures, erased) = render_erasures(&report.erased);
         let (left_out, named) = render_changes(&report.changes, &host.left_out.path.to_string_lossy());
-        let (purpose, meant) = render_purpose(report);
+        let (purpose, meant) = render_cluster_origin(report);
         let (collections, about_sessions) = render_sessions(report.ended.as_ref());
         let fate = report.ended.as_ref().map_or("kept", |_| "ended");
         RenderedReport {
@@ -50,7 +50,7 @@ impl RenderedReport {
 }
 
 /// Whether all acknowledged writes of the old cluster were archived, and what to do if not.
-pub(super) fn render_archive_end(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
+pub(super) fn render_archive_completeness(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
     let ArchiveEnd {
         cluster_id,
         archive,
@@ -126,7 +126,7 @@ fn render_sessions(ended: Option<&EndedSessions>) -> (Value, String) {
     (document, lines.join("\n"))
 }
 
-fn render_purpose(report: &Report) -> (Value, String) {
+fn render_cluster_origin(report: &Report) -> (Value, String) {
     let Some(Provenance {
         is_copy,
         generation,
@@ -279,7 +279,8 @@ fn render_erasures(erased: &ErasureReport) -> (Value, String) {
     (document, text)
 }
 
-/// One report line for each kind of later change that the restore has re-applied.
+/// One report line for each kind of change that was made after the restored point in time and has
+/// been re-applied.
 fn reapplied_lines(repeated: &Reapplied, paused_until: Option<String>) -> String {
     let counts = [
         ("requests for deletion repeated", repeated.deletions),

@@ -10,9 +10,9 @@ use holdfast_restore::{Origin, Preflight, RestoreHost as _};
 use holdfast_storage::engine::Engine;
 use serde_json::json;
 
-use super::report::render_archive_end;
+use super::report::render_archive_completeness;
 use super::{
-    RenderedReport, RestoreArgs, StateArgs, TerminalHost, failed, open_engine_with, open_place,
+    RenderedReport, RestoreArgs, StateArgs, TerminalRestoreHost, backup_failure, open_engine_with, open_backup_location,
     warn_if_no_digest,
 };
 use crate::serve::{data_dir, settings};
@@ -66,11 +66,11 @@ async fn open_directory(config: &Config) -> Result<Arc<dyn Engine>, Failure> {
 pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let (keys, restoring) = (restore.selected.keys()?, &restore.restoring);
     let config = settings::configuration(&restore.config)?;
-    let place = open_place(&restore.selected.place)?;
-    let mut generations = restoring.read_generations(Some(&place), keys, &config).await?;
+    let place = open_backup_location(&restore.selected.place)?;
+    let mut generations = restoring.read_cluster_lineage(Some(&place), keys, &config).await?;
     let chosen = Box::pin(generations.choose(&place, &restore.selected.backup_query()))
         .await
-        .map_err(failed)?;
+        .map_err(backup_failure)?;
     let (manifest, keys) = (&chosen.manifest, generations.keys());
     if manifest.encryption.is_none() && keys.allow_unencrypted && !keys.keys.is_empty() {
         note!("warning: this backup is not encrypted, so the key does not prove where it comes from");
@@ -81,7 +81,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         manifest.name.clone(),
         manifest.cluster_id.clone(),
     );
-    let mut desk = TerminalHost::new(
+    let mut desk = TerminalRestoreHost::new(
         directory,
         manifest.bytes(),
         is_visible(global.output, restore.no_progress),
@@ -93,20 +93,20 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         &mut desk,
     ))
     .await
-    .map_err(failed)?;
+    .map_err(backup_failure)?;
     if restoring.is_plan_only() {
         return restoring.write_plan(&asked, &mut desk, global).await;
     }
-    let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(failed)?;
+    let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(backup_failure)?;
     let engine = open_directory(&config).await?;
     let report = Box::pin(prepared.carry_out(engine, &mut desk))
         .await
-        .map_err(failed)?;
-    data_dir::give_to_owner(directory)?;
+        .map_err(backup_failure)?;
+    data_dir::chown_to_dir_owner(directory)?;
 
     warn_if_no_digest(report.is_proven);
     let (told, log_time) = (RenderedReport::of(&report, &desk), time_text(report.log_time));
-    let (end, first_line) = render_archive_end(&report, directory, desk.now());
+    let (end, first_line) = render_archive_completeness(&report, directory, desk.now());
     let mut document = json!({
         "end": end,
         "backup": backup,

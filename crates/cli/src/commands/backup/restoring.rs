@@ -21,9 +21,9 @@ use uuid::Uuid;
 
 use super::copy_progress::CopyProgress;
 use super::ledgers::LedgerArgs;
-use super::left_out::LeftOut;
-use super::scratch::Scratch;
-use super::{check_id_is_new, engine_options, failed, new_cluster, open_place, read_key};
+use super::left_out::LeftOutChangesFile;
+use super::scratch::ScratchDir;
+use super::{require_unused_cluster_id, engine_options, backup_failure, new_cluster, open_backup_location, read_key};
 use crate::serve::data_dir;
 use crate::terminal::args::{Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
@@ -114,9 +114,10 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "must be from 1s to 30d".to_owned())
 }
 
-/// The keys on the command line, or else the key of the new node. That key may be meant only for
-/// its future backups, so it need not exist yet, and the old backup need not be encrypted.
-fn keys_or_default(given: Keys, config: &Config) -> Result<Keys, Failure> {
+/// The backup encryption keys from the command line, or else the key in the new node's
+/// configuration. That key may be meant only for future backups, so its file need not exist yet,
+/// and the old backup need not be encrypted.
+fn given_or_configured_keys(given: Keys, config: &Config) -> Result<Keys, Failure> {
     let key_file = config.ledger_key_file();
     match key_file.filter(|file| given.keys.is_empty() && file.exists()) {
         Some(file) => Ok(Keys {
@@ -128,7 +129,8 @@ fn keys_or_default(given: Keys, config: &Config) -> Result<Keys, Failure> {
 }
 
 /// The key with which the new node encrypts its backups; see [`RestoreOptions::archives_with`].
-/// `None` while the key file does not exist yet, so that no personal data is stored unencrypted.
+/// `Some(None)`: backups are unencrypted. `None`: there are no backup settings, or the key file
+/// does not exist yet, in which case personal data must not be stored unencrypted.
 fn archive_key(config: &Config) -> Result<Option<Option<Key>>, Failure> {
     Ok(
         match config.backup.as_ref().map(|backup| backup.key_file.as_deref()) {
@@ -167,7 +169,7 @@ impl RestoreArgs {
 
     fn erasure_exemptions(&self) -> Result<Sparing, Failure> {
         let mut sparing = match &self.with_plan {
-            Some(file) => Sparing::of_plan(&text::read(file)?).map_err(failed)?,
+            Some(file) => Sparing::of_plan(&text::read(file)?).map_err(backup_failure)?,
             None => Sparing::default(),
         };
         sparing.actors.extend(self.spare_by_actor.iter().cloned());
@@ -181,7 +183,7 @@ impl RestoreArgs {
         old_cluster_id: &str,
     ) -> Result<RestoreOptions, Failure> {
         let new = new_cluster(config, old_cluster_id)?;
-        check_id_is_new(config).await?;
+        require_unused_cluster_id(config).await?;
         let PurposeArgs { replace, copy, .. } = self.purpose;
         Ok(RestoreOptions {
             new,
@@ -192,7 +194,7 @@ impl RestoreArgs {
                 .or(copy.then_some(Purpose::Copy)),
             running: self.purpose.fence.iter().map(Uuid::to_string).collect(),
             without_fence: self.purpose.no_fence,
-            relatives: self.ledgers.reapply_by_cluster()?,
+            relatives: self.ledgers.erasure_reapply_choices()?,
             accepts_gaps: self.accept_missing_erasures,
             spared: self.spared_names()?,
             sparing: self.erasure_exemptions()?,
@@ -211,9 +213,9 @@ impl RestoreArgs {
         })
     }
 
-    /// Reads the generation records in three kinds of backup locations: the backup's, the one in
-    /// the new node's `config`, and those named by `--ledger`.
-    pub(crate) async fn read_generations(
+    /// Reads the generation records, which say which cluster was restored from which. Looks in the
+    /// backup's location, the one in the new node's `config`, and those named by `--ledger`.
+    pub(crate) async fn read_cluster_lineage(
         &self,
         of_backup: Option<&Place>,
         given: Keys,
@@ -221,9 +223,9 @@ impl RestoreArgs {
     ) -> Result<Generations, Failure> {
         let (mut places, mut keys) = (
             Vec::from_iter(of_backup.cloned()),
-            keys_or_default(given, config)?,
+            given_or_configured_keys(given, config)?,
         );
-        match config.ledger_place().map(open_place) {
+        match config.ledger_place().map(open_backup_location) {
             Some(Ok(place)) => places.push(place),
             Some(Err(failure)) if places.is_empty() => return Err(failure),
             // Only warn, because the configured backup location may be meant only for the new
@@ -250,7 +252,7 @@ impl RestoreArgs {
             }
         }
         let new_id = Some(config.cluster_id().to_string());
-        Generations::read(places, keys, new_id).await.map_err(failed)
+        Generations::read(places, keys, new_id).await.map_err(backup_failure)
     }
 
     /// Whether `--plan` was given, so that nothing is restored.
@@ -262,7 +264,7 @@ impl RestoreArgs {
     pub(crate) async fn write_plan(
         &self,
         asked: &Preflight<'_>,
-        desk: &mut TerminalHost,
+        desk: &mut TerminalRestoreHost,
         global: &Global,
     ) -> Result<(), Failure> {
         let Some(path) = &self.purpose.plan else {
@@ -279,7 +281,7 @@ impl RestoreArgs {
         let written = Box::pin(asked.write_plan(&mut BufWriter::new(file), desk)).await;
         // Delete a partly written plan, because it would look complete.
         let (lines, known) = written
-            .map_err(failed)
+            .map_err(backup_failure)
             .inspect_err(|_| drop(std::fs::remove_file(path)))?;
         for why in &known.unknown {
             note!("warning: the plan may lack changes: {why}");
@@ -299,27 +301,27 @@ impl RestoreArgs {
 
 /// Provides a restore with a progress bar, a temporary store, and the file that lists the changes
 /// it leaves out.
-pub(crate) struct TerminalHost {
+pub(crate) struct TerminalRestoreHost {
     directory: PathBuf,
-    /// The size of the backup, and whether a bar may be shown.
-    copy: (u64, bool),
+    /// The size of the backup in bytes, and whether a progress bar may be shown.
+    size_and_visibility: (u64, bool),
     progress: Option<CopyProgress>,
-    pub(super) left_out: LeftOut,
+    pub(super) left_out: LeftOutChangesFile,
 }
 
-impl TerminalHost {
+impl TerminalRestoreHost {
     pub(crate) fn new(directory: &Path, backup_bytes: u64, shows_progress: bool) -> Self {
         data_dir::keep_new_files_private();
-        TerminalHost {
+        TerminalRestoreHost {
             directory: directory.to_owned(),
-            copy: (backup_bytes, shows_progress),
+            size_and_visibility: (backup_bytes, shows_progress),
             progress: None,
-            left_out: LeftOut::new(directory),
+            left_out: LeftOutChangesFile::new(directory),
         }
     }
 }
 
-impl RestoreHost for TerminalHost {
+impl RestoreHost for TerminalRestoreHost {
     fn now(&self) -> Millis {
         SystemClock.now()
     }
@@ -328,7 +330,7 @@ impl RestoreHost for TerminalHost {
         let unusable =
             |why: String| BackupError::Local(format!("{} cannot be used: {why}", self.directory.display()));
         data_dir::create(&self.directory).map_err(|failure| BackupError::Invalid(failure.message))?;
-        let scratch = Scratch::new(&self.directory).map_err(|error| unusable(error.to_string()))?;
+        let scratch = ScratchDir::new(&self.directory).map_err(|error| unusable(error.to_string()))?;
         let engine = RocksEngine::open(engine_options(&scratch.data(), SCRATCH_MEMORY_BYTES));
         Ok(holdfast_restore::Scratch {
             engine: Arc::new(engine.map_err(|error| unusable(error.to_string()))?),
@@ -337,7 +339,7 @@ impl RestoreHost for TerminalHost {
     }
 
     fn step(&mut self, step: RestoreStep) {
-        let (bytes, is_visible) = self.copy;
+        let (bytes, is_visible) = self.size_and_visibility;
         self.progress
             .get_or_insert_with(|| CopyProgress::new(bytes, is_visible))
             .show_step(step);
@@ -374,14 +376,14 @@ mod tests {
             backup: Some(backup),
             ..Config::default()
         };
-        assert!(keys_or_default(Keys::default(), &config).unwrap().keys.is_empty());
+        assert!(given_or_configured_keys(Keys::default(), &config).unwrap().keys.is_empty());
         std::fs::write(&file, "ab".repeat(32)).unwrap();
-        let configured = keys_or_default(Keys::default(), &config).unwrap();
+        let configured = given_or_configured_keys(Keys::default(), &config).unwrap();
         assert_eq!((configured.keys.len(), configured.allow_unencrypted), (1, true));
         let given = Keys {
             allow_unencrypted: false,
             ..configured
         };
-        assert!(!keys_or_default(given, &config).unwrap().allow_unencrypted);
+        assert!(!given_or_configured_keys(given, &config).unwrap().allow_unencrypted);
     }
 }

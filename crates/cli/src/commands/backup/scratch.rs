@@ -1,14 +1,15 @@
-//! The temporary directory for the copy that `backup verify` restores, or for the later rows that a
-//! restore reads. It has readable data of people who may have been purged since, so it must be
-//! removed. If a command is killed, the next command removes the directory, unless a process holds
-//! its lock.
+//! The temporary directory for the copy that `backup verify` restores, or for the rows that a
+//! restore reads from after its point in time. It has readable data of people who may have been
+//! purged since, so it must be removed. If a command is killed, the next command removes the
+//! directory, unless a process holds its lock.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 const DIR_PREFIX: &str = "holdfast-verify-";
-/// The lock file of a temporary directory. It is empty until it is locked.
+/// The name of the lock file in a temporary directory. Its owner writes to it only after locking
+/// it.
 const LOCK_FILE: &str = "in-use";
 const DATA_DIR: &str = "data";
 /// Maximum number of attempts to remove the directory. After a signal, other threads may still be
@@ -16,12 +17,12 @@ const DATA_DIR: &str = "data";
 const REMOVE_ATTEMPTS: usize = 20;
 
 /// A directory that is removed when this is dropped.
-pub(super) struct Scratch {
+pub(super) struct ScratchDir {
     path: PathBuf,
     lock: File,
 }
 
-impl Scratch {
+impl ScratchDir {
     /// Creates a temporary directory in `parent`, and removes the abandoned ones there.
     pub(super) fn new(parent: &Path) -> io::Result<Self> {
         // Ignore errors, because the user may be allowed to write to `parent`, but not to list it.
@@ -34,7 +35,7 @@ impl Scratch {
         }
         let directory = tempfile::Builder::new().prefix(DIR_PREFIX).tempdir_in(parent)?;
         let lock = File::create(directory.path().join(LOCK_FILE))?;
-        let mut scratch = Scratch {
+        let mut scratch = ScratchDir {
             path: directory.keep(),
             lock,
         };
@@ -51,7 +52,7 @@ impl Scratch {
             .filter(|found| found.is_file() && found.len() > 0)?;
         let lock = File::options().write(true).open(file).ok()?;
         lock.try_lock().ok()?;
-        Some(Scratch { path, lock })
+        Some(ScratchDir { path, lock })
     }
 
     /// The subdirectory that holds the temporary data. It starts empty.
@@ -60,7 +61,7 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         let remove = |path: &Path| match fs::remove_dir_all(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

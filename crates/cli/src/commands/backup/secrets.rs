@@ -9,7 +9,7 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::keys;
 use serde_json::{Value, json};
 
-use super::unreadable;
+use super::engine_failure;
 use crate::serve::settings;
 use crate::terminal::exit::{Exit, Failure};
 
@@ -47,7 +47,7 @@ impl RootKeyArgs {
 /// Reports which root key the restored state needs, as JSON and as a line of text. Fails if `root`
 /// lacks that key.
 pub(super) async fn verify(view: &dyn View, root: Option<&RootKeys>) -> Result<(Value, String), Failure> {
-    let stored = keys::read(view).map_err(unreadable)?.value;
+    let stored = keys::read(view).map_err(engine_failure)?.value;
     let name = stored.root_key();
     let result = match root {
         _ if stored.keys.is_empty() => return Ok((Value::Null, String::new())),

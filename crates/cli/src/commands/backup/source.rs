@@ -12,7 +12,8 @@ use crate::commands::cluster::nodes::{self, NodeReport};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 
-/// The shortest wait for a node that has the state of an interrupted backup: enough for a restart.
+/// The minimum time to wait for the node that holds an interrupted backup's snapshot. It is long
+/// enough for the node to restart.
 const RESUME_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// Pause between two attempts to reach the node that has the state of an interrupted backup.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -36,9 +37,9 @@ pub(super) struct StateStream {
 }
 
 impl SourceNodes<'_> {
-    /// Resumes the state stream of an interrupted backup, if its node comes back in time. Otherwise
-    /// streams the current state of any node. `keep_again`: whether the node should keep the new
-    /// state for resuming, even if it has released the earlier one.
+    /// Resumes the snapshot stream of an interrupted backup, if its node comes back in time.
+    /// Otherwise streams a new snapshot from any node. `keep_again`: whether the node should retain
+    /// the new snapshot for resuming, even if it has dropped the earlier one.
     pub(super) async fn open(
         &self,
         earlier: Option<&Progress>,
@@ -67,9 +68,9 @@ impl SourceNodes<'_> {
         let keep = loop {
             let failure = match self.open_node(&node, &rest).await {
                 Ok(opened) if earlier.is_of(&opened.source) => return Ok(opened),
-                // The node sent a different snapshot, so the backup cannot be resumed. Do not use
-                // this stream: if that snapshot has the same name, as in a copied data directory,
-                // the stream lacks its first rows.
+                // The node sent a different snapshot, so the backup cannot be resumed. Do not start
+                // a new backup from this stream either: if the snapshot has the same name (as in a
+                // copied data directory), the node has skipped its first rows.
                 Ok(_) => break keep_again,
                 Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::NotFound) => failure,
                 Err(failure) => return Err(failure),
@@ -90,7 +91,7 @@ impl SourceNodes<'_> {
         let address = nodes::resolve_address(self.client, self.global, node).await?;
         let node = self.client.node(&address)?;
         match node
-            .export_state(request.clone(), &self.global.new_node_call())
+            .export_state(request.clone(), &self.global.add_node_call_options())
             .await
         {
             Ok(export) => self.wrap_stream(export, address),
@@ -98,20 +99,20 @@ impl SourceNodes<'_> {
         }
     }
 
-    /// Opens the state of the most suitable node. If a node cannot send its state, the next one is
-    /// tried.
+    /// Starts streaming a snapshot from the most suitable node. If a node cannot send one, the next
+    /// node is tried.
     async fn open_any(&self, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
         let (client, global) = (self.client, self.global);
         let addresses = match self.chosen {
             Some(node) => vec![nodes::resolve_address(client, global, node).await?],
-            None => most_suitable_first(&nodes::query_all(client, global).await?),
+            None => rank_source_addresses(&nodes::query_all(client, global).await?),
         };
         let mut failed: Option<Failure> = None;
         for address in addresses {
             let node = client.node(&address)?;
-            // Use a long timeout, because the node flushes to disk before it keeps its state for
+            // Use a long timeout, because the node flushes to disk before it takes the snapshot for
             // the backup.
-            let error = match node.export_state(request.clone(), &global.new_node_call()).await {
+            let error = match node.export_state(request.clone(), &global.add_node_call_options()).await {
                 Ok(export) => return self.wrap_stream(export, address),
                 Err(error) => error,
             };
@@ -119,8 +120,8 @@ impl SourceNodes<'_> {
             if !is_old && !error.is_retryable() {
                 return Err(nodes::node_call_error(error, &address));
             }
-            // If several nodes fail, report the failure of one that may respond later: a retry can
-            // then help.
+            // If several nodes fail, prefer a transient failure to a permanent one, so that the
+            // user learns that a retry can help.
             if failed.as_ref().is_none_or(|earlier| earlier.exit == Exit::Usage) {
                 failed = Some(if is_old {
                     Failure::usage(format!("the node at {address} runs a release without backups"))
@@ -164,7 +165,7 @@ impl SourceNodes<'_> {
 
 /// The addresses of the nodes that serve: the followers, then the leader. Of the followers, the
 /// most up-to-date one comes first.
-fn most_suitable_first(found: &[NodeReport]) -> Vec<String> {
+fn rank_source_addresses(found: &[NodeReport]) -> Vec<String> {
     let serving = found.iter().filter_map(|found| {
         let status = found.status.as_ref().ok()?;
         let serves = status.node.as_ref()?.serving() == v1::ServingState::Serving;
@@ -231,7 +232,7 @@ mod tests {
             node(2, Follower, 70, Serving),
             node(3, Follower, 80, Serving),
         ];
-        assert_eq!(most_suitable_first(&found), ["node-3", "node-2", "node-1"]);
-        assert!(most_suitable_first(&found[..1]).is_empty());
+        assert_eq!(rank_source_addresses(&found), ["node-3", "node-2", "node-1"]);
+        assert!(rank_source_addresses(&found[..1]).is_empty());
     }
 }

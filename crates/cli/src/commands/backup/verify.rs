@@ -14,9 +14,9 @@ use serde_json::json;
 
 use super::copy_progress::CopyProgress;
 use super::ledgers::{LedgerArgs, problem_failure, problem_hint};
-use super::scratch::Scratch;
+use super::scratch::ScratchDir;
 use super::secrets::{self, RootKeyArgs};
-use super::{StateArgs, document, failed, open_engine, open_place, unreadable, warn_if_no_digest};
+use super::{StateArgs, document, backup_failure, open_engine, open_backup_location, engine_failure, warn_if_no_digest};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -62,7 +62,7 @@ pub(crate) struct Verify {
 
 /// Runs the command.
 pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure> {
-    // Without handlers, these signals would end the process before the copy is removed.
+    // Handle these signals, so that the temporary copy is removed before the process exits.
     let (mut signals, mut hangup) = (Signals::install()?, listen_for_hangup()?);
     tokio::select! {
         biased;
@@ -76,29 +76,29 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     data_dir::keep_new_files_private();
     let keys = verify.selected.keys()?;
     let root = verify.trial.root_keys()?;
-    let named = open_place(&verify.selected.place)?;
+    let named = open_backup_location(&verify.selected.place)?;
     let places = [vec![named.clone()], verify.ledgers.ledger_locations()?].concat();
     let mut generations = Generations::read(places, keys.clone(), None)
         .await
-        .map_err(failed)?;
+        .map_err(backup_failure)?;
     let chosen = Box::pin(generations.choose(&named, &verify.selected.backup_query()))
         .await
-        .map_err(failed)?;
+        .map_err(backup_failure)?;
     let (place, manifest) = (&chosen.place, &chosen.manifest);
     let kin = generations
-        .family(&manifest.cluster_id, &verify.ledgers.reapply_by_cluster()?)
+        .family(&manifest.cluster_id, &verify.ledgers.erasure_reapply_choices()?)
         .await
-        .map_err(failed)?;
-    require_newest(&kin, &chosen).await.map_err(failed)?;
+        .map_err(backup_failure)?;
+    require_newest(&kin, &chosen).await.map_err(backup_failure)?;
     let temporary =
-        Scratch::new(&verify.temp_dir).map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
+        ScratchDir::new(&verify.temp_dir).map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
     let visible = is_visible(global.output, verify.no_progress);
     let mut progress = CopyProgress::new(manifest.bytes(), visible);
     let engine = open_engine(&temporary.data()).await?;
     let copied = |step| progress.show_step(step);
     let restored = restore(place, manifest, chosen.until, &keys, engine, copied)
         .await
-        .map_err(failed)?;
+        .map_err(backup_failure)?;
     warn_if_no_digest(restored.is_proven);
     let (position, is_proven) = (restored.position, restored.is_proven);
     let state = restored.restored.state();
@@ -145,10 +145,10 @@ async fn check_ledgers(
     kin: &ClusterFamily,
     view: &Arc<dyn View>,
 ) -> Result<LaterErasures, Failure> {
-    let later = Box::pin(kin.later_erasures(&**view)).await.map_err(failed)?;
+    let later = Box::pin(kin.later_erasures(&**view)).await.map_err(backup_failure)?;
     match later.distrust_reason(verify.accept_missing_erasures) {
-        // The backup is valid whether or not another cluster's erasures apply to it, but
-        // `--list-erased` needs that decision.
+        // It is undecided whether a restore should re-apply another cluster's erasures. That does
+        // not make the backup invalid, so only warn, unless `--list-erased` needs the answer.
         Some(problem @ LedgerProblem::Undecided(_)) if verify.list_erased.is_none() => {
             note!(
                 "warning: a restore needs a decision: {problem}; {}",
@@ -161,15 +161,15 @@ async fn check_ledgers(
     for gap in &later.gaps {
         note!("warning: {gap}");
     }
-    // A ledger gap before this state does not affect it, but does affect the restore of an earlier
-    // state.
-    let (stages, mut missing) = (ledger::stages(&**view).map_err(unreadable)?.value, Vec::new());
+    // Also look for gaps in the erasure ledger before the restored point in time. They do not
+    // affect this restore, but would affect a restore to an earlier time.
+    let (stages, mut missing) = (ledger::stages(&**view).map_err(engine_failure)?.value, Vec::new());
     for place in &kin.places {
         missing.push(
             Ledger::new(place, &kin.lineage.cluster_id)
                 .first_missing(&stages)
                 .await
-                .map_err(failed)?,
+                .map_err(backup_failure)?,
         );
     }
     if !missing.contains(&None)
@@ -187,7 +187,7 @@ async fn check_ledgers(
 
 fn list_erased(file: &Path, view: &Arc<dyn View>, later: &LaterErasures) -> Result<(), Failure> {
     let lines = losses(view, later)
-        .map_err(unreadable)?
+        .map_err(engine_failure)?
         .into_iter()
         .map(|(name, loss)| {
             let what = if loss.is_purged { "purged" } else { "deleted" };

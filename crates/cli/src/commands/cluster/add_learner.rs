@@ -32,7 +32,7 @@ pub(super) async fn run(add: &AddLearner, global: &Global) -> Result<(), Failure
     };
     let response = global
         .client()?
-        .add_learner(request, &global.new_node_call())
+        .add_learner(request, &global.add_node_call_options())
         .await?;
     membership::print_membership(global, response.membership, add.guarded.validate_only)
 }

@@ -42,7 +42,8 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
     // If Helm rolls back to a revision without a rollout job, only this check protects against an
     // image that is too old for the data.
     super::upgrade::next::check_feature_level(&found)?;
-    // Without a leader, the nodes that respond may all have missed a new member.
+    // Require a leader. Otherwise all responding nodes may have a stale membership that lacks a new
+    // member.
     if !super::status::has_leader(&found) {
         let why = "the members are not known, because no node that responds has a leader";
         return Err(Failure::new(Exit::Unavailable, why).hint("see `holdfast cluster status`, and try again"));

@@ -71,8 +71,8 @@ pub(super) async fn run(forget: &Forget, global: &Global) -> Result<(), Failure>
     })
 }
 
-/// Each member's progress in erasure compaction. `None`: all members have compacted the erasures up
-/// to this ledger number.
+/// Each member's progress in erasure compaction. `None`: no member's files still contain data of
+/// the erasures up to entry `number` of the erasure ledger.
 fn compaction_progress(status: &PrivacyStatus, number: u64) -> Option<Vec<String>> {
     if status.erasures.unwrap_or_default().clean_number >= number {
         return None;

@@ -45,7 +45,8 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
         without_silent_nodes: init.without_silent_nodes,
         context: init.why.context(),
     };
-    // Make one attempt per call. The deadline would cut a retry short, and hide the node's error.
+    // Make one attempt per call. If the client retried, it would end with a timeout error, which
+    // would hide the node's own error.
     let options = CallOptions {
         attempts_max: Some(1),
         ..global.call()

@@ -72,7 +72,7 @@ pub(in crate::commands) async fn query_all(
     }
     for (node_id, address) in known {
         if !found.iter().any(|found| found.node_id == Some(node_id)) {
-            found.push(displaced_member(node_id, address));
+            found.push(reused_address_report(node_id, address));
         }
     }
     found.sort_by_key(|found| (found.node_id.is_none(), found.node_id));
@@ -83,9 +83,9 @@ pub(in crate::commands) async fn query_all(
     Ok(found)
 }
 
-/// The report for a member whose address now belongs to another node, such as its rebuilt
-/// successor.
-fn displaced_member(node_id: u64, address: String) -> NodeReport {
+/// The report for a member whose address now belongs to another node, for example because it was
+/// rebuilt under a new ID.
+fn reused_address_report(node_id: u64, address: String) -> NodeReport {
     let why = "another node has its address";
     NodeReport {
         address,

@@ -71,7 +71,7 @@ pub(crate) fn member_lines(
     status.members.iter().map(line).collect()
 }
 
-/// A ratio in steps of five percent, so that a long wait has few lines.
+/// Formats a ratio as a percentage in steps of five, so that a long wait prints few progress lines.
 pub(crate) fn coarse_percent(ratio: f64) -> String {
     format!("{} %", (ratio * 20.0) as u32 * 5)
 }

@@ -30,7 +30,7 @@ pub(super) async fn run(promote: &Promote, global: &Global) -> Result<(), Failur
     };
     let response = global
         .client()?
-        .promote_member(request, &global.long_call())
+        .promote_member(request, &global.long_call_options())
         .await?;
     membership::print_membership(global, response.membership, promote.guarded.validate_only)
 }

@@ -30,7 +30,7 @@ pub(super) async fn run(remove: &Remove, global: &Global) -> Result<(), Failure>
     };
     let response = global
         .client()?
-        .remove_member(request, &global.long_call())
+        .remove_member(request, &global.long_call_options())
         .await?;
     membership::print_membership(global, response.membership, remove.guarded.validate_only)
 }

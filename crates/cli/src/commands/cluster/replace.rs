@@ -38,7 +38,7 @@ pub(super) async fn run(replace: &Replace, global: &Global) -> Result<(), Failur
     };
     let response = global
         .client()?
-        .replace_member(request, &global.new_node_call())
+        .replace_member(request, &global.add_node_call_options())
         .await?;
     membership::print_membership(global, response.membership, replace.guarded.validate_only)
 }

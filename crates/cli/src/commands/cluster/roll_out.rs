@@ -13,7 +13,7 @@ use holdfast_client::{CallOptions, v1};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use self::kubernetes::{KubeApi, Pod, retry_later};
+use self::kubernetes::{KubeApi, Pod, transient_failure};
 use self::plan::{Action, ClusterView, PodLayout};
 use super::nodes;
 use crate::terminal::args::{Global, duration, not_empty};
@@ -28,7 +28,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many times the plan is checked again after a drain, before the job gives up on the eviction.
 /// The other nodes may have to elect a leader first.
-const DRAINED_POLLS_MAX: usize = 5;
+const POLLS_AFTER_DRAIN_MAX: usize = 5;
 
 /// Do a rolling update of a Helm release's pods. The chart runs this as a job.
 ///
@@ -57,7 +57,7 @@ pub(crate) struct RollOut {
 pub(super) async fn run(command: &RollOut, global: &Global) -> Result<(), Failure> {
     let mut job = RolloutJob {
         command,
-        api: KubeApi::of_this_pod(&command.release, &command.job)?,
+        api: KubeApi::from_service_account(&command.release, &command.job)?,
         global: Global {
             timeout: Some(STATUS_TIMEOUT),
             ..global.clone()
@@ -140,9 +140,9 @@ impl RolloutJob<'_> {
             Action::HandOver(node_id) => {
                 let request = v1::TransferLeadershipRequest { node_id, context };
                 client.transfer_leadership(request, &options).await?;
-                // A leadership transfer does not count as progress, because the leadership may move
-                // back.
-                return Err(retry_later("the leader must hand over before it is removed"));
+                // Report a leadership transfer as "retry later", not as progress, because the
+                // leadership may move back.
+                return Err(transient_failure("the leader must hand over before it is removed"));
             }
             Action::Remove(request) => {
                 let done = format!("removed node {}", request.node_id);
@@ -181,7 +181,7 @@ impl RolloutJob<'_> {
     /// drained node, and waits.
     async fn drain_and_evict(&mut self, chosen: &Pod, admin: &str) -> Result<(), Failure> {
         self.drain(admin, false).await?;
-        for _ in 0..DRAINED_POLLS_MAX {
+        for _ in 0..POLLS_AFTER_DRAIN_MAX {
             match self.plan_action().await {
                 Ok(Action::Restart {
                     pod, drained: true, ..
@@ -197,7 +197,7 @@ impl RolloutJob<'_> {
                 _ => sleep(POLL_INTERVAL).await,
             }
         }
-        Err(retry_later(format!(
+        Err(transient_failure(format!(
             "the cluster cannot lose pod {}",
             chosen.name
         )))

@@ -33,7 +33,7 @@ pub(super) async fn run(set: &SetAddresses, global: &Global) -> Result<(), Failu
     };
     let response = global
         .client()?
-        .set_member_addresses(request, &global.new_node_call())
+        .set_member_addresses(request, &global.add_node_call_options())
         .await?;
     membership::print_membership(global, response.membership, set.guarded.validate_only)
 }

@@ -45,7 +45,7 @@ pub(super) async fn run(snapshot: &Snapshot, global: &Global) -> Result<(), Fail
         let request = v1::TriggerSnapshotRequest {
             context: snapshot.why.context(),
         };
-        match node.trigger_snapshot(request, &global.long_call()).await {
+        match node.trigger_snapshot(request, &global.long_call_options()).await {
             Ok(response) => {
                 let (snapshot_index, purged_index) = (response.snapshot_index, response.purged_index);
                 let document = json!({

@@ -74,7 +74,7 @@ fn join_errors(found: &[NodeReport]) -> String {
 
 /// Whether there is a leader with a quorum. A leader that has lost its quorum may still report
 /// itself as leader for a while. So a leader counts only if a majority of the voters responded to
-/// it recently. A leader that a follower names counts only if the follower's data is fresh.
+/// it recently. A follower's report of a leader counts only if the follower's own data is recent.
 pub(super) fn has_leader(found: &[NodeReport]) -> bool {
     found
         .iter()
@@ -106,8 +106,8 @@ pub(super) fn has_quorum_contact(leader: &v1::ShardStatus) -> bool {
     voters.iter().filter(heard).count() * 2 > voters.len()
 }
 
-/// Whether a node responded, or data was current, less than five seconds ago. After a longer
-/// silence, there is probably a new leader.
+/// Whether `age`, the time since a node last responded or was up to date, is under five seconds.
+/// After a longer silence, there is probably a new leader.
 pub(super) fn is_recent(age: prost_types::Duration) -> bool {
     millis(age) < 5_000
 }

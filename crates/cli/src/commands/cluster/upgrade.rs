@@ -73,7 +73,7 @@ pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failur
         let found = nodes::query_all(&client, &asking).await?;
         let due = match upgrade.started_before {
             Some(time) => RestartFilter::StartedBefore(time),
-            None => RestartFilter::OlderThan(next::newest_release(&found).max(Release::of_this_binary())),
+            None => RestartFilter::OlderThan(next::newest_release(&found).max(Release::current_binary())),
         };
         match next::plan_restart(&found, &due) {
             NextRestart::Restart { node_id, admin } => return print_next_node(global, node_id, &admin, &due),

@@ -33,7 +33,7 @@ pub(crate) struct Empty {
 
 impl Empty {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
-        // `-` would list all collections.
+        // Refuse `-`, because the API treats it as a wildcard for all collections.
         if self.name == "-" {
             return Err(Failure::usage("name one collection"));
         }

@@ -99,7 +99,8 @@ fn parse_passkey(text: &str) -> Result<v1::Passkey, String> {
             error.column()
         )
     })?;
-    // Browsers write the URL-safe alphabet, and some servers the standard one.
+    // Accept both Base64 alphabets: browsers use the URL-safe one, and some servers the standard
+    // one.
     let bytes = |field: &str, text: &str| {
         binary::base64(text).ok_or_else(|| format!("the passkey: {field} is not Base64"))
     };

@@ -39,8 +39,8 @@ impl AccountBlocker {
         }
     }
 
-    /// The account to block, because its rejected line would leave outdated credentials or bans in
-    /// force. `None` if a later line for that account is pending.
+    /// The account to block because its line was rejected, which would leave its credentials or
+    /// bans outdated. `None` if a later line for that account is pending.
     fn account_to_block(&self, result: &v1::ImportItemResult) -> Option<String> {
         let mut sent = self.sent.lock();
         sent.front().filter(|(index, _)| *index == result.index)?;

@@ -4,7 +4,7 @@
 mod existing;
 
 use holdfast_client::{CallOptions, new_request_id, v1};
-use holdfast_import::dry_run::check_all;
+use holdfast_import::dry_run::validate_records;
 use holdfast_import::{Input, Report, SavedProgress};
 
 use self::existing::AccountReader;
@@ -28,8 +28,8 @@ pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> R
             CallOptions::deadline(REALM_READ_TIMEOUT)
         },
     };
-    // A mirror import also replaces secrets, which a dry run cannot compare. `--mode compare` does
-    // that.
+    // In mirror mode, do not compare with the existing accounts: a mirror import also replaces
+    // secrets, which a dry run cannot read. `--mode compare` compares them.
     let existing = Some(existing).filter(|_| !import.mode.mirrors());
     let progress = import.progress(&input, global);
     let saved = SavedProgress::open(import_id, &[]);
@@ -41,7 +41,7 @@ pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> R
         let records = input.records(|meanings| report.set_column_meanings(meanings, true))?;
         let existing =
             existing.map(|existing| move |items: Vec<&v1::ImportItem>| existing.read(items.into_iter()));
-        check_all(records, wanted, rules, existing, &mut report)?;
+        validate_records(records, wanted, rules, existing, &mut report)?;
         Ok::<_, Failure>(report)
     });
     let checked = checking.await;

@@ -42,7 +42,8 @@ pub(super) async fn fetch_realm(
     }
 }
 
-/// The generation of the realm's mirror, or 0 if this mode needs none.
+/// The generation number of the realm's mirror setting, which a mirror import must send. 0 for
+/// other import modes.
 pub(super) fn mirror_generation(mode: Mode, realm: Option<&v1::Realm>) -> Result<u64, Failure> {
     match realm.and_then(|realm| realm.mirror.as_ref()) {
         _ if mode != Mode::Mirror => Ok(0),

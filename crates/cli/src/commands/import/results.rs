@@ -10,8 +10,8 @@ use tonic::Code;
 use super::barring::AccountBlocker;
 use crate::terminal::exit::{Exit, Failure};
 
-/// Waits for the first event, which says where the import continues. The report must know it before
-/// the first record is read. Returns the index of the last record that is skipped.
+/// Waits for the import stream's first event, which says where the import resumes. The report needs
+/// that position before any record is read. Returns the index of the last record to skip.
 pub(super) async fn await_resume_index(
     events: &mut Import,
     report: &Mutex<Report>,
@@ -53,15 +53,16 @@ pub(super) async fn collect_results(
             Some(Err(error)) => break Some(to_failure(error)),
             None => {
                 let failure = lock().take_failure();
-                break failure.or_else(|| lock().check_end().err()).map(Failure::from);
+                break failure.or_else(|| lock().check_input_not_truncated().err()).map(Failure::from);
             }
         }
     };
     failed.map_or(Ok(()), |failure| Err(resumable_failure(report, failure)))
 }
 
-/// A role may be missing only for some items, such as those with credentials. The items before them
-/// may have been imported, but a retry does not help until the caller has the role.
+/// Converts an import error. A permission error exits as `Denied` even if earlier items were
+/// imported, because a retry cannot help until the caller has the role. Only some items may need
+/// that role, such as those with credentials.
 fn to_failure(error: ClientError) -> Failure {
     let is_denied = error.code == Code::PermissionDenied;
     let mut failure = Failure::from(error);

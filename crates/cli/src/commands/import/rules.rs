@@ -14,7 +14,7 @@ use holdfast_wire::convert::reads::AT_LEAST_FIELD;
 use holdfast_wire::convert::realms::add_new_rule_paths;
 use serde_json::Value;
 
-use crate::commands::export::position_file;
+use crate::commands::export::position_file_path;
 use crate::commands::realm::rules::{RuleDifference, build_update, diff_rules, is_from_release_0_1};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -30,7 +30,7 @@ pub(super) async fn reconcile_rules(
     file: &Path,
     restore: bool,
 ) -> Result<(), Failure> {
-    let beside = position_file(file);
+    let beside = position_file_path(file);
     let Some(exported) = read_exported_rules(&beside) else {
         if restore {
             note!(
@@ -66,8 +66,8 @@ pub(super) async fn reconcile_rules(
         mode: None,
         at_least_token: found.consistency_token,
     };
-    // Run this check even if no rule differs, because it also detects rules that were read from
-    // another cluster.
+    // Call this even if no rule differs, because it also detects that the admin and client
+    // endpoints belong to different clusters.
     let is_empty = match is_realm_empty(client, global, seen, &options).await {
         Ok(is_empty) => is_empty,
         Err(_) if !restore => return Ok(()),

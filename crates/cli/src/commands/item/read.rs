@@ -13,7 +13,7 @@ use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
 /// Maximum number of characters of a value that the table shows.
-const VALUE_WIDTH: usize = 60;
+const VALUE_COLUMN_WIDTH: usize = 60;
 
 /// Show an item.
 #[derive(Debug, Args)]
@@ -143,7 +143,7 @@ impl List {
 
 fn item_row(item: ItemJson) -> Vec<String> {
     let mut value = value_text(&item);
-    if let Some((at, _)) = value.char_indices().nth(VALUE_WIDTH) {
+    if let Some((at, _)) = value.char_indices().nth(VALUE_COLUMN_WIDTH) {
         value.replace_range(at.., "…");
     }
     vec![

@@ -9,8 +9,8 @@ use futures::{StreamExt, stream};
 use holdfast_client::{Client, v1};
 use holdfast_formats::files::beside;
 use holdfast_formats::json::ItemJson;
-use holdfast_import::rejects::{Rejects, refuse_other_content};
-use holdfast_import::source::{is_special, refuse_same_file};
+use holdfast_import::rejects::{Rejects, ensure_safe_to_overwrite};
+use holdfast_import::source::{is_special_file, ensure_different_files};
 use holdfast_wire::status::code_name;
 use serde_json::json;
 use tonic::Code;
@@ -212,14 +212,14 @@ impl Import {
         let Some(path) = &self.rejects else {
             return Ok(None);
         };
-        refuse_same_file(&self.file, path)?;
-        refuse_other_content(path)?;
+        ensure_different_files(&self.file, path)?;
+        ensure_safe_to_overwrite(path)?;
         let (rejects, _) = Rejects::open(path, 0).map_err(|error| Failure::io(path.display(), &error))?;
         Ok(Some(rejects))
     }
 
     async fn open_journal(&self, client: &Client, global: &Global) -> Result<Option<Journal>, Failure> {
-        let usual = (!is_special(&self.file)).then(|| beside(&self.file, ".imported"));
+        let usual = (!is_special_file(&self.file)).then(|| beside(&self.file, ".imported"));
         let Some(path) = self.journal.clone().or(usual).filter(|_| !self.dry_run) else {
             return Ok(None);
         };
@@ -283,7 +283,8 @@ impl Import {
         };
         request.context = self.why.context();
         // The cluster's clock decides whether an item has expired, so send the item anyway. If the
-        // cluster refuses an expiry time that is less than an hour ahead, that time has passed.
+        // cluster refuses an expiry time that is less than an hour ahead by this machine's clock,
+        // treat the item as expired.
         let is_near =
             (request.expire_time).is_some_and(|end| end.seconds < jiff::Timestamp::now().as_second() + 3_600);
         let Err(error) = client.put_item(request, &global.call()).await else {

@@ -13,14 +13,14 @@ use serde_json::json;
 
 use super::progress::StageProgress;
 use super::rules;
-use crate::commands::backup::{check_id_is_new, failed, new_cluster, open_engine_with, with_disk_full_hint};
+use crate::commands::backup::{require_unused_cluster_id, backup_failure, new_cluster, open_engine_with, with_disk_full_hint};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// The storage engine's memory budget during a load. It only ingests tables and writes the deferred
-/// lines, so the node's own budget does not matter.
+/// The storage engine's memory budget during a load. The engine only ingests SST files and writes
+/// the lines that could not be bulk-loaded, so it does not need the node's own budget.
 const ENGINE_MEMORY_BYTES: u64 = 256 << 20;
 
 /// The first node of a new cluster.
@@ -63,7 +63,7 @@ impl NewNode {
                 "node.read_replica: the first node of a cluster must be a voter",
             ));
         }
-        check_id_is_new(&config).await?;
+        require_unused_cluster_id(&config).await?;
         data_dir::keep_new_files_private();
         data_dir::create(directory)?;
         let stages = Arc::new(StageProgress::new(global.output, self.no_progress));
@@ -82,7 +82,7 @@ impl NewNode {
         let times = stages.finish();
         // Fix the file owner even if the load was refused, because opening the data directory has
         // written to it.
-        let given = data_dir::give_to_owner(directory);
+        let given = data_dir::chown_to_dir_owner(directory);
         let loaded = loaded.map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
         let Summary {
             mut document,
@@ -118,7 +118,7 @@ fn to_failure(error: Error, directory: &Path) -> Failure {
         Error::Directory(RestoreError::InUse { .. }) => Failure::new(Exit::Conflict, why).hint(
             "nothing was changed; if a load has made this node, that load is complete, so start the node",
         ),
-        Error::Directory(error) => failed(error.into()),
+        Error::Directory(error) => backup_failure(error.into()),
         Error::RootKey(error) if error.may_pass() => Failure::new(Exit::Unavailable, why),
         Error::RootKey(_) => Failure::usage(why).hint("check [root_key] in the configuration"),
         Error::NoAccount => Failure::usage(why),

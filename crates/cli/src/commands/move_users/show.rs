@@ -156,7 +156,7 @@ pub(super) fn print_cutover(format: Format, writer: &str, pause: Option<Duration
 }
 
 /// Prints the result of `move settle`. Fails if the row and its account still differ.
-pub(super) fn print_settlement(format: Format, problem: Option<Problem>) -> Result<(), Failure> {
+pub(super) fn print_settle_result(format: Format, problem: Option<Problem>) -> Result<(), Failure> {
     let left = Vec::from_iter(problem);
     output::result(format, &json!({ "problems": left }), || match left.is_empty() {
         true => "the row follows its account".to_owned(),
@@ -165,7 +165,7 @@ pub(super) fn print_settlement(format: Format, problem: Option<Problem>) -> Resu
     super::require_no_problems(left.is_empty())
 }
 
-pub(super) fn forced_back_report(forced: &Forced) -> String {
+pub(super) fn forced_rollback_report(forced: &Forced) -> String {
     output::fields(&[
         ("writes", "the source takes them".to_owned()),
         (

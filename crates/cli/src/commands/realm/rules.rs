@@ -52,7 +52,8 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
             .collect();
         rules["retention"] = retention_to_json(&config.retention.clone().unwrap_or_default());
     }
-    // Left out if unset, so that the rules equal those in the exports of earlier releases.
+    // Omit this rule if it is unset, so that the JSON still equals that in exports of earlier
+    // releases.
     if !config.username_issuer.is_empty() {
         rules["username_issuer"] = config.username_issuer.clone().into();
     }
@@ -73,7 +74,8 @@ fn collection_to_json(collection: &v1::Collection) -> Value {
         "feed": collection.feed,
         "on_merge": collection.on_merge().as_str_name(),
     });
-    // Left out if unset, so that the rules equal those in the exports of earlier releases.
+    // Omit this rule if it is unset, so that the JSON still equals that in exports of earlier
+    // releases.
     if let Some(secret) = collection.secret {
         rules["secret"] = secret.into();
     }
@@ -161,7 +163,7 @@ pub(crate) fn diff_rules(there: &Value, here: &v1::RealmConfig) -> Vec<RuleDiffe
         .collect()
 }
 
-/// The update that gives a realm the exported values: a configuration and the paths of its update
+/// The update that gives a realm the exported values: a `RealmConfig` and the paths of its update
 /// mask.
 pub(crate) fn build_update(differences: &[RuleDifference]) -> Result<(v1::RealmConfig, Vec<String>), String> {
     let mut config = v1::RealmConfig::default();

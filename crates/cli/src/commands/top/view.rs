@@ -163,7 +163,7 @@ fn callers_table(overview: &v1::GetOverviewResponse) -> Option<String> {
 struct MethodStats {
     calls_per_second: f64,
     failures_per_second: f64,
-    /// Median of the slowest node, in seconds.
+    /// The median latency on the slowest node, in seconds.
     median: f64,
     p99: f64,
 }
@@ -213,8 +213,8 @@ fn queues_table(overview: &v1::GetOverviewResponse) -> Option<String> {
     (!rows.is_empty()).then(|| table(&["NODE", "IN PROGRESS OR WAITING"], rows))
 }
 
-/// The newest point in time that the log archive covers. The archiving node reports the latest
-/// value.
+/// The newest point in time that the log archive covers. This is the latest value that any node
+/// reports, which comes from the node that writes the archive.
 fn log_archive_time(overview: &v1::GetOverviewResponse) -> Option<Timestamp> {
     let statuses = overview.nodes.iter().filter_map(|node| node.status.as_ref());
     let known = statuses.filter_map(|status| status.log_archive_time);
@@ -253,7 +253,7 @@ fn slow_requests_table(overview: &v1::GetOverviewResponse) -> Option<String> {
     (!rows.is_empty()).then(|| table(&head, rows))
 }
 
-/// The stages that took at least a millisecond, longest first.
+/// The processing stages of a request that took at least a millisecond, longest first.
 fn stages_text(request: &v1::RequestTiming) -> String {
     let stages = request.stages.iter();
     let mut long: Vec<(&str, f64)> = stages

@@ -10,7 +10,7 @@ use holdfast_node::SystemClock;
 use holdfast_types::{Clock, Millis};
 use holdfast_undo::{Backups, Cluster, Error};
 
-use crate::commands::backup::{RootKeyArgs, failed, open_place, read_keys};
+use crate::commands::backup::{RootKeyArgs, backup_failure, open_backup_location, read_keys};
 use crate::terminal::args::{Global, parse_time_or_age};
 use crate::terminal::exit::{Exit, Failure};
 
@@ -51,7 +51,7 @@ impl BackupArgs {
             root_key_of: self.root_key_of.clone(),
         };
         Ok(Backups {
-            place: open_place(&self.place)?,
+            place: open_backup_location(&self.place)?,
             keys: read_keys(&self.key_file, self.allow_unencrypted)?,
             root: root.root_keys()?,
             wait: global.timeout.unwrap_or(Duration::from_secs(600)),
@@ -82,9 +82,10 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let why = error.to_string();
         match error {
-            // `failed` would give a replay error a hint about restores, which does not apply here.
+            // Handle replay errors here, because the general conversion of backup errors would add
+            // a hint about restores, which does not apply.
             Error::Row(_) | Error::Backup(BackupError::Replay(_)) => Failure::new(Exit::Internal, why),
-            Error::Backup(error) => failed(error),
+            Error::Backup(error) => backup_failure(error),
             Error::Cluster(error) => error.into(),
             Error::RootKey(error) if error.may_pass() => Failure::new(Exit::Unavailable, why),
             Error::Invalid(_) | Error::RootKey(_) => Failure::usage(why),

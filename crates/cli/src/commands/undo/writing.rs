@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
 use super::sources::connect_cluster;
-use crate::commands::reach::{CODES_NOTE, SESSION_STAMP_NOTE, SessionOwner};
+use crate::commands::reach::{CODES_STILL_VALID_NOTE, SESSION_STAMP_NOTE, SessionOwner};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
@@ -57,9 +57,10 @@ impl WriteArgs {
         )
     }
 
-    /// Applies the edits round by round, and prints each change and a summary. Fails if a field has
-    /// a conflict, or if there are `unseen` collections (without a change feed), which may hide a
-    /// conflict. Only an undo passes `reach`, the collections in which sessions can be ended.
+    /// Applies the edits batch by batch, and prints each change and a summary. Fails if a field has
+    /// a conflict, or if `unseen` lists collections without a change feed, which may hide a
+    /// conflict. `reach` lists the collections in which sessions can be ended. Only an undo passes
+    /// it.
     pub(crate) async fn run_rounds(
         &self,
         global: &Global,
@@ -153,7 +154,7 @@ impl WriteArgs {
                 (names, false) => format!("--apply would end the sessions of {accounts} in: {names}"),
             });
             lines.extend(whose.unended_session_lines(reach));
-            lines.extend([CODES_NOTE, SESSION_STAMP_NOTE].map(String::from));
+            lines.extend([CODES_STILL_VALID_NOTE, SESSION_STAMP_NOTE].map(String::from));
         }
         if !open.is_empty() {
             lines.push(format!(
@@ -214,7 +215,7 @@ fn require_no_conflicts(conflicts: u64, unseen: &[String]) -> Result<(), Failure
 /// A change as JSON and as text.
 pub(crate) fn render_change(change: &Change) -> (Value, String) {
     let field = &change.field;
-    let [from, to] = [&change.from, &change.to].map(|value| field.shown(value.as_ref()));
+    let [from, to] = [&change.from, &change.to].map(|value| field.to_redacted_json(value.as_ref()));
     let text = match from.is_null() && to.is_null() {
         true => field.to_string(),
         false => {

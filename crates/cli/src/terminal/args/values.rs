@@ -46,7 +46,7 @@ pub(crate) fn duration_with_unit(text: &str) -> Result<Duration, String> {
 
 /// The latest time up to `now` with this time of day. `None`: the text does not look like a time of
 /// day.
-pub(crate) fn time_of_day(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
+pub(crate) fn parse_time_of_day(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
     let is_part_of_time = |byte: u8| byte.is_ascii_digit() || b":.,".contains(&byte);
     // Exclude times with a UTC offset, because jiff would parse them as a time of day and ignore
     // the offset.
@@ -68,7 +68,7 @@ pub(crate) fn time_of_day(text: &str, now: &ZonedDateTime) -> Option<Result<Time
 
 /// Parses a time, a time of day, or an age such as `2h`.
 pub(crate) fn parse_time_or_age(text: &str) -> Result<Timestamp, String> {
-    if let Some(time) = time_of_day(text, &ZonedDateTime::now()) {
+    if let Some(time) = parse_time_of_day(text, &ZonedDateTime::now()) {
         return time;
     }
     if text.contains([':', '-']) {
@@ -100,7 +100,7 @@ pub(crate) fn not_empty(text: &str) -> Result<String, String> {
 
 /// Collects `NAME=VALUE` pairs into a map. A repeated name is an error, because its first value
 /// would be lost.
-pub(crate) fn unique_entries(
+pub(crate) fn collect_unique_pairs(
     option: &str,
     pairs: &[(String, String)],
 ) -> Result<BTreeMap<String, String>, Failure> {
@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(pair("a=b=c"), Ok(("a".into(), "b=c".into())));
         assert!(pair("=x").is_err() && pair("x").is_err());
         let pairs = |values: [&str; 2]| values.map(|text| pair(text).unwrap());
-        assert_eq!(unique_entries("set", &pairs(["a=1", "b=1"])).unwrap().len(), 2);
-        assert!(unique_entries("set", &pairs(["a=1", "a=2"])).is_err());
+        assert_eq!(collect_unique_pairs("set", &pairs(["a=1", "b=1"])).unwrap().len(), 2);
+        assert!(collect_unique_pairs("set", &pairs(["a=1", "a=2"])).is_err());
     }
 }

@@ -75,13 +75,15 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// Up to this age, a request ID counts as generated for the call that failed.
+/// A request ID up to this age is assumed to have been generated for the failed call, not reused
+/// from an earlier one.
 const FRESH_ID_AGE_MS_MAX: u64 = 120_000;
 
 /// A hint about clock skew, if the cluster considers a newly generated request ID too old or too
 /// new. The ID contains the time of this machine's clock.
 fn clock_skew_hint(error: &ClientError) -> Option<String> {
-    // The cluster reports that its own clock is wrong, not this machine's.
+    // This metadata key means that the cluster's clock is wrong, so do not blame this machine's
+    // clock.
     if error.metadata.contains_key("cluster_ahead_ms") {
         return None;
     }
@@ -92,8 +94,8 @@ fn clock_skew_hint(error: &ClientError) -> Option<String> {
     }
     let fact = |key: &str| error.metadata.get(key)?.parse::<u64>().ok();
     let (word, bound_ms) = match error.reason.as_str() {
-        // A retried TakeItem whose value is gone also gets this reason, but without
-        // `oldest_birth_ms`.
+        // A retried `TakeItem` whose value is gone also fails with `REQUEST_ID_EXPIRED`. That error
+        // has no `oldest_birth_ms`, so it gets no clock hint.
         "REQUEST_ID_EXPIRED" => ("slow", Some(fact("oldest_birth_ms")?)),
         "REQUEST_ID_FROM_FUTURE" => ("fast", fact("latest_birth_ms")),
         _ => return None,

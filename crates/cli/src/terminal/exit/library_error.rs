@@ -7,7 +7,7 @@ impl From<holdfast_formats::Error> for Failure {
         use holdfast_formats::ErrorKind;
         let exit = match error.kind {
             ErrorKind::Invalid => Exit::Usage,
-            ErrorKind::Io(kind) => Exit::of_io(kind),
+            ErrorKind::Io(kind) => Exit::from_io_error_kind(kind),
             ErrorKind::Internal => Exit::Internal,
         };
         Failure::new(exit, error.message).with_library_hint(error.hint)
@@ -23,7 +23,7 @@ impl From<holdfast_sinks::Error> for Failure {
             ErrorKind::Conflict => Exit::Conflict,
             ErrorKind::Denied => Exit::Denied,
             ErrorKind::Unavailable => Exit::Unavailable,
-            ErrorKind::Io(kind) => Exit::of_io(kind),
+            ErrorKind::Io(kind) => Exit::from_io_error_kind(kind),
             ErrorKind::Internal => Exit::Internal,
         };
         Failure::new(exit, error.message).with_library_hint(error.hint)

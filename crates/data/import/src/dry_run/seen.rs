@@ -14,14 +14,14 @@ use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier, Millis
 pub(super) struct DryRunState {
     hasher: RandomState,
     accounts: HashSet<u64>,
-    /// The owner of each identifier, keyed by the hash of its claim.
+    /// The owner of each identifier, keyed by the hash of the identifier's canonical form.
     owners: HashMap<u64, IdentifierOwner>,
     /// The hash of the ID of the account that is being checked.
     current: u64,
     /// The current account as the cluster stores it.
     pub(super) stored: Option<Account>,
-    /// Whether an account can lose an identifier to another one.
-    displaces: bool,
+    /// Whether an account that verifies an identifier takes it from one that has not verified it.
+    displaces_unverified: bool,
     /// The accounts that the current one may take identifiers from.
     others: RefCell<HashMap<AccountId, Account>>,
 }
@@ -34,15 +34,16 @@ struct IdentifierOwner {
 }
 
 impl DryRunState {
-    /// An empty state. `displaces` says whether an account can lose an identifier to another one.
-    pub(super) fn new(displaces: bool) -> Self {
+    /// An empty state. `displaces_unverified` says whether an account can lose an identifier to
+    /// another one.
+    pub(super) fn new(displaces_unverified: bool) -> Self {
         DryRunState {
-            displaces,
+            displaces_unverified,
             ..DryRunState::default()
         }
     }
 
-    /// Begins with the next account. Returns whether it was checked before.
+    /// Makes `id` the account that is being checked. Returns whether an earlier record had this ID.
     pub(super) fn begin_account(&mut self, id: &str) -> bool {
         self.current = self.hasher.hash_one(id);
         self.others.get_mut().clear();
@@ -77,8 +78,8 @@ impl View for DryRunState {
             }
             RowKey::Account(id) => self.others.borrow().get(id).cloned().map(Row::Account),
             RowKey::Claim(identifier) => self
-                .own_claim(identifier)
-                .or(self.claim_of_another(identifier)?)
+                .stored_account_claim(identifier)
+                .or(self.earlier_account_claim(identifier)?)
                 .map(Row::Claim),
             _ => None,
         };
@@ -88,8 +89,9 @@ impl View for DryRunState {
 }
 
 impl DryRunState {
-    /// The claim on an identifier of the stored account.
-    fn own_claim(&self, identifier: &CanonicalIdentifier) -> Option<Claim> {
+    /// The ownership row (claim) for `identifier`, if the current account already has it in the
+    /// cluster.
+    fn stored_account_claim(&self, identifier: &CanonicalIdentifier) -> Option<Claim> {
         let (stored, claim) = (self.stored.as_ref()?, identifier.claim_bytes());
         let own = stored
             .identifiers
@@ -103,8 +105,8 @@ impl DryRunState {
         })
     }
 
-    /// The claim on an identifier that an earlier account has.
-    fn claim_of_another(&self, identifier: &CanonicalIdentifier) -> Result<Option<Claim>, String> {
+    /// The ownership row (claim) for `identifier`, if another account earlier in the input has it.
+    fn earlier_account_claim(&self, identifier: &CanonicalIdentifier) -> Result<Option<Claim>, String> {
         let claim = self.hasher.hash_one(identifier.claim_bytes());
         let owner = self.owners.get(&claim);
         let Some(owner) = owner.filter(|owner| owner.account != self.current) else {
@@ -112,8 +114,8 @@ impl DryRunState {
         };
         // Invent an ID for the owner. It only matters that it is another account.
         let other = AccountId::new(format!("another-{claim:x}")).map_err(|why| why.to_string())?;
-        if self.displaces {
-            let account = account_with(other.clone(), identifier);
+        if self.displaces_unverified {
+            let account = account_with_identifier(other.clone(), identifier);
             self.others.borrow_mut().insert(other.clone(), account);
         }
         Ok(Some(Claim {
@@ -126,7 +128,7 @@ impl DryRunState {
 }
 
 /// An account that has nothing but this identifier.
-fn account_with(id: AccountId, identifier: &CanonicalIdentifier) -> Account {
+fn account_with_identifier(id: AccountId, identifier: &CanonicalIdentifier) -> Account {
     let identifier = Identifier {
         value: identifier.text.clone(),
         canonical: CanonicalIdentifier {

@@ -20,8 +20,8 @@ pub struct Summary {
 
 impl Report {
     /// Ends the report. `show` gets the summary and a phrase such as "the import is complete". If
-    /// `show` fails, the saved progress is kept. With `again`, it is also kept if records were
-    /// rejected, so that a rerun of the same import can report their counts.
+    /// `show` fails, the saved progress is kept. If `again` is true, the progress is also kept if
+    /// records were rejected, so that a rerun of the same import can report their counts.
     pub fn finish<E: From<Error>>(
         &mut self,
         again: bool,
@@ -62,14 +62,14 @@ impl Report {
         for (name, count) in [
             ("without_identifier", self.without_identifier),
             ("credentials_ignored", self.credentials_ignored),
-            ("incomplete", self.incomplete),
+            ("incomplete", self.imported_without_credential),
         ] {
             if count > 0 {
                 document[name] = Value::from(count);
             }
         }
-        if !self.plain_columns.is_empty() {
-            document["guessed_attributes"] = json!(self.plain_columns);
+        if !self.unrecognized_columns.is_empty() {
+            document["guessed_attributes"] = json!(self.unrecognized_columns);
         }
         self.losses.add_to(&mut document, self.dry_run);
         let mut done = "the import is complete";
@@ -171,7 +171,7 @@ impl Report {
                 "Credentials that were ignored, because the account has newer ones",
             ),
             (
-                self.incomplete,
+                self.imported_without_credential,
                 "Rejected lines whose accounts are imported, but lack a credential",
             ),
         ] {
@@ -187,11 +187,11 @@ impl Report {
                 text.push_str(&format!("\n{title}:\n{}", self.progress.table(head, rows)));
             }
         }
-        if !self.plain_columns.is_empty() {
+        if !self.unrecognized_columns.is_empty() {
             text.push_str(&format!(
                 "\nThese columns were taken for plain attributes, which bar no login: {}\n\
                  To decide about each column, use `holdfast import --dry-run --write-mapping FILE`.",
-                self.plain_columns.join(", ")
+                self.unrecognized_columns.join(", ")
             ));
         }
         if self.dry_run {

@@ -36,7 +36,7 @@ fn pending(line: u64, wrong: Option<&str>) -> PendingRecord {
         unreadable: None,
         is_foreign: false,
         lacks_identifier: false,
-        _room: None,
+        _memory_permit: None,
     }
 }
 
@@ -121,8 +121,8 @@ fn a_rejection_that_could_not_be_listed_is_reported_again_by_the_next_run() {
     let mut report = Report::new(import_id, "line", full, saved, Box::new(SilentScreen));
     report.begin(0).unwrap();
     report.add_record(pending(1, None));
-    let earlier = report.saved.noted.checked_sub(Duration::from_secs(1));
-    report.saved.noted = earlier.unwrap();
+    let earlier = report.saved.last_saved_at.checked_sub(Duration::from_secs(1));
+    report.saved.last_saved_at = earlier.unwrap();
     assert!(report.saved.is_due());
     assert!(report.add_result(result(1, 6)).is_err());
     let next = SavedProgress::open(import_id, &[&file]);

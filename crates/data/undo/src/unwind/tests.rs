@@ -9,9 +9,9 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::blame::Blame;
+use crate::blame::JobChangeTracker;
 use crate::survey::{Event, WantedRows};
-use crate::ties::Ties;
+use crate::ties::RevertDependencies;
 use crate::timeline::Entry;
 use crate::{Change, Edit, Field, Job, atomic_groups};
 
@@ -108,14 +108,14 @@ impl Log {
             ..Job::default()
         };
         let requests = Vec::from_iter((1..self.0.len()).map(|index| self.entries(index)));
-        let (mut ties, mut wanted) = (Ties::default(), WantedRows::default());
+        let (mut ties, mut wanted) = (RevertDependencies::default(), WantedRows::default());
         for request in &requests {
             let events = Vec::from_iter(request.iter().map(|(_, entry)| entry.events[0].clone()));
             ties.record_requests((&realm, &job), &events, &[], &mut wanted)
                 .unwrap();
         }
         let plan = |account: usize| {
-            let mut blame = Blame::new(&job, &realm, &ties, format!("a{account}"), Millis(1_000));
+            let mut blame = JobChangeTracker::new(&job, &realm, &ties, format!("a{account}"), Millis(1_000));
             let own = requests.iter().flatten().filter(|(of, _)| *of == account);
             own.for_each(|(_, entry)| blame.add_entry(entry));
             let now = BTreeMap::from([(BALANCE, value(self.balances()[account]).unwrap())]);
@@ -126,7 +126,7 @@ impl Log {
                     ..Edit::default()
                 },
                 account: Default::default(),
-                item_event: None,
+                last_item_event: None,
                 is_new: false,
                 last_event: Millis(0),
                 tied_sets: blame.tied_sets,

@@ -73,7 +73,7 @@ pub(super) struct KubeApi {
 }
 
 impl KubeApi {
-    pub(super) fn of_this_pod(release: &str, job_uid: &str) -> Result<Self, Failure> {
+    pub(super) fn from_service_account(release: &str, job_uid: &str) -> Result<Self, Failure> {
         let address = ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"].map(std::env::var);
         let [Ok(host), Ok(port)] = address else {
             return Err(
@@ -191,7 +191,7 @@ impl KubeApi {
                 .body(body.to_string());
         }
         let silent = |error: reqwest::Error| {
-            retry_later(format!("{} does not answer: {}", self.server, root_cause(&error)))
+            transient_failure(format!("{} does not answer: {}", self.server, root_cause(&error)))
         };
         let response = request.send().await.map_err(silent)?;
         let status = response.status();
@@ -207,13 +207,13 @@ impl KubeApi {
         Err(match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Failure::new(Exit::Denied, why)
                 .hint("the job loses its rights when Helm stops waiting; retry with a longer --timeout"),
-            _ => retry_later(why),
+            _ => transient_failure(why),
         })
     }
 }
 
 /// A transient failure, after which the rollout tries again in its next round.
-pub(super) fn retry_later(why: impl Into<String>) -> Failure {
+pub(super) fn transient_failure(why: impl Into<String>) -> Failure {
     Failure::new(Exit::Unavailable, why)
 }
 
@@ -224,7 +224,7 @@ fn expected_pods(sets: &Value, existing: &Value) -> Result<Vec<Pod>, Failure> {
         let group = json_str(&metadata["name"]);
         // Until the controller has observed the new generation, `updateRevision` is stale.
         if status["observedGeneration"] != metadata["generation"] {
-            return Err(retry_later(format!(
+            return Err(transient_failure(format!(
                 "Kubernetes has not taken up the change of {group} yet"
             )));
         }
@@ -242,7 +242,8 @@ fn expected_pods(sets: &Value, existing: &Value) -> Result<Vec<Pod>, Failure> {
     Ok(pods)
 }
 
-/// Delete options that require this pod's UID, because its replacement has the same name.
+/// Kubernetes delete options with a precondition on this pod's UID. They protect the pod's
+/// replacement, which has the same name.
 fn uid_precondition(pod: &Pod) -> Value {
     json!({ "preconditions": { "uid": pod.uid } })
 }

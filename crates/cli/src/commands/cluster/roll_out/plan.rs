@@ -10,7 +10,7 @@ mod tests;
 use clap::Args;
 use holdfast_client::v1;
 
-use super::kubernetes::{Pod, retry_later};
+use super::kubernetes::{Pod, transient_failure};
 use crate::commands::cluster::membership::members;
 use crate::commands::cluster::nodes::NodeReport;
 use crate::commands::cluster::upgrade::next::{self, NextRestart, RestartFilter, has_leader_contact};
@@ -60,7 +60,7 @@ impl ClusterView {
     /// The next action after Helm has changed the StatefulSets.
     pub(super) fn plan_update(&self, layout: &PodLayout) -> Result<Action, Failure> {
         if self.pods.is_empty() {
-            return Err(no_stateful_set());
+            return Err(missing_stateful_set_error());
         }
         // Helm diffs against the last successful upgrade, so it does not delete what a failed
         // upgrade added.
@@ -71,8 +71,9 @@ impl ClusterView {
             ));
         }
         let current = || self.pods.iter().filter(|pod| !pod.is_outdated);
-        let unready = |pod: &Pod| retry_later(format!("pod {} is not ready ({})", pod.name, pod.state));
-        // The new revision may be broken, so do not roll it out to another pod.
+        let unready = |pod: &Pod| transient_failure(format!("pod {} is not ready ({})", pod.name, pod.state));
+        // An updated pod is not ready, so the new revision may be broken. Do not roll it out to
+        // another pod.
         if let Some(pod) = current().find(|pod| !pod.is_ready && self.node_in_pod(&pod.name).is_none()) {
             return Err(unready(pod));
         }
@@ -96,19 +97,19 @@ impl ClusterView {
             NextRestart::Wait(why) => match self
                 .pods
                 .iter()
-                .find(|pod| pod.is_outdated && self.is_cut_off(pod))
+                .find(|pod| pod.is_outdated && self.is_partitioned_from_leader(pod))
             {
                 Some(pod) => Ok(Action::ReplaceBroken(pod.clone())),
-                None => Err(retry_later(why)),
+                None => Err(transient_failure(why)),
             },
             NextRestart::Restart { node_id, admin } => {
                 let pod = self.pod(pod_of_address(&admin)).cloned();
-                let pod = pod.ok_or_else(|| retry_later(format!("node {node_id} has no pod")))?;
+                let pod = pod.ok_or_else(|| transient_failure(format!("node {node_id} has no pod")))?;
                 let drained = self.node_in_pod(&pod.name).map(v1::NodeStatus::serving)
                     == Some(v1::ServingState::Draining);
                 Ok(Action::Restart { pod, admin, drained })
             }
-            NextRestart::Done => self.check_complete(layout),
+            NextRestart::Done => self.check_rollout_complete(layout),
         }
     }
 
@@ -118,11 +119,11 @@ impl ClusterView {
         next::plan_restart(&self.found, &RestartFilter::Nodes(due.collect()))
     }
 
-    fn check_complete(&self, layout: &PodLayout) -> Result<Action, Failure> {
+    fn check_rollout_complete(&self, layout: &PodLayout) -> Result<Action, Failure> {
         let leader = self.leader()?;
         let is_left = |pod: &&Pod| pod.is_outdated || !has_member(leader, &pod.name);
         if let Some(pod) = self.pods.iter().find(is_left) {
-            return Err(retry_later(format!(
+            return Err(transient_failure(format!(
                 "pod {} has not joined the cluster",
                 pod.name
             )));
@@ -131,7 +132,7 @@ impl ClusterView {
         // Wait for promotions only if all voters' pods are in this region. Otherwise they may
         // depend on the upgrade of another region.
         if voters < wanted && layout.voters.iter().all(|name| self.pod(name).is_some()) {
-            return Err(retry_later(format!(
+            return Err(transient_failure(format!(
                 "{voters} of {wanted} voters have their votes"
             )));
         }
@@ -150,7 +151,7 @@ impl ClusterView {
 
     /// Whether a leader has a quorum without this pod, and has no contact with it. A node that
     /// cannot read its root key is excluded, because a restart would lose the keys in its memory.
-    fn is_cut_off(&self, pod: &Pod) -> bool {
+    fn is_partitioned_from_leader(&self, pod: &Pod) -> bool {
         let Some(leader) = next::leader_shard(&self.found) else {
             return false;
         };
@@ -182,26 +183,28 @@ impl ClusterView {
                 return Err(Failure::new(Exit::Conflict, why)
                     .hint(format!("first run `kubectl delete pvc {}`", stale.join(" "))));
             }
-            // Helm recreates missing StatefulSets, as when volumes are enlarged. So their absence
-            // matters only if it hides a member that must be removed.
+            // Missing StatefulSets are normal, for example while volumes are enlarged, and Helm
+            // recreates them. Fail only if a member must be removed, because its pod cannot be
+            // found then.
             let leaves = |name: &String| !layout.has_pod(name) && has_member(leader, name);
             if self.pods.is_empty() && claimed.iter().any(leaves) {
-                return Err(no_stateful_set());
+                return Err(missing_stateful_set_error());
             }
         }
-        // An upgrade that keeps all pods must also work while the cluster is down.
+        // If no pod is removed, finish without asking for a leader, so that such an upgrade also
+        // works while the cluster is down.
         if self.pods.iter().all(|pod| layout.has_pod(&pod.name)) {
             return Ok(Action::Done);
         }
         let leader = self.leader()?;
         if leader.membership_change.is_some() {
-            return Err(retry_later("a change of the voters is in progress"));
+            return Err(transient_failure("a change of the voters is in progress"));
         }
         let leaving = members(leader)
             .iter()
             .filter(|member| self.pod(pod_of(member)).is_some() && !layout.has_pod(pod_of(member)));
-        // Remove learners first, or they would be promoted to the vacant seats. Remove unreachable
-        // voters before healthy ones.
+        // Remove learners first, or they would be promoted in place of the removed voters. Remove
+        // unreachable voters before healthy ones.
         let mut leaving: Vec<_> = leaving.collect();
         leaving.sort_by_key(|member| {
             (
@@ -223,7 +226,7 @@ impl ClusterView {
                     .node_in_pod(pod_of(member))
                     .filter(|node| node.node_id == member.node_id);
                 if let Some(why) = next::restart_blocker(member.node_id, node, leader) {
-                    return Err(retry_later(format!("{why}; fix that before you remove voters")));
+                    return Err(transient_failure(format!("{why}; fix that before you remove voters")));
                 }
             }
         }
@@ -231,7 +234,7 @@ impl ClusterView {
     }
 
     fn leader(&self) -> Result<&v1::ShardStatus, Failure> {
-        next::leader_shard(&self.found).ok_or_else(|| retry_later("the cluster has no leader"))
+        next::leader_shard(&self.found).ok_or_else(|| transient_failure("the cluster has no leader"))
     }
 
     fn pod(&self, name: &str) -> Option<&Pod> {
@@ -248,9 +251,9 @@ impl ClusterView {
     }
 }
 
-/// The error if the release has no StatefulSet. Without it, the job would succeed and update no
-/// pod.
-fn no_stateful_set() -> Failure {
+/// The error if the Helm release has no StatefulSet. Without this error, the job would report
+/// success although it updated no pod.
+fn missing_stateful_set_error() -> Failure {
     Failure::new(Exit::Conflict, "found no stateful set of the release").hint(
         "the sets must exist, and have the release's name in the label app.kubernetes.io/instance; \
          with Argo CD, give the application that name, or track resources by annotation",
@@ -261,7 +264,7 @@ fn no_stateful_set() -> Failure {
 fn check_remaining_voters(leader: &v1::ShardStatus, layout: &PodLayout) -> Result<(), Failure> {
     let (now, wanted) = (voters(leader).count(), layout.voters.len());
     let stays = |member: &&v1::Member| layout.has_pod(pod_of(member));
-    let left = voters(leader).filter(stays).count() + pending_voters(leader, layout).count();
+    let left = voters(leader).filter(stays).count() + learners_awaiting_promotion(leader, layout).count();
     if left < wanted.min(now) {
         return Err(Failure::new(
             Exit::Conflict,
@@ -297,7 +300,7 @@ fn plan_removal(old: &v1::Member, leader: &v1::ShardStatus, layout: &PodLayout) 
     let expected_membership_id = membership
         .map(|now| now.membership_id.clone())
         .unwrap_or_default();
-    match pending_voters(leader, layout).min_by_key(|heir| heir.location != old.location) {
+    match learners_awaiting_promotion(leader, layout).min_by_key(|heir| heir.location != old.location) {
         Some(heir) if is_voter(old) && staying.len() < layout.voters.len() => {
             Action::Replace(v1::ReplaceMemberRequest {
                 old_node_id: old.node_id,
@@ -315,8 +318,8 @@ fn plan_removal(old: &v1::Member, leader: &v1::ShardStatus, layout: &PodLayout) 
     }
 }
 
-/// The learners that the layout lists as voters.
-fn pending_voters<'s>(
+/// The learners that the Helm chart's values list as voters, and that are not promoted yet.
+fn learners_awaiting_promotion<'s>(
     leader: &'s v1::ShardStatus,
     layout: &PodLayout,
 ) -> impl Iterator<Item = &'s v1::Member> {
@@ -339,7 +342,8 @@ fn has_member(leader: &v1::ShardStatus, pod: &str) -> bool {
     members(leader).iter().any(|member| pod_of(member) == pod)
 }
 
-/// The pod of a member, from its host name. A rebuild changes the member's ID, but not its host.
+/// The pod of a member, from its host name. A node that is rebuilt after data loss gets a new ID,
+/// but keeps its host.
 fn pod_of(member: &v1::Member) -> &str {
     member
         .addresses

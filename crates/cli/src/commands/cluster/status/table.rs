@@ -248,8 +248,8 @@ fn node_row(found: &NodeReport, progress: &[v1::MemberProgress]) -> Vec<String> 
     ]
 }
 
-/// How many entries a member is behind, or `-` if the leader does not know. For a member that has
-/// not responded to this leader yet, the number would be the length of the log.
+/// How many log entries a member is behind. `-` if the member has not responded to this leader yet,
+/// because the reported lag would then be the length of the whole log.
 fn lag_text(node_id: Option<u64>, progress: &[v1::MemberProgress]) -> String {
     let member = progress
         .iter()

@@ -37,7 +37,7 @@ impl Release {
     }
 
     /// The release of this program.
-    pub(super) fn of_this_binary() -> Self {
+    pub(super) fn current_binary() -> Self {
         Release::new(env!("CARGO_PKG_VERSION"), FEATURE_LEVEL)
     }
 }
@@ -193,9 +193,9 @@ fn root_key_blocker(node: &v1::NodeStatus, due: &RestartFilter) -> Option<String
     })
 }
 
-/// An unreachable token issuer that blocks restarts, because a restart drops the issuer's cached
-/// keys. The first restart may apply settings that fix the problem, so only an already restarted
-/// node blocks the others.
+/// Why restarts must wait, if this node cannot fetch a JWT issuer's keys: other nodes would lose
+/// their cached keys in a restart. Only a node that was already restarted counts, because the first
+/// restart may apply settings that fix the problem.
 fn issuer_keys_blocker(found: &NodeReport, due: &RestartFilter) -> Option<String> {
     let node = node_status(found).filter(|node| !due.includes(node))?;
     let mut alarms = node.alarms.iter();
