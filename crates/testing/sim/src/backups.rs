@@ -1,9 +1,9 @@
 //! Judges the scheduled backups. All nodes archive the log in one backup location, which survives
 //! them.
 //!
-//! At the end of a run, the newest state is restored from there. The restore compares it with the
-//! digests that the cluster's state had, and finds missing entries. The disk of the restore loses
-//! power several times, so each attempt continues the one before.
+//! At the end of a run, the newest state is restored from there. The restore checks that state
+//! against the cluster's recorded digests, and detects missing log entries. The disk of the restore
+//! loses power several times, so each attempt continues the one before.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //!
 //! A machine has an address, a disk, a clock and power. Its process is the production
 //! `node::start`. A fault calls [`Cluster::hold_down`] to keep a process from running, and
-//! [`Cluster::release`] when the fault ends. The process runs while no fault holds it down. A
+//! [`Cluster::release_hold`] when the fault ends. The process runs while no fault holds it down. A
 //! process that ends by itself is restarted a little later, as a supervisor would do, unless its
 //! error says that a restart cannot help.
 
@@ -23,9 +23,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 
 use crate::config::{Configuration, Disk, Fault, IdentityPart, Regions};
-use crate::fail_stop::FailStop;
-use crate::faults::{ArmedFaults, Links, Slowdowns};
-use crate::suspects::Suspects;
+use crate::fail_stop::FailStopJudge;
+use crate::faults::{ArmedFaults, Links, NetworkSlowdowns};
+use crate::suspects::SuspectJudge;
 use crate::{privacy, trace};
 
 mod clock;
@@ -43,7 +43,7 @@ use processes::supervise;
 pub(crate) use regions::{ZONES, machine_id_of_member, region_name, zone_of};
 pub(crate) use settings::OPERATOR_CALLER;
 use settings::{
-    ADMIN_PORT, CLIENT_PORT, OTHER_CLUSTER_ID, OTHER_PEER_PORT, PEER_PORT, address, client_config,
+    ADMIN_PORT, CLIENT_PORT, OTHER_CLUSTER_ID, MOVED_NODE_PEER_PORT, PEER_PORT, address, client_config,
     initial_member, node_config,
 };
 pub use settings::{admin_address, ip, member_addresses};
@@ -56,7 +56,7 @@ const DISK_BYTES: u64 = 1 << 30;
 /// The last byte of the IP address of the operators' machine.
 const OPERATORS_IP_OCTET: u8 = 255;
 /// How long a voter must be silent before a standby takes over, in seconds.
-const REPLACE_AFTER_S: u64 = 5;
+const STANDBY_TAKEOVER_DELAY_S: u64 = 5;
 
 /// A cluster of nodes, each on its own machine.
 pub struct Cluster {
@@ -74,7 +74,7 @@ pub struct Cluster {
     regions: Option<Regions>,
     /// The settings of a long life (a run through several restored clusters). `None` in other runs.
     succession: Option<LifeSettings>,
-    /// The first node of each cluster that was restored or recovered.
+    /// The id of the first node of each cluster that a restore or a recovery has created.
     restored_nodes: Mutex<Vec<NodeId>>,
     /// The machines in remote (high-latency) regions, each with the number of its region.
     far: Mutex<BTreeMap<madsim::task::NodeId, usize>>,
@@ -82,10 +82,10 @@ pub struct Cluster {
     outsiders: Mutex<Vec<MachineHandle>>,
     operators_machine: MachineHandle,
     links: Links,
-    slowdowns: Slowdowns,
+    slowdowns: NetworkSlowdowns,
     armed: ArmedFaults,
-    fail_stop: Arc<FailStop>,
-    suspects: Suspects,
+    fail_stop: Arc<FailStopJudge>,
+    suspects: SuspectJudge,
     /// Called for every crash point that a node passes.
     crash_hook: OnceLock<CrashPointHook>,
     change: Mutex<MembershipChanges>,
@@ -108,8 +108,8 @@ impl Cluster {
             healthy: configuration.disk.clone(),
             upgrade_final_after_s: configuration.upgrade_final_after_s,
             has_root_key: configuration.root_key,
-            // The number of voters to keep is that of the initial members, rounded up to an odd
-            // number.
+            // The cluster automatically maintains as many voters as it has initial members, rounded
+            // up to an odd number.
             voters_kept: if has_spares { configuration.nodes | 1 } else { 0 },
             rebuilds_empty: faults()
                 .any(|fault| matches!(fault, Fault::EmptyDisk { .. } | Fault::EmptyMajority { .. })),
@@ -125,15 +125,15 @@ impl Cluster {
             outsiders: Mutex::default(),
             operators_machine: create_client_machine(handle, "operators", OPERATORS_IP_OCTET),
             links: Links::default(),
-            slowdowns: Slowdowns::none(&configuration.network),
+            slowdowns: NetworkSlowdowns::without_faults(&configuration.network),
             armed: ArmedFaults::default(),
             fail_stop: Arc::default(),
-            suspects: Suspects::default(),
+            suspects: SuspectJudge::default(),
             crash_hook: OnceLock::new(),
             change: Mutex::default(),
             ended,
         });
-        privacy::keys::init_sources();
+        privacy::keys::init_key_sources();
         let founders: Vec<NodeId> = (1..=configuration.nodes).collect();
         let initial: Vec<InitialMember> = founders.iter().map(|id| initial_member(*id)).collect();
         for id in founders {
@@ -158,7 +158,7 @@ impl Cluster {
         config.root_key = self.has_root_key.then(|| privacy::keys::node_key_source(id));
         if self.voters_kept > 0 {
             config.automation.voters = self.voters_kept;
-            config.automation.replace_after_s = REPLACE_AFTER_S;
+            config.automation.replace_after_s = STANDBY_TAKEOVER_DELAY_S;
         }
         config.automation.rebuild_empty = self.rebuilds_empty;
         self.configure_zone(&mut config);
@@ -199,7 +199,7 @@ impl Cluster {
     pub(crate) fn new_disk(&self, id: NodeId, lost: u64) -> FaultyDisk {
         let seed = self.seed.wrapping_mul(31).wrapping_add(id);
         let disk = FaultyDisk::new(seed.wrapping_add(lost << 32));
-        disk.configure(|faults| *faults = self.healthy_disk());
+        disk.configure(|faults| *faults = self.healthy_disk_settings());
         disk.keep_remnants_with(privacy::MARKER_PREFIX.as_bytes());
         disk
     }
@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     /// Ends all processes on a machine that is not a node.
-    pub(crate) fn switch_off(&self, outsider: &MachineHandle) {
+    pub(crate) fn switch_off_non_node(&self, outsider: &MachineHandle) {
         self.handle.kill(outsider.id());
     }
 
@@ -286,7 +286,7 @@ impl Cluster {
     }
 
     /// The latency and message loss that apply to all network links.
-    pub(crate) fn slowdowns(&self) -> &Slowdowns {
+    pub(crate) fn slowdowns(&self) -> &NetworkSlowdowns {
         &self.slowdowns
     }
 
@@ -296,12 +296,12 @@ impl Cluster {
     }
 
     /// The checker which verifies that a node stops after its disk has failed.
-    pub(crate) fn fail_stop(&self) -> &Arc<FailStop> {
+    pub(crate) fn fail_stop(&self) -> &Arc<FailStopJudge> {
         &self.fail_stop
     }
 
     /// The checker for nodes whose state differs from that of other replicas.
-    pub(crate) fn suspects(&self) -> &Suspects {
+    pub(crate) fn suspects(&self) -> &SuspectJudge {
         &self.suspects
     }
 
@@ -312,7 +312,7 @@ impl Cluster {
     }
 
     /// Reports that a node passes a crash point.
-    pub(crate) fn pass_crash_point(&self, id: NodeId, point: &str) {
+    pub(crate) fn notify_crash_point(&self, id: NodeId, point: &str) {
         self.fail_stop.check_crash_point(self, id, point);
         if let Some(crash_hook) = self.crash_hook.get() {
             crash_hook(self, id, point);
@@ -343,7 +343,7 @@ impl Cluster {
     }
 
     /// Whether the node's last error said that a restart cannot help.
-    pub fn is_unrestartable(&self, id: NodeId) -> bool {
+    pub fn has_permanent_error(&self, id: NodeId) -> bool {
         self.machine(id).inside.state().unrestartable
     }
 
@@ -358,7 +358,7 @@ impl Cluster {
     }
 
     /// The settings of a disk without faults.
-    pub(crate) fn healthy_disk(&self) -> Faults {
+    pub(crate) fn healthy_disk_settings(&self) -> Faults {
         Faults {
             sync_delay: Duration::from_micros(self.healthy.sync_min_us),
             sync_jitter: Duration::from_micros(self.healthy.sync_jitter_us),
@@ -375,8 +375,8 @@ impl Cluster {
     }
 
     /// A client for operators. It knows all nodes except those that are switched off permanently.
-    /// The initial members alone would not do, because all of them may have been replaced. Its
-    /// calls about accounts are batched.
+    /// The initial members alone would not do, because all of them may have been replaced. The
+    /// client batches its account calls.
     pub(crate) fn operators_client(&self) -> Client {
         let ids = self.ids();
         let there = self.unretired_ids();
@@ -402,14 +402,14 @@ impl Cluster {
         change(&mut self.machine(id).inside.state().config);
     }
 
-    /// Lets the node listen at another peer address from its next start on. Returns all its
+    /// Makes the node listen at another peer address from its next start on. Returns all its
     /// addresses.
     pub(crate) fn change_peer_address(&self, id: NodeId) -> v1::MemberAddresses {
         let mut addresses = member_addresses(id);
         self.reconfigure(id, |config| {
             let usual = address(id, PEER_PORT);
             let peer = match config.listen.peer == Some(usual) {
-                true => address(id, OTHER_PEER_PORT),
+                true => address(id, MOVED_NODE_PEER_PORT),
                 false => usual,
             };
             config.listen.peer = Some(peer);
@@ -419,7 +419,7 @@ impl Cluster {
     }
 
     /// The node on the machine with this simulator id.
-    pub fn node_on(&self, host: madsim::task::NodeId) -> Option<NodeId> {
+    pub fn node_on_machine(&self, host: madsim::task::NodeId) -> Option<NodeId> {
         let machines = lock(&self.machines);
         machines
             .values()

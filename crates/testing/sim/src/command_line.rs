@@ -37,8 +37,8 @@ pub fn main() -> ExitCode {
         Action::Run => run(&options),
         Action::Show => show_configuration(&options),
         Action::Shrink => run_shrink(&options),
-        Action::Planted => run_planted(&options),
-        Action::Pairs => run_pairs(&options),
+        Action::Planted => run_planted_bugs(&options),
+        Action::Pairs => run_determinism_check(&options),
         Action::Regressions => run_regressions(&options),
         Action::Ledger => show_ledger(&options),
         Action::Help => {
@@ -282,7 +282,7 @@ fn run_shrink(options: &Options) -> Result<bool, ErrorMessage> {
     Ok(true)
 }
 
-fn run_planted(options: &Options) -> Result<bool, ErrorMessage> {
+fn run_planted_bugs(options: &Options) -> Result<bool, ErrorMessage> {
     if cfg!(not(feature = "planted")) {
         return Err("this build contains no planted bugs: use `cargo xtask sim --planted`".to_owned());
     }
@@ -290,15 +290,15 @@ fn run_planted(options: &Options) -> Result<bool, ErrorMessage> {
         .pick
         .map_or_else(|| options.words.clone(), planted::pick_bugs);
     let catches = planted::detect_bugs(&names, options.first.unwrap_or(1))?;
-    println!("\n{}", planted::table(&catches));
+    println!("\n{}", planted::markdown_table(&catches));
     Ok(catches.iter().all(|catch| catch.seeds.is_some()))
 }
 
-fn run_pairs(options: &Options) -> Result<bool, ErrorMessage> {
+fn run_determinism_check(options: &Options) -> Result<bool, ErrorMessage> {
     let first = options.first.unwrap_or(1);
     let count = options.count.unwrap_or(2);
     let seeds: Vec<u64> = (first..first.saturating_add(count)).collect();
-    map_on_all_cores(&seeds, |seed| pairs::check(*seed))?;
+    parallel_map(&seeds, |seed| pairs::check(*seed))?;
     println!("{count} seeds, each run twice, with identical output");
     Ok(true)
 }
@@ -309,7 +309,7 @@ fn run_regressions(options: &Options) -> Result<bool, ErrorMessage> {
         reports: options.reports.as_deref(),
         ..RunOptions::default()
     };
-    let passed = map_on_all_cores(&regressions::all()?, |path| {
+    let passed = parallel_map(&regressions::all()?, |path| {
         let summary = child::run(&RunSource::Stored(path), &how)?;
         println!("{}: {summary}", regressions::name_of(path).unwrap_or_default());
         if !summary.violations.is_empty() {
@@ -321,7 +321,7 @@ fn run_regressions(options: &Options) -> Result<bool, ErrorMessage> {
 }
 
 /// Calls `run` for each item, on one thread per core. The results are in no particular order.
-fn map_on_all_cores<I: Sync, T: Send>(
+fn parallel_map<I: Sync, T: Send>(
     items: &[I],
     run: impl Fn(&I) -> Result<T, ErrorMessage> + Sync,
 ) -> Result<Vec<T>, ErrorMessage> {

@@ -71,8 +71,8 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Whether the cluster starts at feature level 1, which is that of release 0.1.0.
-    pub fn begins_at_level_1(&self) -> bool {
+    /// Whether the cluster starts with only the features of release 0.1.0 (feature level 1).
+    pub fn starts_at_feature_level_1(&self) -> bool {
         self.upgrade_final_after_s.is_some() && !self.upgrades_from_last
     }
 
@@ -83,7 +83,7 @@ impl Configuration {
     }
 
     /// Whether the network may deliver a request twice.
-    pub fn has_duplicates(&self) -> bool {
+    pub fn may_duplicate_requests(&self) -> bool {
         let is_twin = |scheduled: &Scheduled| matches!(scheduled.fault, Fault::Duplicates { .. });
         self.faults.iter().any(is_twin)
     }

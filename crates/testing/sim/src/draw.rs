@@ -10,8 +10,8 @@ use crate::{faults, life, workload};
 
 /// Generates the random configuration of the run with this seed.
 pub fn draw(seed: u64) -> Configuration {
-    let run = draw_phases(seed);
-    if Life::is_drawn_by(seed) {
+    let run = draw_ordinary_run(seed);
+    if Life::is_long_life_seed(seed) {
         life::draw(run)
     } else {
         run
@@ -19,7 +19,7 @@ pub fn draw(seed: u64) -> Configuration {
 }
 
 /// Generates the configuration of an ordinary run, never that of a long life (a run with restores).
-pub fn draw_phases(seed: u64) -> Configuration {
+pub fn draw_ordinary_run(seed: u64) -> Configuration {
     // The simulator and the disks also draw from the seed. A different number is used here, so that
     // their random choices do not repeat these.
     let mut choices = SplitMix64::new(seed ^ 0x686f_6c64_6661_7374);
@@ -43,8 +43,9 @@ pub fn draw_phases(seed: u64) -> Configuration {
         workload.roles = false;
         realm.search = false;
     }
-    faults::draw_story(&mut choices, &mut faults, nodes, safety_ms);
-    // The cluster would refuse the calls for logins, sessions and items until the upgrade is final.
+    faults::draw_multi_step_fault(&mut choices, &mut faults, nodes, safety_ms);
+    // Logins, sessions and items need the current features, which an upgraded cluster refuses until
+    // the upgrade is finalized.
     workload.logins = has_features && choices.below(3) > 0;
     workload.sessions = workload.logins;
     if workload.logins {

@@ -14,7 +14,7 @@ use holdfast_types::{
 };
 
 use crate::history::{
-    AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT_CODE, State, has_own_judge,
+    AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT_RESTRICTION_CODE, State, has_dedicated_judge,
 };
 
 /// The realm that all runs use.
@@ -48,7 +48,7 @@ pub fn read(
         changes: schema::change::changes_from(view, SHARD, 0, 0)
             .filter(|row| {
                 !row.as_ref()
-                    .is_ok_and(|row| has_own_judge(row.event.value.account.as_str()))
+                    .is_ok_and(|row| has_dedicated_judge(row.event.value.account.as_str()))
             })
             .map(|row| {
                 let row = row?;
@@ -70,8 +70,8 @@ pub fn read(
     };
     // The accounts of the login, item and privacy workloads do not occur in the history's
     // operations, so they are dropped here. They are still compared between the replicas.
-    end.accounts.retain(|row| !has_own_judge(&row.account));
-    end.claims.retain(|claim| !has_own_judge(&claim.owner));
+    end.accounts.retain(|row| !has_dedicated_judge(&row.account));
+    end.claims.retain(|claim| !has_dedicated_judge(&claim.owner));
     Ok(end)
 }
 
@@ -95,7 +95,8 @@ fn read_claims(
     let names: BTreeMap<Bytes, &String> = identifiers
         .iter()
         .flat_map(|text| {
-            // The kind is not part of the key, because all login identifiers share one namespace.
+            // Any identifier kind will do here: all login identifiers share one namespace, so the
+            // kind is not part of the storage key.
             let identifier = CanonicalIdentifier {
                 kind: IdentifierKind::Email,
                 issuer: String::new(),
@@ -148,7 +149,7 @@ fn account_view(account: Account) -> AccountView {
         .collect();
     identifiers.sort();
     AccountView {
-        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT_CODE),
+        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT_RESTRICTION_CODE),
         held: !account.legal_holds.is_empty(),
         account: account.id.as_str().to_owned(),
         revision: account.revision,

@@ -25,9 +25,9 @@ use crate::trace;
 
 /// Messages that were already being sent when the disk failed may still reach the network within
 /// this time.
-const SEND_AFTER_FAILURE_MAX: Duration = Duration::from_millis(1);
+const SEND_WINDOW_AFTER_FAILURE: Duration = Duration::from_millis(1);
 /// A process must end within this time after the error of its disk. Pauses do not count.
-const RUN_AFTER_FAILURE_MAX: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(2);
 /// The maximum number of violations that are kept.
 const VIOLATIONS_MAX: usize = 5;
 /// The services in which every answer is an acknowledgement, a vote or a result. A node with a
@@ -49,10 +49,10 @@ const ACK_CRASH_POINTS: [&str; 3] = [
 
 /// The fail-stop judge, which tracks the nodes whose disk has failed.
 #[derive(Default)]
-pub struct FailStop(Mutex<FailStopState>);
+pub struct FailStopJudge(Mutex<FailStopJudgeState>);
 
 #[derive(Default)]
-struct FailStopState {
+struct FailStopJudgeState {
     failed: BTreeMap<Node, FailedProcess>,
     ended: BTreeMap<Node, EndedProcess>,
     violations: Vec<Violation>,
@@ -75,7 +75,7 @@ struct EndedProcess {
     written: Seq,
 }
 
-impl FailStop {
+impl FailStopJudge {
     /// Records that the disk has just reported a failure to its process.
     pub fn record_disk_failure(&self, node: Node, incarnation: u64, error: &EngineError) {
         if matches!(error, EngineError::Stopped { .. }) {
@@ -116,7 +116,7 @@ impl FailStop {
         }
     }
 
-    /// Checks a message on the network.
+    /// Reports an answer that a node sends after its disk has failed.
     pub fn check_message(&self, cluster: &Cluster, overheard: &SentMessage) {
         // A node with a failed disk must not send these error codes either, because they reveal the
         // stored state.
@@ -134,27 +134,27 @@ impl FailStop {
         if !FORBIDDEN_SERVICES.iter().any(|binding| path.starts_with(binding)) {
             return;
         }
-        if let Some(node) = cluster.node_on(overheard.from) {
+        if let Some(node) = cluster.node_on_machine(overheard.from) {
             let incarnation = cluster.incarnation(node);
-            self.check_ack(node, incarnation, || format!("answered a call of {path}"));
+            self.check_acknowledgement(node, incarnation, || format!("answered a call of {path}"));
         }
     }
 
-    /// Checks a crash point that a process passes.
+    /// Reports a process that reaches one of the [`ACK_CRASH_POINTS`] after its disk has failed.
     pub fn check_crash_point(&self, cluster: &Cluster, node: Node, point: &str) {
         if ACK_CRASH_POINTS.contains(&point) {
             let incarnation = cluster.incarnation(node);
-            self.check_ack(node, incarnation, || format!("passed {point}"));
+            self.check_acknowledgement(node, incarnation, || format!("passed {point}"));
         }
     }
 
-    fn check_ack(&self, node: Node, incarnation: u64, did: impl FnOnce() -> String) {
+    fn check_acknowledgement(&self, node: Node, incarnation: u64, did: impl FnOnce() -> String) {
         let mut inner = self.lock();
         let Some(failed) = inner.failed.get_mut(&node) else {
             return;
         };
         failed.update_run_time();
-        if failed.incarnation != incarnation || failed.ran_for < SEND_AFTER_FAILURE_MAX || failed.reported {
+        if failed.incarnation != incarnation || failed.ran_for < SEND_WINDOW_AFTER_FAILURE || failed.reported {
             return;
         }
         failed.reported = true;
@@ -168,15 +168,15 @@ impl FailStop {
         let mut wrong = Vec::new();
         inner.failed.retain(|node, failed| {
             if cluster.incarnation(*node) != failed.incarnation || cluster.node(*node).is_none() {
-                // Either a new process runs, or the old one is about to end. The old one is watched
-                // until there is a new one.
+                // The process whose disk failed is ending or has ended. Keep tracking it until a
+                // new process has started.
                 return cluster.incarnation(*node) == failed.incarnation;
             }
             if cluster.is_paused(*node) {
                 return true;
             }
             failed.update_run_time();
-            if failed.ran_for > RUN_AFTER_FAILURE_MAX && !failed.reported {
+            if failed.ran_for > EXIT_TIMEOUT_AFTER_FAILURE && !failed.reported {
                 failed.reported = true;
                 wrong.push(format!(
                     "node {node} still runs {} ms after its disk failed: {}",
@@ -214,7 +214,7 @@ impl FailStop {
         self.lock().failures.get(&node).copied().unwrap_or_default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, FailStopState> {
+    fn lock(&self) -> MutexGuard<'_, FailStopJudgeState> {
         self.0.lock()
     }
 }
@@ -226,7 +226,7 @@ impl FailedProcess {
     }
 }
 
-impl FailStopState {
+impl FailStopJudgeState {
     fn report_violation(&mut self, message: String) {
         if self.violations.len() < VIOLATIONS_MAX {
             trace::event("violation", &message);

@@ -34,8 +34,8 @@ use crate::judges::Violation;
 use crate::{trace, workload};
 
 pub(crate) use crash_points::{ArmedFaults, install_crash_hook};
-pub use draw::{draw, draw_bootstrap_crash, draw_regions, draw_story, varieties};
-pub(crate) use network::{Links, Slowdowns};
+pub use draw::{draw, draw_bootstrap_crash, draw_regions, draw_multi_step_fault, varieties};
+pub(crate) use network::{Links, NetworkSlowdowns};
 pub(crate) use operators::add_voter;
 
 /// How long the fault during the bootstrap lasts. An initial member that reaches the drawn crash
@@ -96,16 +96,16 @@ pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> FaultR
         })
         .collect();
     for task in tasks {
-        // If a fault panicked, the process has already ended.
+        // Ignore the join error: after a panic, the panic hook has already ended the process.
         let _ = task.await;
     }
     run.results().clone()
 }
 
-/// Undoes all remaining faults, and replaces nodes that cannot be repaired. Then it begins the
-/// run's permanent ending. After that, all members must converge, except those that
-/// [`AllowedLaggards`] allows to stay behind.
-pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> AllowedLaggards {
+/// Undoes all remaining faults, and replaces nodes that cannot be repaired. Then it injects the
+/// run's `Ending`, a fault that stays in effect. After that, all members must converge, except
+/// those that [`AllowedLaggingMembers`] allows to stay behind.
+pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> AllowedLaggingMembers {
     trace::event("heal", &format!("ending={:?}", configuration.ending));
     crash_points::disarm(cluster);
     cluster.links().uncut_all();
@@ -150,13 +150,13 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Allo
             _ => Vec::new(),
         },
     };
-    AllowedLaggards { behind }
+    AllowedLaggingMembers { behind }
 }
 
 /// The members that may still lag after [`heal`], because one fault (the run's `Ending`) stays in
 /// effect.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct AllowedLaggards {
+pub struct AllowedLaggingMembers {
     /// Sets of members. The members in one of these sets may stay behind until everything is
     /// repaired, and all others must converge. If there are no sets, all members must converge.
     pub behind: Vec<BTreeSet<NodeId>>,
@@ -215,8 +215,8 @@ impl FaultContext {
             Fault::RandomClogs { every_ms } => {
                 network::cut_random_links(self, *every_ms, duration, choices).await
             }
-            Fault::Slow { factor } => network::slow_links(self, *factor, duration).await,
-            Fault::Lossy { loss } => network::lossy_links(*loss, duration).await,
+            Fault::Slow { factor } => network::slow_down_links(self, *factor, duration).await,
+            Fault::Lossy { loss } => network::make_links_lossy(*loss, duration).await,
             Fault::Duplicates { share } => network::duplicate_requests(*share, duration).await,
             Fault::LoseAnswers { target } => network::lose_answers(self, *target, duration).await,
             Fault::LoseRequests { target } => network::lose_requests(self, *target, duration).await,
@@ -229,7 +229,7 @@ impl FaultContext {
                 let latency = Duration::from_millis(*latency_ms);
                 network::degrade_link(self, *from, *to, latency, *loss, duration).await
             }
-            Fault::ResetAt { point, passes } => crash_points::reset_at(self, point, *passes, duration).await,
+            Fault::ResetAt { point, passes } => crash_points::reset_connections_at(self, point, *passes, duration).await,
             Fault::ResetStreams { target, every_ms } => {
                 network::reset_streams(self, *target, *every_ms, duration).await
             }
@@ -246,17 +246,17 @@ impl FaultContext {
             Fault::Blackout => process::power_off_all(self, duration).await,
             Fault::LongAbsence { target } => process::stop_until_log_purged(self, *target, duration).await,
             Fault::SlowSyncs { target, delay_ms } => {
-                disk::slow_syncs(self, *target, *delay_ms, duration).await
+                disk::slow_down_syncs(self, *target, *delay_ms, duration).await
             }
             Fault::StalledSyncs { target } => disk::stall_syncs(self, *target, duration).await,
             Fault::StoppedWrites { target } => disk::block_writes(self, *target, duration).await,
             Fault::FailedSync { target } => disk::inject_sync_failure(self, *target, duration).await,
             Fault::ReadErrors { target } => disk::inject_read_errors(self, *target, duration).await,
-            Fault::BitFlip { target, part } => disk::bit_flip(self, *target, *part, duration).await,
-            Fault::BitRot { target } => disk::bit_rot(self, *target, duration).await,
+            Fault::BitFlip { target, part } => disk::inject_bit_flip(self, *target, *part, duration).await,
+            Fault::BitRot { target } => disk::inject_bit_rot(self, *target, duration).await,
             Fault::Full { target } => disk::fill_disk(self, *target, duration, choices).await,
             Fault::DiskFailsAt { point, passes, how } => {
-                crash_points::disk_fails_at(self, point, *passes, *how, duration).await
+                crash_points::fail_disk_at(self, point, *passes, *how, duration).await
             }
             Fault::Wipe { target, told } => disk::wipe(self, *target, *told, duration).await,
             Fault::ClockOffset { target, offset_ms } => {
@@ -266,7 +266,7 @@ impl FaultContext {
             Fault::AddNode => operators::add_node(self, duration).await,
             Fault::RemoveNode { target } => operators::remove_node(self, *target, duration).await,
             Fault::ReplaceNode { target } => operators::replace_node(self, *target, duration).await,
-            Fault::Move { target } => operators::move_node(self, *target, duration).await,
+            Fault::Move { target } => operators::change_node_address(self, *target, duration).await,
             Fault::SpareTakesOver { target } => {
                 operators::fail_over_to_standby(self, *target, duration).await
             }
@@ -290,7 +290,7 @@ impl FaultContext {
             Fault::IsolateRegion { region } => regions::isolate_region(self, *region, duration).await,
             Fault::Failover => regions::failover(self, duration).await,
             Fault::EmptyDisk { target, told, times } => {
-                regions::wipe_and_rejoin(self, *target, *told, *times).await
+                regions::wipe_disk_and_rejoin(self, *target, *told, *times).await
             }
             Fault::EmptyMajority { told } => regions::wipe_majority(self, *told, duration).await,
         }

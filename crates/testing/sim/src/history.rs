@@ -35,12 +35,12 @@ pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
     AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
-    ItemCall, ItemEvent, ItemView, NO_ACCOUNT, Precondition,
+    ItemCall, ItemEvent, ItemView, REALM_ITEMS_INDEX, Precondition,
 };
-pub use self::lifecycle::{LifecycleChange, SUPPORT_CODE};
-pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEnds};
+pub use self::lifecycle::{LifecycleChange, SUPPORT_RESTRICTION_CODE};
+pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEndTimes};
 pub use self::outcome::{
-    AccountView, ImportAction, Outcome, Output, RESTRICTING_SUFFIX, Reason, State, restricts,
+    AccountView, ImportAction, Outcome, Output, RESTRICTING_SUFFIX, Reason, State, fingerprint_restricts,
 };
 pub use self::sessions::{DeviceFact, EndScope, SessionEvent, SessionFact, SessionOrStamp};
 
@@ -64,7 +64,7 @@ pub const PERSON_ID_PREFIX: &str = "person.";
 
 /// Whether an account belongs to the login, item or privacy workload. Only that workload's judge
 /// checks it.
-pub fn has_own_judge(account: &str) -> bool {
+pub fn has_dedicated_judge(account: &str) -> bool {
     [LOGIN_ACCOUNT_PREFIX, ITEM_ACCOUNT_PREFIX, PERSON_ID_PREFIX, "-"]
         .iter()
         .any(|start| account.starts_with(start))
@@ -83,12 +83,12 @@ impl History {
 
     /// Returns a copy of the history that allows for requests being delivered twice. If the server
     /// refused one delivery, the other may still have been executed. So a refusal becomes an
-    /// unknown outcome, unless it was recorded under the request id.
+    /// unknown outcome, unless the service stored it for retries.
     pub fn allow_duplicates(mut self) -> Self {
         for operation in &mut self.operations {
             if let Outcome::DefinitelyNot(reason) = &operation.outcome
                 && operation.input.changed_account().is_some()
-                && !reason.is_recorded()
+                && !reason.is_recorded_for_retries()
                 && !matches!(reason, Reason::EtagMismatch { .. })
             {
                 operation.outcome = Outcome::Unknown;

@@ -41,9 +41,9 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
         for account in schema::account::accounts_after(&**view, realm, None) {
             let account = account?.value;
             scanned = scanned + usage_of(&account);
-            problems.extend(check_inventory(&**view, &ring, &rows, &account)?);
+            problems.extend(check_item_inventory(&**view, &ring, &rows, &account)?);
         }
-        problems.extend(check_inventory(&**view, &ring, &rows, &Account::of_realm())?);
+        problems.extend(check_item_inventory(&**view, &ring, &rows, &Account::of_realm())?);
         problems.extend(check_expiries(&ring, &rows)?);
         problems.extend(check_sessions(&ring, &rows)?);
         problems.extend(check_claims(&ring, &rows, log_clock)?);
@@ -64,7 +64,8 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
             usage::of_realm(&**view, realm.number)?,
             usage::of_callers(&**view, realm.number)?,
         );
-        // After an upgrade, the accounts may not be counted yet. Such runs have no items.
+        // After an upgrade, the realm's usage counter may not exist yet. That is allowed only if
+        // the realm has no collections, because such runs have no items.
         let is_known = counted.0.is_some() || !realm.config.collections.is_empty();
         let scanned = (Some(scanned), callers);
         if is_known && counted != scanned {
@@ -77,7 +78,7 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
     Ok(problems)
 }
 
-fn check_inventory(
+fn check_item_inventory(
     view: &dyn View,
     ring: &Keyring,
     rows: &RowView,
@@ -98,8 +99,8 @@ fn check_inventory(
     let counted: BTreeMap<_, _> = tallies
         .map(|(name, tally)| (name.clone(), [tally.items, tally.deleted, tally.claimed]))
         .collect();
-    // Ended sessions still count as items in the stored inventory until the next write. Only the
-    // session stamp of their tally hides them.
+    // The account's stored item counts include ended sessions until the next write. An outdated
+    // session stamp on a count marks them as ended, so each count of sessions needs a stamp.
     let is_stamped_wrongly = |(name, tally): (&String, &Tally)| {
         tally.items > 0 && tally.stamp.is_some() != rows.realm().config.has_sessions_in(name)
     };
@@ -147,8 +148,8 @@ fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, Engi
     }))
 }
 
-/// Checks that the stored deadlines are exactly those of the sessions, and that inventories list
-/// only existing sessions for eviction.
+/// Checks that the stored deadlines match the sessions exactly, and that each account's list of
+/// sessions to evict names only existing ones.
 fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
     let all = schema::session::due_until(view, Millis(u64::MAX), None, usize::MAX)?.into_iter();
@@ -183,8 +184,8 @@ fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineE
     Ok(problems)
 }
 
-/// Checks that each item with a unique key has a claim on that key, and that each such claim has an
-/// item.
+/// Checks that each item with a unique key has a claim (a row that reserves that key), and that
+/// each such claim has an item.
 fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
     let (mut problems, mut explained) = (Vec::new(), BTreeSet::new());
@@ -206,8 +207,8 @@ fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec
             ));
         }
     }
-    // The accounts of the item workload have neither passkeys nor external identifiers, whose
-    // claims look the same.
+    // Passkeys and external identifiers have claims with the same key prefix as unique item keys.
+    // They do not interfere, because the accounts of the item workload have neither.
     let prefix = [
         &realm.number.0.to_be_bytes()[..],
         &[LoginNamespace::External as u8],
@@ -241,7 +242,8 @@ fn check_orphan_rows(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTre
         if !matches!(kind.owner(), Owner::Account | Owner::Realm) || EXPIRING_KINDS.contains(kind) {
             continue;
         }
-        // In a key, the realm's number follows a prefix, or the placement and the slot.
+        // The offset of the realm's number in a key depends on the family. The number follows
+        // either a prefix, or the placement and slot fields.
         let at = if matches!(
             kind.family(),
             Family::Meta | Family::Search | Family::Audit | Family::Due

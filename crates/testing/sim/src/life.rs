@@ -1,5 +1,5 @@
-//! A long life: the same people use every feature, while their cluster is restored or recovered,
-//! grows and loses disks.
+//! A long life is a run in which the same simulated users use every feature, while their cluster is
+//! restored or recovered, grows and loses disks.
 //!
 //! A life is a list of [`Chapter`]s. People work during each. Between two chapters all requests
 //! have their answers, so the model is exact there, and restores go back to these points in time.
@@ -59,12 +59,13 @@ use crate::workload::dice::Dice;
 use crate::workload::sessions::KnownSessions;
 use crate::{faults, trace};
 
-/// The number of this module's random stream, which separates its choices from all others.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 500;
 /// The pause between two polls of the cluster, and before a retry.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// How long clients send requests in a step of the run (a chapter) that waits for no other event.
-const WORK_DURATION: Duration = Duration::from_secs(3);
+const CLIENT_WORK_DURATION: Duration = Duration::from_secs(3);
 
 /// A result, or the violation that ends the run.
 type JudgeResult<T = ()> = Result<T, Violation>;
@@ -76,13 +77,13 @@ pub(crate) struct LifeResults {
     pub(crate) faults: BTreeMap<String, u64>,
     /// The number of calls with each outcome.
     pub(crate) operations: BTreeMap<String, u64>,
-    /// The number of people, answers and receipts that were judged.
+    /// The number of users, answers and erasure receipts that were checked.
     pub(crate) checked: u64,
     pub(crate) violation: Option<Violation>,
 }
 
-/// The state that all parts of a long life share. They run in one task, on a machine that no fault
-/// affects.
+/// The state that all parts of a long life (a run with restores) share. These parts run in one
+/// task, on a machine that no fault affects.
 struct LifeContext<'w> {
     cluster: &'w Arc<Cluster>,
     configuration: &'w Configuration,
@@ -146,17 +147,17 @@ pub(crate) async fn run(
 
 impl LifeContext<'_> {
     async fn run_chapters(&self, life: &Life) -> JudgeResult {
-        self.run_clients_for(WORK_DURATION).await?;
+        self.run_clients_for(CLIENT_WORK_DURATION).await?;
         for chapter in &life.chapters {
             self.create_unused_login_code().await?;
-            self.await_convergence().await?;
+            self.await_member_convergence().await?;
             self.record_checkpoint().await?;
             trace::event("chapter", &format!("{chapter:?}"));
             Box::pin(self.run_chapter(chapter)).await?;
         }
-        self.await_convergence().await?;
+        self.await_member_convergence().await?;
         self.await_purges().await?;
-        self.judge_everyone().await?;
+        self.judge_all_people().await?;
         self.reread_sessions().await?;
         self.request_erasure_compaction().await?;
         self.await_erasures("clean", |status| status.clean_number).await?;
@@ -196,8 +197,8 @@ impl LifeContext<'_> {
             Chapter::Restore { back } => self.restore(*back).await,
             Chapter::Mirror { fault, for_ms } => self.mirror_during_fault(fault, *for_ms).await,
             Chapter::Repair { fault, for_ms } => Box::pin(self.repair_during_fault(fault, *for_ms)).await,
-            Chapter::Fence => Box::pin(self.replace_while_serving()).await,
-            Chapter::Stop => Box::pin(self.replace_after_stop()).await,
+            Chapter::Fence => Box::pin(self.replace_serving_cluster()).await,
+            Chapter::Stop => Box::pin(self.replace_stopped_cluster()).await,
             Chapter::Spare => self.restore_excluding_purge().await,
             Chapter::Recover => self.recover().await,
         }
@@ -250,7 +251,7 @@ impl LifeContext<'_> {
     }
 
     /// Waits until all members have the same state, and are ready.
-    async fn await_convergence(&self) -> JudgeResult {
+    async fn await_member_convergence(&self) -> JudgeResult {
         let converged = converge(self.cluster, &[BTreeSet::new()]).await;
         converged.map_err(|why| Violation::new("one history", why))?;
         let all_ready = async || {
@@ -260,7 +261,7 @@ impl LifeContext<'_> {
                 .into_iter()
                 .all(|id| self.is_ready(id)))
         };
-        eventually("ready", "all nodes are ready", all_ready).await
+        wait_until_or_report("ready", "all nodes are ready", all_ready).await
     }
 
     /// The last log entry that a node has applied. 0 if the node is not running.
@@ -269,7 +270,7 @@ impl LifeContext<'_> {
     }
 
     /// The last log entry that any node has applied.
-    fn newest_index(&self) -> u64 {
+    fn highest_applied_index(&self) -> u64 {
         let all = self
             .cluster
             .unretired_ids()
@@ -286,7 +287,7 @@ impl LifeContext<'_> {
 
 /// Waits until `condition` holds. Reports a violation of `judge` if that takes longer than
 /// [`RECOVERY_TIMEOUT`].
-async fn eventually(judge: &str, what: &str, condition: impl AsyncFn() -> JudgeResult<bool>) -> JudgeResult {
+async fn wait_until_or_report(judge: &str, what: &str, condition: impl AsyncFn() -> JudgeResult<bool>) -> JudgeResult {
     let give_up = Instant::now() + RECOVERY_TIMEOUT;
     while !condition().await? {
         if Instant::now() >= give_up {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tonic::network::{self, MessageKind};
 
 use crate::cluster::Cluster;
-use crate::fail_stop::FailStop;
+use crate::fail_stop::FailStopJudge;
 use crate::trace;
 
 /// The number of messages that are kept. Most runs send fewer.
@@ -18,7 +18,7 @@ const MESSAGES_MAX: usize = 200_000;
 static LATEST_MESSAGES: Mutex<VecDeque<(u64, network::SentMessage)>> = Mutex::new(VecDeque::new());
 
 /// Starts recording and checking the messages on the network.
-pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStop>) {
+pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStopJudge>) {
     let (cluster, fail_stop) = (Arc::clone(cluster), Arc::clone(fail_stop));
     network::set_listener(move |overheard| {
         fail_stop.check_message(&cluster, &overheard);

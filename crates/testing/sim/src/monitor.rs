@@ -60,7 +60,7 @@ struct MonitorState {
     violations: Vec<Violation>,
     /// The leader of each term.
     leaders: BTreeMap<u64, Node>,
-    /// Votes that nodes gave according to their disks: (node, number of disks it has had, term) →
+    /// The votes stored on the nodes' disks: (node, number of disks that the node has had, term) →
     /// candidate.
     votes: BTreeMap<(Node, usize, u64), Node>,
     /// Leaders elected by a quorum according to the nodes' disks: term → leader.
@@ -114,8 +114,8 @@ pub struct MonitorResults {
     pub checks: u64,
     /// The highest number of tasks that were alive at once in the whole simulation.
     pub most_tasks: usize,
-    /// The highest number of requests on one node that waited for its log writer, or of reads that
-    /// waited for their barrier.
+    /// The longest queue seen on any node, either of requests waiting for the log writer or of
+    /// reads waiting for their read barrier.
     pub longest_queue: u64,
 }
 
@@ -248,8 +248,8 @@ impl MonitorState {
         }
     }
 
-    /// The queues of a node must stay short: only admitted requests wait in them, and the number of
-    /// admitted requests is limited.
+    /// The queues of a node must stay short: admission control limits the number of requests that
+    /// can enter them.
     fn check_queues(&mut self, id: Node, status: &GroupStatus) {
         for (queue, length) in [
             ("requests wait for the log writer", status.log_requests),
@@ -308,7 +308,8 @@ impl MonitorState {
         }
     }
 
-    /// After a power cut, the state must include everything that is purged from the log.
+    /// The durable state must include every entry that is durably purged from the log, or a power
+    /// cut would lose it.
     fn check_log_purge(&mut self, id: Node, durable: &dyn View) {
         let (purged, applied) = (durably_purged_index(durable), durably_applied_index(durable));
         if purged > applied && !stored::is_installing_snapshot(durable) {
@@ -405,8 +406,8 @@ impl MonitorState {
 
     /// An applied entry is durable on a majority of the voters that the node knows. During a
     /// membership change, a majority of the new voters is needed. A majority of the old voters is
-    /// needed, too, as long as the leader uses both sets. A leader that has written the final entry
-    /// of the change asks only the new voters, even for earlier entries.
+    /// needed, too, as long as the leader uses both sets. Once the leader has written the entry
+    /// that ends the joint configuration, it needs only the new voters, even for earlier entries.
     fn check_durable_on_quorum(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus, applied: u64) {
         let Some(last) = status.applied.filter(|last| last.index == applied) else {
             return;

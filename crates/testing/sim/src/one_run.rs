@@ -12,8 +12,8 @@
 //!    must have the newest state. Erased people must leave all disks, and stay erased in restores.
 //!    Leadership must move to a preferred zone.
 //!
-//! The monitor checks the nodes during the whole run. The other judges are called at the end.
-//! A long life has the chapters of `life` in place of these phases.
+//! The monitor checks the nodes during the whole run. The other judges are called at the end. A
+//! long life (a run with restores) has the steps in `life` instead of these phases.
 
 mod at_rest;
 mod zones;
@@ -48,17 +48,20 @@ pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait until no request is in progress any more, so that the cluster is at rest when
 /// its tasks are counted.
 const DRAIN_DURATION: Duration = Duration::from_secs(20);
-/// The maximum memory of a run in MiB: the whole cluster, all its disks, and the history. In some
-/// hundred runs, at most 240 were measured. More means that something grows without limit.
+/// The maximum memory of a run in MiB: the whole cluster, all its disks, and the history. The peak
+/// over several hundred runs was 240 MiB. Exceeding the limit means that something grows without
+/// limit.
 const MEMORY_MAX_MIB: u64 = 400;
-/// A cluster at rest may have this many tasks more than after a restart of all its nodes. A few are
-/// normal, such as streams to former members. More than this is a leak.
+/// How many more async tasks an idle cluster may have than a freshly restarted one. A few extra
+/// tasks are normal, such as streams to former members. More than this is a leak.
 const EXTRA_TASKS_MAX: usize = 40;
 
-/// The `unlucky!` mark that makes a new cluster bootstrap as if release 0.1.0 had created it.
-const BOOTSTRAP_AT_LEVEL_1: &str = "founding.at-level-1";
-/// The `unlucky!` mark that makes a new cluster bootstrap as if the last release had created it.
-const BOOTSTRAP_AT_LAST_RELEASE: &str = "founding.at-last-release";
+/// The name of the `unlucky!` injection point that makes a new cluster bootstrap as if release
+/// 0.1.0 had created it.
+const LEVEL_1_BOOTSTRAP_MARK: &str = "founding.at-level-1";
+/// The name of the `unlucky!` injection point that makes a new cluster bootstrap as if the last
+/// release had created it.
+const LAST_RELEASE_BOOTSTRAP_MARK: &str = "founding.at-last-release";
 
 /// Runs a configuration in this process, prints its trace and its summary, and writes a report if
 /// it fails. Then ends the process, with exit code 0 if the run passed, and 1 if it failed.
@@ -73,7 +76,7 @@ pub fn main(
     reports: Option<&Path>,
 ) -> Result<bool, ErrorMessage> {
     plant_bug(configuration.planted.as_deref())?;
-    install_unlucky_hook(&configuration);
+    install_unlikely_event_hook(&configuration);
     trace::capture_logs(logs);
     let run_end = Arc::new(RunReporter {
         configuration,
@@ -103,9 +106,9 @@ pub fn main(
     std::process::exit(i32::from(!passed));
 }
 
-/// Runs `act` on a new thread. The first hash map of a thread draws the random keys for all later
-/// ones. They depend on the seed only if that first one is created in the simulation. On the main
-/// thread, arguments, files and log filters have already created hash maps.
+/// Runs `act` on a new thread. A thread's first `HashMap` picks the random hash keys for all later
+/// maps. These keys are deterministic only if that map is created inside the simulation. The main
+/// thread has already created maps while parsing arguments, files and log filters.
 fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| {
         let thread = scope.spawn(act);
@@ -116,17 +119,18 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 }
 
 /// Production code uses `unlucky!` where an unlikely but allowed event can happen. In runs with an
-/// odd seed, this makes one in four of them happen. In the others, none does. The configuration
-/// decides about [`BOOTSTRAP_AT_LEVEL_1`] and [`BOOTSTRAP_AT_LAST_RELEASE`].
-fn install_unlucky_hook(configuration: &Configuration) {
-    let is_level_1 = configuration.begins_at_level_1();
+/// odd seed, this makes one in four of them happen. In the others, none does.
+/// [`LEVEL_1_BOOTSTRAP_MARK`] and [`LAST_RELEASE_BOOTSTRAP_MARK`] are not random: the run's
+/// configuration sets them.
+fn install_unlikely_event_hook(configuration: &Configuration) {
+    let is_level_1 = configuration.starts_at_feature_level_1();
     let is_upgraded = configuration.upgrade_final_after_s.is_some();
     let is_life = configuration.life.is_some();
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_luck_hook(Box::new(move |name| match name {
-        BOOTSTRAP_AT_LEVEL_1 => is_level_1,
-        BOOTSTRAP_AT_LAST_RELEASE => is_upgraded,
+        LEVEL_1_BOOTSTRAP_MARK => is_level_1,
+        LAST_RELEASE_BOOTSTRAP_MARK => is_upgraded,
         // Never interrupt backups in a long life (a run with restores). Such a run waits for each
         // cluster's first backup, and a retry would come only a minute later.
         "backup.interrupted" if is_life => false,
@@ -272,7 +276,7 @@ async fn check_after_faults(
         cluster.cut_power(id);
     }
     for id in cluster.ids() {
-        cluster.release(id);
+        cluster.release_hold(id);
     }
     let zones = madsim::task::spawn(zones::judge(Arc::clone(cluster), configuration.clone()));
     match converge(cluster, &none_behind).await {
@@ -320,7 +324,7 @@ fn judge_history(history: &History, ends: &[EndState], configuration: &Configura
     // If a request arrives twice, one copy may be refused and the other executed. So a refusal does
     // not prove that the request had no effect.
     let doubted = configuration
-        .has_duplicates()
+        .may_duplicate_requests()
         .then(|| history.clone().allow_duplicates());
     let history = doubted.as_ref().unwrap_or(history);
     judges::all(history, ends, &rules)
@@ -358,7 +362,7 @@ fn summarize(
         elections: observed.elections,
         checked: verdict.checked,
         undecided: verdict.undecided,
-        reached: run_end::mark_counts(),
+        reached: run_end::coverage_mark_counts(),
         most_tasks: observed.most_tasks as u64,
         longest_queue: observed.longest_queue,
         most_memory_mib: 0,

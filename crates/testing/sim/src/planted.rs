@@ -15,7 +15,7 @@ pub struct PlantedBug {
     pub caught_by: &'static str,
     /// The faults and requests that a run needs to expose the bug.
     pub needs: &'static str,
-    /// The stored run that exposes the bug, if drawn runs hardly ever do. Seeds then vary only its
+    /// The stored run that exposes the bug, if random runs hardly ever do. Seeds then vary only its
     /// timing and its requests.
     pub scenario: Option<&'static str>,
     /// The maximum number of seeds until a judge must notice the bug.
@@ -23,7 +23,7 @@ pub struct PlantedBug {
 }
 
 /// All planted bugs.
-pub const PLANTED: &[PlantedBug] = &[
+pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "flush-reported-before-sync",
         what: "the log writer reports entries as durable once they are written, before they are synced",
@@ -998,8 +998,8 @@ mod tests {
 
     #[test]
     fn the_table_is_what_the_sources_can_do() {
-        let listed: BTreeSet<String> = PLANTED.iter().map(|bug| bug.name.to_owned()).collect();
-        assert_eq!(listed.len(), PLANTED.len(), "each is listed once");
+        let listed: BTreeSet<String> = PLANTED_BUGS.iter().map(|bug| bug.name.to_owned()).collect();
+        assert_eq!(listed.len(), PLANTED_BUGS.len(), "each is listed once");
         assert_eq!(listed, bug_names_in_sources());
     }
 }

@@ -1,5 +1,5 @@
-//! People who consent, withdraw, are merged and are erased, while erasure compactions run and keys
-//! are rotated.
+//! Simulated users who give and withdraw consent, and whose accounts are merged and erased, while
+//! erasure compactions run and keys are rotated.
 //!
 //! Each account's values contain a *marker* of its own. The disks keep every row with a marker
 //! until an erasure compaction removes it, as files do. `stories` makes the requests, and records
@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::{self, Cluster};
 use crate::config::Configuration;
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST, Person};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person};
 use crate::trace;
 use crate::workload::convert::duration;
 
@@ -42,14 +42,14 @@ const EXPIRING_ATTRIBUTE: &str = "address";
 /// The pause between two polls of the cluster, and before a retry.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
-/// An account's log index of creation, and the position of its purge in the erasure ledger.
+/// When an account was created, and how far the checks of its erasure have come.
 #[derive(Debug, Clone)]
 struct ErasureProgress {
-    /// The log index after which the account had its values and its purpose key.
+    /// The log index at which the account was fully created, with its values and its purpose key.
     complete_at: u64,
-    /// An upper bound for the number of the account's purge in the erasure ledger.
+    /// An upper bound for the sequence number of the account's purge in the erasure ledger.
     number: Option<u64>,
-    /// Whether the disks were searched for the account's marker.
+    /// Whether the disks were searched for the account's marker (a unique string in its values).
     is_checked: bool,
 }
 
@@ -71,9 +71,9 @@ impl DataSubject {
         (0..self.progress.len()).map(move |side| (self, side))
     }
 
-    /// Whether a purge that covers this account has had no answer.
+    /// Whether a request that would purge this account is still unanswered.
     fn is_purge_unanswered(&self, side: usize) -> bool {
-        self.pending == Some(Effect::Purged) && self.person.side_after_merge(side) == FIRST
+        self.pending == Some(Effect::Purged) && self.person.surviving_account_index(side) == FIRST_ACCOUNT
     }
 
     /// Checks an account's erasure. Accepts the state before the unanswered request, or the state
@@ -84,7 +84,7 @@ impl DataSubject {
             return before;
         };
         let mut after = self.person.clone();
-        after.apply(FIRST, deed.clone());
+        after.apply(FIRST_ACCOUNT, deed.clone());
         after.judge_erasure(side, is_gone, keys).or(before)
     }
 }
@@ -100,7 +100,8 @@ struct ExpectedState {
     violations: Vec<Violation>,
 }
 
-/// The people of a run, and their judges. All clones share the expected state.
+/// The workload that creates and erases simulated users, and checks their erasure. All clones share
+/// the expected state.
 #[derive(Clone)]
 pub(crate) struct PrivacyWorkload {
     cluster: Arc<Cluster>,
@@ -184,7 +185,7 @@ impl PrivacyWorkload {
                 }
             };
             futures::join!(
-                Box::pin(people.run_stories(until)),
+                Box::pin(people.run_scenarios(until)),
                 Box::pin(people.rotate_keys_until(until)),
                 watch
             );
@@ -197,7 +198,7 @@ impl PrivacyWorkload {
         }
     }
 
-    /// Reads the privacy status, and judges what it claims.
+    /// Reads the privacy status, and checks its statements about erasures and keys.
     async fn check_status(&self) -> Result<v1::GetPrivacyStatusResponse, ClientError> {
         let (client, request) = (self.cluster.operators_client(), v1::GetPrivacyStatusRequest {});
         let status = client.get_privacy_status(request, &self.options()).await?;
@@ -241,9 +242,9 @@ impl PrivacyWorkload {
             for node in people.cluster.voters() {
                 let address = cluster::member_addresses(node).client;
                 retry_until!(people, until, |_client, options| people
-                    .read_people(&address, options))?;
+                    .read_all_people(&address, options))?;
             }
-            // A restore must stay on the thread that starts it.
+            // Use `spawn_local`, because a restore must stay on the thread that starts it.
             let restores = madsim::task::spawn_local(async move { Box::pin(people.judge_restores()).await });
             restores.await.map_err(|error| error.to_string())?
         });
@@ -257,8 +258,8 @@ impl PrivacyWorkload {
         }
     }
 
-    /// Succeeds once all erasures are recorded in the ledger, and also compacted on every member
-    /// unless one no longer runs.
+    /// Succeeds once all erasures are recorded in the erasure ledger. If all members are running,
+    /// each must also have compacted the erased data away.
     async fn check_erasures_done(&self, client: &Client, options: &CallOptions) -> Result<(), String> {
         let number = self
             .request_compaction(client, options)
@@ -288,7 +289,7 @@ impl PrivacyWorkload {
     }
 
     /// Reads all people from one node. Fails until the rules for retention have been applied.
-    async fn read_people(&self, address: &str, options: &CallOptions) -> Result<(), String> {
+    async fn read_all_people(&self, address: &str, options: &CallOptions) -> Result<(), String> {
         let config = ClientConfig {
             endpoints: vec![address.to_owned()],
             ..self.cluster.client_config()
@@ -305,7 +306,7 @@ impl PrivacyWorkload {
             let failed = |error: ClientError| format!("{id} cannot be read from {address}: {error}");
             let keys = purpose_keys(&client, id, options).await.map_err(failed)?;
             let key_ids: Vec<_> = keys.iter().map(|key| &key.id[..]).collect();
-            // The next read shows whether the account really is at this stage.
+            // `is_gone` is only the model's expectation. The `get_account` call below verifies it.
             if let Err(why) = subject.judge_erasure(side, is_gone, &key_ids) {
                 self.report("erasure", format!("on {address}, {id} {why}"));
             }
@@ -322,7 +323,8 @@ impl PrivacyWorkload {
                 self.report("erasure", format!("{id} is {stage:?}, but reads {account:?}"));
             }
             if account.attributes.contains_key(EXPIRING_ATTRIBUTE) {
-                // The rules are applied soon after the realm has changed.
+                // Change the realm's retention settings, because a change soon triggers a retention
+                // pass.
                 let operator = self.cluster.operators_client();
                 drop(set_retention(&operator, 1_000_000 + trace::now_ms(), options).await);
                 sleep(Duration::from_secs(3)).await;

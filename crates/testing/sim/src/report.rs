@@ -12,9 +12,9 @@ const LINES_MAX: usize = 600;
 /// The maximum number of operations that are shown.
 const OPERATIONS_MAX: usize = 200;
 /// The longest period that is shown before and after each time of the failure, in nanoseconds.
-const CONTEXT_NS_MAX: u64 = 1_000_000_000;
+const FAILURE_WINDOW_NS_MAX: u64 = 1_000_000_000;
 /// The shortest period that is shown before and after each time of the failure, in nanoseconds.
-const CONTEXT_NS_MIN: u64 = 1_000_000;
+const FAILURE_WINDOW_NS_MIN: u64 = 1_000_000;
 
 /// Events in the trace that show what was done to the cluster, and how it reacted.
 const TIMELINE_EVENTS: [&str; 27] = [
@@ -166,14 +166,14 @@ fn failure_times(history: &History, named: &BTreeSet<u64>, trace: &[String]) -> 
 /// Writes the lines around these times: one second before and after each, or less if that would be
 /// too many lines.
 fn write_lines_around(text: &mut String, moments: &BTreeSet<u64>, lines: &[String]) -> std::fmt::Result {
-    let mut within = CONTEXT_NS_MAX;
+    let mut within = FAILURE_WINDOW_NS_MAX;
     let near = |line: &&String, within: u64| {
         let at = line_time(line);
         let range = at.saturating_sub(within)..=at.saturating_add(within);
         moments.range(range).next().is_some()
     };
     let count = |within: u64| lines.iter().filter(|line| near(line, within)).count();
-    while within > CONTEXT_NS_MIN && count(within) > LINES_MAX {
+    while within > FAILURE_WINDOW_NS_MIN && count(within) > LINES_MAX {
         within /= 2;
     }
     writeln!(text, "({} ms before and after each moment)", within / 1_000_000)?;

@@ -125,7 +125,7 @@ impl RunReporter {
         std::panic::set_hook(Box::new(move |panic| {
             as_usual(panic);
             if began.swap(true, Ordering::SeqCst) {
-                // Panicked while writing the report.
+                // Writing the report has itself panicked, so abort.
                 std::process::abort();
             }
             let message = panic.to_string().replace('\n', " ");
@@ -150,7 +150,7 @@ impl RunReporter {
             replay: self.replay.clone(),
             simulated_ms: trace::now_ms(),
             operations: history.outcome_counts(),
-            reached: mark_counts(),
+            reached: coverage_mark_counts(),
             violations: vec![Violation::new("process", message)],
             ..Summary::default()
         }
@@ -158,7 +158,7 @@ impl RunReporter {
 }
 
 /// How often each coverage mark (such as `reached!`) in production code was passed.
-pub(crate) fn mark_counts() -> std::collections::BTreeMap<String, u64> {
+pub(crate) fn coverage_mark_counts() -> std::collections::BTreeMap<String, u64> {
     holdfast_markers::simulated::counts()
         .into_iter()
         .map(|(name, count)| (name.to_owned(), count))

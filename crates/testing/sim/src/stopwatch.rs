@@ -23,7 +23,8 @@ impl Stopwatch {
         }
     }
 
-    /// The time so far. Call it regularly. It is real time if the system does not report waits.
+    /// The elapsed time, minus the time spent waiting for a CPU core if the system reports that.
+    /// Call it regularly, because a thread's statistics disappear when it ends.
     pub(crate) fn read(&mut self) -> Duration {
         let threads = fs::read_dir(format!("/proc/{}/task", self.process));
         let waits = threads.into_iter().flatten().filter_map(|thread| {

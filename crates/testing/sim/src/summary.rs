@@ -41,7 +41,7 @@ pub struct Summary {
     pub checked: u64,
     /// Checks that the judges could not decide within their limits.
     pub undecided: u64,
-    /// Marked branches and crash points, and how often each was passed.
+    /// How often each coverage mark (such as `reached!`) and crash point was passed.
     pub reached: BTreeMap<String, u64>,
     /// The highest number of tasks alive at once.
     pub most_tasks: u64,

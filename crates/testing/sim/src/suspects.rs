@@ -2,7 +2,7 @@
 //!
 //! A *suspect* is a node that knows that its state differs from that of another node. It answers no
 //! call about accounts, and is not elected. A damaged node that has been a suspect remains one,
-//! whatever happens to its process. Only damaged nodes are outvoted.
+//! whatever happens to its process. Only damaged nodes are stopped for differing from the majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,12 +34,13 @@ const FORBIDDEN_SERVICES: [&str; 7] = [
 /// majority.
 const OUTVOTED_MESSAGE: &str = "differs from that of a majority";
 
-/// What is known about damaged nodes and suspects.
+/// The judge of damaged nodes and suspects (nodes that know that their state differs from another
+/// node's).
 #[derive(Default)]
-pub(crate) struct Suspects(Mutex<SuspectsState>);
+pub(crate) struct SuspectJudge(Mutex<SuspectJudgeState>);
 
 #[derive(Default)]
-struct SuspectsState {
+struct SuspectJudgeState {
     damaged: BTreeSet<Node>,
     suspects: BTreeMap<Node, Suspect>,
     /// The first violation of each node.
@@ -48,14 +49,14 @@ struct SuspectsState {
 
 struct Suspect {
     since: Instant,
-    /// Whether the node still was a suspect after [`SUSPECT_GRACE_PERIOD`].
+    /// Whether the node has known of its state mismatch for at least [`SUSPECT_GRACE_PERIOD`].
     is_settled: bool,
     /// The term of the node's vote during the grace period. The node may still win an election of
     /// that term.
     term: u64,
 }
 
-impl Suspects {
+impl SuspectJudge {
     /// Records that a fault has damaged the state of this node.
     pub(crate) fn record_damage(&self, node: Node) {
         self.lock().damaged.insert(node);
@@ -97,16 +98,17 @@ impl Suspects {
         }
     }
 
-    /// Checks a message on the network.
+    /// Reports an answer that a node sends although it knows that its state differs from another's.
     pub(crate) fn check_message(&self, cluster: &Cluster, overheard: &SentMessage) {
         if !matches!(overheard.said, MessageKind::Answers) || self.lock().suspects.is_empty() {
             return;
         }
         let path = overheard.path.path();
-        let Some(id) = cluster.node_on(overheard.from) else {
+        let Some(id) = cluster.node_on_machine(overheard.from) else {
             return;
         };
-        // An undamaged node may have stopped being a suspect since the last check.
+        // Ask the node again: if it is undamaged, it may have cleared the suspicion of a state
+        // mismatch since the last check.
         let is_suspect = cluster.node(id).is_some_and(|node| node.group().is_suspect());
         let mut inner = self.lock();
         let is_settled = inner.suspects.get(&id).is_some_and(|suspect| suspect.is_settled);
@@ -116,7 +118,7 @@ impl Suspects {
     }
 
     /// Reports a damaged node that a majority has not stopped in time.
-    pub(crate) fn report_undetected(&self, node: Node) {
+    pub(crate) fn report_undetected_damage(&self, node: Node) {
         let what = "is damaged, but was not stopped although all voters run";
         self.lock().report_violation(node, what);
     }
@@ -132,12 +134,12 @@ impl Suspects {
         inner.violations.values().cloned().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, SuspectsState> {
+    fn lock(&self) -> MutexGuard<'_, SuspectJudgeState> {
         self.0.lock()
     }
 }
 
-impl SuspectsState {
+impl SuspectJudgeState {
     fn report_violation(&mut self, node: Node, what: &str) {
         self.violations.entry(node).or_insert_with(|| {
             let message = format!("node {node} {what}");

@@ -64,7 +64,7 @@ pub use draw::draw;
 pub use final_checks::{final_reads, probe};
 pub use items::read_items;
 pub(crate) use logins::LOGIN_FAILURES_MAX;
-pub use pool::Tally;
+pub use pool::ActionCounts;
 pub use prepare::prepare;
 pub use record::Recorder;
 pub(crate) use request::REALM;
@@ -72,9 +72,9 @@ pub use sessions::read_sessions;
 
 /// The number of machines that the clients run on. Each has its own links to the nodes, so a cut
 /// link affects only some of the clients.
-const CLIENT_MACHINES: u32 = 3;
+const CLIENT_MACHINE_COUNT: u32 = 3;
 /// How many clients read accounts when the other clients make too few calls.
-const EXTRA_READERS: u32 = 16;
+const EXTRA_READER_COUNT: u32 = 16;
 
 /// A node and its address for clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,8 +98,8 @@ fn endpoint(node: Node) -> Endpoint {
     }
 }
 
-/// Lets the clients work for the safety phase, and returns when the last one has its last answer.
-/// The result is how often each action was tried, and how often it succeeded.
+/// Runs the clients during the safety phase (while faults are injected), until all their calls have
+/// returned. The result is how often each action was tried, and how often it succeeded.
 ///
 /// It ends at most some seconds and one deadline after the phase, whatever the cluster does. The
 /// recorder reports a client that takes longer as a violation.
@@ -107,7 +107,7 @@ pub async fn run(
     cluster: &Arc<Cluster>,
     configuration: &Configuration,
     recorder: &Recorder,
-) -> BTreeMap<Action, Tally> {
+) -> BTreeMap<Action, ActionCounts> {
     let workload = &configuration.workload;
     let pool = AccountPool::new(
         workload.hot_accounts,
@@ -115,7 +115,7 @@ pub async fn run(
         workload.identifiers,
     );
     let until = Instant::now() + Duration::from_millis(configuration.safety_ms);
-    let machines: Vec<_> = (1..=CLIENT_MACHINES)
+    let machines: Vec<_> = (1..=CLIENT_MACHINE_COUNT)
         .map(|machine| cluster.add_client_machine(&format!("clients-{machine}")))
         .collect();
     let far = configuration
@@ -126,10 +126,11 @@ pub async fn run(
         cluster.move_to_region(far.id(), 0);
     }
     let mut clients = Vec::new();
-    let lookers = workload.calls_per_second_min.map_or(0, |_| EXTRA_READERS);
+    let lookers = workload.calls_per_second_min.map_or(0, |_| EXTRA_READER_COUNT);
     for number in 1..=workload.clients + lookers {
         let (mut machine, mut near) = (&machines[number as usize % machines.len()], Near::default());
-        // With regions, a quarter of the clients read in a far region, and a quarter in one zone.
+        // In a multi-region run, a quarter of the clients read in a remote region, and a quarter
+        // prefer one zone.
         match (&far, number % 4) {
             (Some(far), 0) => (machine, near.region) = (far, cluster::region_name(0)),
             (Some(_), 1) => near.zone = cluster::zone_of(number.into()).to_owned(),
@@ -143,7 +144,7 @@ pub async fn run(
                     machine.spawn(worker.top_up_call_rate(until))
                 });
             }
-            Err(why) => recorder.violation(format!("client {number} could not be created: {why}")),
+            Err(why) => recorder.record_violation(format!("client {number} could not be created: {why}")),
         }
     }
     for number in 1..=workload.consumers {
@@ -163,11 +164,11 @@ pub async fn run(
     for client in clients {
         match client.await {
             Ok(late) => recorder.defer_retries(late),
-            Err(error) => recorder.violation(format!("a client ended unexpectedly: {error}")),
+            Err(error) => recorder.record_violation(format!("a client ended unexpectedly: {error}")),
         }
     }
     let tallies = pool.tallies();
-    for (action, Tally { tried, done }) in &tallies {
+    for (action, ActionCounts { tried, done }) in &tallies {
         let kind = serde_json::to_string(action).unwrap_or_default();
         trace::event("action", &format!("kind={kind} tried={tried} done={done}"));
     }

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use holdfast_sim::config::{Action, Configuration, Ending};
-use holdfast_sim::draw::draw_phases;
+use holdfast_sim::draw::draw_ordinary_run;
 use holdfast_sim::runner::regressions::StoredRun;
 
 /// Together, these seeds include every action. The first ones are usually enough.
@@ -34,7 +34,7 @@ fn fault_free_config(seed: u64) -> Configuration {
         founding: None,
         regions: None,
         ending: Ending::Healed,
-        ..draw_phases(seed)
+        ..draw_ordinary_run(seed)
     }
 }
 

@@ -15,7 +15,7 @@ use tonic::network;
 use super::settings::OTHER_CLUSTER_ID;
 use super::{SkewedClock, lock};
 use crate::config::IdentityPart;
-use crate::fail_stop::FailStop;
+use crate::fail_stop::FailStopJudge;
 use crate::trace;
 
 /// How long a process still runs after a fatal error. Any answer that it gives in this time is a
@@ -36,7 +36,7 @@ pub(super) struct ProcessContext {
     pub(super) disks: Mutex<Vec<FaultyDisk>>,
     pub(super) clock: Arc<SkewedClock>,
     pub(super) ended: mpsc::UnboundedSender<NodeId>,
-    pub(super) fail_stop: Arc<FailStop>,
+    pub(super) fail_stop: Arc<FailStopJudge>,
     pub(super) stop: Notify,
     /// Notified when the process tries to write while the engine accepts no writes.
     pub(super) write_blocked: Arc<Notify>,
@@ -115,8 +115,9 @@ impl ProcessContext {
             match (state.misnamed, others.clone().find(|other| *other != self.id)) {
                 (Some(IdentityPart::Cluster), _) => config.cluster.id = OTHER_CLUSTER_ID,
                 (Some(IdentityPart::Node), Some(another)) => config.node.id = another,
-                // A node that joined later cannot be given a wrong node ID. The wrong ID would be
-                // that of another initial member, and this node's configuration lists none.
+                // Only an initial member can be given a wrong node ID, not a node that joined
+                // later. The wrong ID would be that of another initial member, and this node's
+                // configuration lists none.
                 (Some(IdentityPart::Node), None) | (None, _) => {}
             }
             (config, state.incarnation)

@@ -1,4 +1,4 @@
-//! Which nodes are members, and which of them may be lost or removed.
+//! Tracks the members, and which of them a fault may destroy or remove without losing the quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,15 +28,16 @@ pub(crate) struct MembershipChanges {
 }
 
 impl MembershipChanges {
-    /// The voters that are not being removed, and how many of them are lost.
+    /// The voters that are not being removed, and how many of them have lost their data or are
+    /// about to be replaced.
     fn count_staying_and_lost_voters(&self, voters: &[NodeId]) -> (Vec<NodeId>, usize) {
         let stays = |voter: &&NodeId| !self.leaving.contains(voter);
         let staying: Vec<_> = voters.iter().filter(stays).copied().collect();
-        let lost = self.count_lost_among(&staying);
+        let lost = self.count_lost_voters(&staying);
         (staying, lost)
     }
 
-    fn count_lost_among(&self, voters: &[NodeId]) -> usize {
+    fn count_lost_voters(&self, voters: &[NodeId]) -> usize {
         voters.iter().filter(|voter| self.lost.contains(voter)).count()
     }
 }
@@ -58,12 +59,12 @@ impl Cluster {
         }
         let voters = self.voters();
         let mut change = self.membership_changes();
-        // A member that is being removed votes until the removal is complete.
+        // A member that is being removed still counts as a voter until the removal is complete.
         let (staying, lost) = change.count_staying_and_lost_voters(&voters);
         let bears = |voters: usize, lost: usize| lost < (voters - 1) / 2;
         let may = staying.contains(&id)
             && bears(staying.len(), lost)
-            && bears(voters.len(), change.count_lost_among(&voters));
+            && bears(voters.len(), change.count_lost_voters(&voters));
         may && change.lost.insert(id)
     }
 
@@ -101,7 +102,7 @@ impl Cluster {
     /// The status of the running node that knows the newest membership. This need not be the node
     /// that has applied the most entries: that node may have been removed, and the remaining
     /// members may have restarted and not yet applied their logs again.
-    pub(crate) fn newest_status(&self) -> Option<GroupStatus> {
+    pub(crate) fn newest_membership_status(&self) -> Option<GroupStatus> {
         let running = self.ids().into_iter().filter_map(|id| self.node(id));
         running
             .map(|node| node.group().status())
@@ -111,20 +112,20 @@ impl Cluster {
     /// Whether no membership change is in progress: the newest membership is committed, and it is
     /// not a joint configuration.
     pub(crate) fn is_membership_stable(&self) -> bool {
-        self.newest_status()
+        self.newest_membership_status()
             .is_some_and(|status| status.membership_committed && !status.membership_changing())
     }
 
     /// The voters in the newest membership that a running node knows.
     pub fn voters(&self) -> Vec<NodeId> {
-        self.newest_status()
+        self.newest_membership_status()
             .map(|status| voter_machines(&status))
             .unwrap_or_default()
     }
 
     /// The id of the newest membership that a running node knows. Empty if no node is running.
     pub(crate) fn membership_id(&self) -> String {
-        self.newest_status()
+        self.newest_membership_status()
             .map(|status| status.membership_id)
             .unwrap_or_default()
     }

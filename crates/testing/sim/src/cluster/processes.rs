@@ -57,14 +57,14 @@ impl Cluster {
         self.machine(id).kill_process(&self.handle);
     }
 
-    /// Keeps the process from being started until [`release`](Self::release) has been called as
-    /// often as `hold_down`.
+    /// Keeps the process from being started until [`release_hold`](Self::release_hold) has been
+    /// called as often as `hold_down`.
     pub fn hold_down(&self, id: NodeId) {
         self.machine(id).inside.state().held_down += 1;
     }
 
-    /// Undoes one [`hold_down`](Self::hold_down), and starts the process if it was the last.
-    pub fn release(&self, id: NodeId) {
+    /// Undoes one [`hold_down`](Self::hold_down). Starts the process if no other hold remains.
+    pub fn release_hold(&self, id: NodeId) {
         let start = {
             let machine = self.machine(id);
             let mut state = machine.inside.state();
@@ -145,7 +145,8 @@ impl Cluster {
         }
     }
 
-    /// Restarts a process whose error ruled out a restart, because the cause is gone.
+    /// Restarts a process that ended with a permanent error. Call this once the error's cause is
+    /// fixed.
     pub(crate) fn force_restart(&self, id: NodeId) {
         self.machine(id).inside.state().unrestartable = false;
         self.restart(id);

@@ -1,5 +1,5 @@
 //! The zones and regions of the machines. Voters are spread round-robin over three zones of one
-//! region, and read replicas are in far regions.
+//! region, and read replicas are in remote regions.
 
 use std::time::Duration;
 
@@ -24,13 +24,13 @@ pub(crate) fn zone_of(id: NodeId) -> &'static str {
     ZONES[(machine_id_of_member(id) as usize - 1) % ZONES.len()]
 }
 
-/// The name of the far region with this number.
+/// The name of the remote region with this number.
 pub(crate) fn region_name(region: usize) -> String {
     format!("far-{region}")
 }
 
 impl Cluster {
-    /// Gives a node the settings of a run with regions.
+    /// Sets a node's zone settings in a multi-region run.
     pub(super) fn configure_zone(&self, config: &mut Config) {
         let Some(regions) = &self.regions else { return };
         config.automation.leader_zones.clone_from(&regions.leader_zones);
@@ -40,7 +40,7 @@ impl Cluster {
         }
     }
 
-    /// Adds a read replica in a far region. The replica joins by itself. Returns its node id.
+    /// Adds a read replica in a remote region. The replica joins by itself. Returns its node id.
     pub(crate) fn add_replica(&self, region: usize) -> NodeId {
         let id = self.next_id();
         let mut config = node_config(id, Vec::new());
@@ -53,14 +53,14 @@ impl Cluster {
         id
     }
 
-    /// Puts a machine in a far region.
+    /// Puts a machine in a remote region.
     pub(crate) fn move_to_region(&self, host: MachineId, region: usize) {
         let regions = self.regions.as_ref().expect("only a run with regions uses them");
         network::set_region(host, region, Duration::from_millis(regions.latencies_ms[region]));
         lock(&self.far).insert(host, region);
     }
 
-    /// Whether a machine is in this far region.
+    /// Whether a machine is in this remote region.
     pub(crate) fn is_in_region(&self, host: MachineId, region: usize) -> bool {
         lock(&self.far).get(&host) == Some(&region)
     }

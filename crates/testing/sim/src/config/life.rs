@@ -26,8 +26,8 @@ pub struct Life {
 }
 
 impl Life {
-    /// Whether this seed gives a long life instead of an ordinary run.
-    pub fn is_drawn_by(seed: u64) -> bool {
+    /// Whether this seed gives a long life (a run with restores) instead of an ordinary run.
+    pub fn is_long_life_seed(seed: u64) -> bool {
         seed.is_multiple_of(LONG_LIFE_SEED_INTERVAL)
     }
 }

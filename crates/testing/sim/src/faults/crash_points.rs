@@ -97,7 +97,7 @@ pub(super) const DISK_FAILURE_POINTS: &[(&str, DiskFailure)] = &[
 
 /// The crash points that an initial member passes during the bootstrap. The power of one initial
 /// member may be cut there.
-pub(super) const BOOTSTRAP_POINTS: &[&str] = &[
+pub(super) const BOOTSTRAP_CRASH_POINTS: &[&str] = &[
     "start.founded",
     "start.identity-not-synced",
     "start.identity-written",
@@ -121,10 +121,10 @@ const POWER_OFF_DURATION: Duration = Duration::from_millis(500);
 pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
     let cluster = Arc::clone(cluster);
     holdfast_markers::simulated::set_crash_hook(Box::new(move |point| {
-        let Some(id) = cluster.node_on(madsim::plugin::node()) else {
+        let Some(id) = cluster.node_on_machine(madsim::plugin::node()) else {
             return false;
         };
-        cluster.pass_crash_point(id, point);
+        cluster.notify_crash_point(id, point);
         let armed = {
             let mut all = cluster.armed_faults().lock();
             let Some(waiting) = all.get_mut(point) else {
@@ -169,7 +169,7 @@ pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
         // node is released immediately and keeps its power.
         cluster.hold_down(id);
         if armed.tell.send(id).is_err() {
-            cluster.release(id);
+            cluster.release_hold(id);
             return false;
         }
         cluster.cut_power(id);
@@ -185,24 +185,24 @@ pub(super) fn disarm(cluster: &Cluster) {
 /// Cuts the power of the node that passes the point, after `passes` earlier passes.
 pub(super) async fn cut_power_at(run: &FaultContext, point: &str, passes: u64, duration: Duration) -> bool {
     let until = Instant::now() + duration;
-    let Some(id) = arm_and_wait(run, point, passes, CrashEffect::PowerCut, duration).await else {
+    let Some(id) = arm_fault_and_wait(run, point, passes, CrashEffect::PowerCut, duration).await else {
         return false;
     };
     sleep(POWER_OFF_DURATION).await;
     sleep_until(until).await;
-    run.cluster.release(id);
+    run.cluster.release_hold(id);
     true
 }
 
 /// Makes the disk fail on the node that passes the point, after `passes` earlier passes.
-pub(super) async fn disk_fails_at(
+pub(super) async fn fail_disk_at(
     run: &FaultContext,
     point: &str,
     passes: u64,
     how: DiskFailure,
     duration: Duration,
 ) -> bool {
-    let Some(id) = arm_and_wait(run, point, passes, CrashEffect::Disk(how), duration).await else {
+    let Some(id) = arm_fault_and_wait(run, point, passes, CrashEffect::Disk(how), duration).await else {
         return false;
     };
     sleep(DISK_FAILURE_DURATION).await;
@@ -211,8 +211,8 @@ pub(super) async fn disk_fails_at(
 }
 
 /// Breaks all connections of the node that passes the point, after `passes` earlier passes.
-pub(super) async fn reset_at(run: &FaultContext, point: &str, passes: u64, duration: Duration) -> bool {
-    arm_and_wait(run, point, passes, CrashEffect::Reset, duration)
+pub(super) async fn reset_connections_at(run: &FaultContext, point: &str, passes: u64, duration: Duration) -> bool {
+    arm_fault_and_wait(run, point, passes, CrashEffect::Reset, duration)
         .await
         .is_some()
 }
@@ -225,11 +225,11 @@ pub(super) async fn cut_link_at(
     receiver: MachineId,
     at_most: Duration,
 ) -> Option<NodeId> {
-    arm_and_wait(run, point, 0, CrashEffect::CutTo(receiver), at_most).await
+    arm_fault_and_wait(run, point, 0, CrashEffect::CutTo(receiver), at_most).await
 }
 
 /// Arms a fault at a crash point, and waits until it has hit a node. Returns that node.
-async fn arm_and_wait(
+async fn arm_fault_and_wait(
     run: &FaultContext,
     point: &str,
     passes: u64,

@@ -18,13 +18,13 @@ const FAILING_SYNC_DELAY: Duration = Duration::from_millis(150);
 /// How long a wiped node is isolated. Before it starts, it asks the other nodes whether they know
 /// its ID. It gives up before the isolation ends, and so starts without an answer.
 const ISOLATION_DURATION: Duration = Duration::from_millis(2_500);
-/// The key of the vote, as documented in `holdfast_consensus`: shard, tag.
+/// The storage key of the Raft vote: the shard number and a tag byte (see `holdfast_consensus`).
 const VOTE_KEY: &[u8] = &[0, 0, 0, 0, b'v'];
 /// How long a machine stays without power.
 const POWER_OFF_DURATION: Duration = Duration::from_millis(500);
 
 /// Syncs and reads take longer.
-pub(super) async fn slow_syncs(
+pub(super) async fn slow_down_syncs(
     run: &FaultContext,
     target: Target,
     delay_ms: u64,
@@ -114,7 +114,7 @@ pub(super) async fn fill_disk(
 
 /// The power is cut, and a bit of the synced data changes. The node's copy is lost, so the node is
 /// replaced.
-pub(super) async fn bit_flip(
+pub(super) async fn inject_bit_flip(
     run: &FaultContext,
     target: Target,
     part: DamagedPart,
@@ -146,7 +146,7 @@ pub(super) async fn bit_flip(
         disk.flip_bit();
     }
     sleep(POWER_OFF_DURATION).await;
-    run.cluster.release(id);
+    run.cluster.release_hold(id);
     sleep(duration / 2).await;
     operators::replace_by_new_node(run, id, duration / 2).await;
     flipped
@@ -154,7 +154,7 @@ pub(super) async fn bit_flip(
 
 /// A bit of an account changes. This may go unnoticed until something reads all accounts. So a new
 /// node is added at once, which gets its state from the leader. Then the damaged node is replaced.
-pub(super) async fn bit_rot(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn inject_bit_rot(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
@@ -180,7 +180,7 @@ pub(super) async fn wipe(run: &FaultContext, target: Target, told: bool, duratio
     run.cluster.cut_power(id);
     sleep(POWER_OFF_DURATION).await;
     run.cluster.wipe_disk(id);
-    run.cluster.release(id);
+    run.cluster.release_hold(id);
     if !told {
         network::isolate_machine(run, run.cluster.machine_id(id), ISOLATION_DURATION).await;
     }
@@ -207,6 +207,6 @@ async fn inject_disk_fault(
 
 /// Ends all faults of the disk. Lost data stays lost.
 pub(super) fn heal(cluster: &Cluster, id: NodeId) {
-    let healthy = cluster.healthy_disk();
+    let healthy = cluster.healthy_disk_settings();
     cluster.disk(id).configure(|faults| *faults = healthy);
 }

@@ -15,8 +15,9 @@ use crate::config::{DamagedPart, Ending, Fault, FoundingCrash, IdentityPart, Nod
 
 /// No faults happen in this time at the start, so that there is data to lose.
 const WARM_UP_MS: u64 = 3_000;
-/// The time between the faults that make a node pass a crash point, in milliseconds.
-const TRIGGER_INTERVAL_MS: u64 = 600;
+/// The interval between the extra faults that are injected to make a node reach a crash point, in
+/// milliseconds.
+const TRIGGER_FAULT_INTERVAL_MS: u64 = 600;
 
 /// Creates a fault of one kind. The second argument is the number of initial members.
 type DrawFault = fn(&mut SplitMix64, u64) -> Fault;
@@ -39,8 +40,8 @@ const fn kind(make: DrawFault, lasts_ms: (u64, u64), times_max: u64) -> FaultKin
 const KINDS: &[FaultKind] = &[
     kind(draw_partition, (500, 8_000), 4),
     kind(draw_isolation, (500, 8_000), 4),
-    kind(draw_bridge, (500, 8_000), 3),
-    kind(draw_random_clogs, (4_000, 15_000), 2),
+    kind(draw_bridged_partition, (500, 8_000), 3),
+    kind(draw_random_link_cuts, (4_000, 15_000), 2),
     kind(
         |c, _| Fault::Slow {
             factor: 2 + c.below(30),
@@ -73,7 +74,7 @@ const KINDS: &[FaultKind] = &[
         3,
     ),
     kind(draw_poor_link, (3_000, 20_000), 4),
-    kind(draw_reset_at, (4_000, 15_000), 4),
+    kind(draw_connection_reset, (4_000, 15_000), 4),
     kind(
         |c, n| Fault::ResetStreams {
             target: target(c, n),
@@ -84,7 +85,7 @@ const KINDS: &[FaultKind] = &[
     ),
     kind(|c, n| Fault::Kill { target: target(c, n) }, (100, 6_000), 6),
     kind(|c, n| Fault::CutPower { target: target(c, n) }, (100, 6_000), 6),
-    kind(draw_power_cut_at, (6_000, 15_000), 6),
+    kind(draw_crash_point_power_cut, (6_000, 15_000), 6),
     kind(|c, n| Fault::Stop { target: target(c, n) }, (500, 8_000), 4),
     kind(
         |c, n| Fault::RestartStorm {
@@ -123,7 +124,7 @@ const KINDS: &[FaultKind] = &[
     kind(|c, n| Fault::ReadErrors { target: target(c, n) }, (20, 2_000), 2),
     kind(draw_bit_flip, (8_000, 18_000), 2),
     kind(|c, n| Fault::BitRot { target: target(c, n) }, (8_000, 18_000), 1),
-    kind(draw_disk_failure_at, (6_000, 15_000), 4),
+    kind(draw_crash_point_disk_failure, (6_000, 15_000), 4),
     kind(
         |c, n| Fault::Wipe {
             target: target(c, n),
@@ -222,7 +223,7 @@ pub fn varieties() -> BTreeSet<String> {
         .chain(regions::KINDS)
         .chain(regions::MULTI_STEP_FAULTS)
         .map(|kind| (kind.make)(&mut choices, 5));
-    let founding = super::crash_points::BOOTSTRAP_POINTS.iter();
+    let founding = super::crash_points::BOOTSTRAP_CRASH_POINTS.iter();
     let founding = founding.map(|point| format!("founding-crash {point}"));
     let named = points.chain(disk_points).chain(resets).chain(flips);
     let unnamed = kinds.filter(|fault| fault.variety() == fault.kind());
@@ -233,7 +234,7 @@ pub fn varieties() -> BTreeSet<String> {
 /// Draws whether the power of an initial member is cut during the bootstrap, and at which crash
 /// point.
 pub fn draw_bootstrap_crash(choices: &mut SplitMix64) -> Option<FoundingCrash> {
-    let points = super::crash_points::BOOTSTRAP_POINTS;
+    let points = super::crash_points::BOOTSTRAP_CRASH_POINTS;
     let point = points[choices.below(points.len() as u64) as usize];
     let passes = choices.below(3);
     (choices.below(8) == 0).then(|| FoundingCrash {
@@ -242,14 +243,15 @@ pub fn draw_bootstrap_crash(choices: &mut SplitMix64) -> Option<FoundingCrash> {
     })
 }
 
-/// The faults of a run with `nodes` initial members, ordered by time, and the run's ending.
+/// The faults of a run with `nodes` initial members, ordered by time, and the fault that stays in
+/// effect after them.
 pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Scheduled>, Ending) {
     let chosen: Vec<&FaultKind> = match choices.below(16) {
         0 => Vec::new(),
         1 | 2 => vec![&KINDS[choices.below(KINDS.len() as u64) as usize]],
         _ => {
-            // Each run draws its own fraction of the kinds, so that some runs have many kinds of
-            // faults, and others few.
+            // Each run enables a random percentage of the fault kinds, so that some runs have many
+            // kinds of faults, and others few.
             let share = 10 + choices.below(45);
             KINDS.iter().filter(|_| choices.below(100) < share).collect()
         }
@@ -278,7 +280,7 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
 
 /// In one of twelve runs, replaces the faults by a story (a multi-step fault). Faults of the links
 /// between clients and nodes are kept.
-pub fn draw_story(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64, safety_ms: u64) {
+pub fn draw_multi_step_fault(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64, safety_ms: u64) {
     if choices.below(12) > 0 {
         return;
     }
@@ -306,8 +308,8 @@ fn add_trigger_faults(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nod
         | Fault::DiskFailsAt { point, .. }
         | Fault::ResetAt { point, .. } = &scheduled.fault
         {
-            for (number, fault) in trigger_faults(point, choices, nodes).into_iter().enumerate() {
-                let after_ms = 200 + TRIGGER_INTERVAL_MS * number as u64;
+            for (number, fault) in faults_reaching_crash_point(point, choices, nodes).into_iter().enumerate() {
+                let after_ms = 200 + TRIGGER_FAULT_INTERVAL_MS * number as u64;
                 provocations.push(Scheduled {
                     at_ms: scheduled.at_ms + after_ms,
                     for_ms: scheduled.for_ms.saturating_sub(after_ms),
@@ -319,8 +321,8 @@ fn add_trigger_faults(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nod
     faults.extend(provocations);
 }
 
-/// Schedules a fault at a random time such that it ends within the safety phase. Returns `None` if
-/// it does not fit.
+/// Schedules a fault at a random time such that it ends within `safety_ms`, the period in which
+/// faults are injected. Returns `None` if it does not fit.
 fn schedule_fault(
     choices: &mut SplitMix64,
     kind: &FaultKind,
@@ -365,7 +367,7 @@ fn draw_isolation(choices: &mut SplitMix64, nodes: u64) -> Fault {
     }
 }
 
-fn draw_bridge(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_bridged_partition(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::Bridge {
         over: 1 + choices.below(nodes),
         side: draw_partition_side(choices, nodes),
@@ -383,13 +385,13 @@ fn draw_partition_side(choices: &mut SplitMix64, nodes: u64) -> Vec<Node> {
     side
 }
 
-fn draw_random_clogs(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+fn draw_random_link_cuts(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     Fault::RandomClogs {
         every_ms: 50 + choices.below(1_500),
     }
 }
 
-fn draw_power_cut_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+fn draw_crash_point_power_cut(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     let points = super::crash_points::POWER_CUT_POINTS;
     let point = points[choices.below(points.len() as u64) as usize];
     let passes_max = match point.split('.').next() {
@@ -419,7 +421,7 @@ fn draw_poor_link(choices: &mut SplitMix64, nodes: u64) -> Fault {
     }
 }
 
-fn draw_reset_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+fn draw_connection_reset(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     let points = super::crash_points::CONNECTION_RESET_POINTS;
     Fault::ResetAt {
         point: points[choices.below(points.len() as u64) as usize].to_owned(),
@@ -427,7 +429,7 @@ fn draw_reset_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     }
 }
 
-fn draw_disk_failure_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
+fn draw_crash_point_disk_failure(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     let points = super::crash_points::DISK_FAILURE_POINTS;
     let (point, how) = points[choices.below(points.len() as u64) as usize];
     Fault::DiskFailsAt {
@@ -438,7 +440,7 @@ fn draw_disk_failure_at(choices: &mut SplitMix64, _nodes: u64) -> Fault {
 }
 
 /// Faults that make it likely that a crash point is passed, in order.
-fn trigger_faults(point: &str, choices: &mut SplitMix64, nodes: u64) -> Vec<Fault> {
+fn faults_reaching_crash_point(point: &str, choices: &mut SplitMix64, nodes: u64) -> Vec<Fault> {
     let target = target(choices, nodes);
     match point.split('.').next() {
         // A new node gets a snapshot only if the start of the log has been purged.

@@ -76,6 +76,6 @@ pub(super) async fn start_foreign_node(run: &FaultContext, duration: Duration) -
     assert!(!renamed, "node 1 became a member again under the id {id}");
     sleep_until(until).await;
     process.abort();
-    run.cluster.switch_off(&machine);
+    run.cluster.switch_off_non_node(&machine);
     true
 }

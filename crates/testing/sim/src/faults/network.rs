@@ -54,15 +54,15 @@ impl Links {
 
 /// The latency of all links. If several faults slow the network, the largest factor applies, not
 /// their product. With the product, some messages would take longer than the whole run.
-pub(crate) struct Slowdowns {
+pub(crate) struct NetworkSlowdowns {
     healthy: Network,
     factors: Mutex<Vec<u32>>,
 }
 
-impl Slowdowns {
+impl NetworkSlowdowns {
     /// Starts without slow links: sets the latencies of the run's configuration.
-    pub(crate) fn none(healthy: &Network) -> Self {
-        let slowdowns = Slowdowns {
+    pub(crate) fn without_faults(healthy: &Network) -> Self {
+        let slowdowns = NetworkSlowdowns {
             healthy: healthy.clone(),
             factors: Mutex::default(),
         };
@@ -83,14 +83,14 @@ impl Slowdowns {
         });
     }
 
-    fn add_factor(&self, factor: u32) {
+    fn add_latency_factor(&self, factor: u32) {
         let mut factors = self.factors.lock();
         factors.push(factor);
         self.set_latencies(&factors);
     }
 
-    /// Undoes one [`add_factor`](Self::add_factor).
-    fn remove_factor(&self, factor: u32) {
+    /// Undoes one [`add_latency_factor`](Self::add_latency_factor).
+    fn remove_latency_factor(&self, factor: u32) {
         let mut factors = self.factors.lock();
         if let Some(at) = factors.iter().position(|other| *other == factor) {
             factors.swap_remove(at);
@@ -260,17 +260,17 @@ pub(super) async fn reset_streams(
 }
 
 /// All links are slow.
-pub(super) async fn slow_links(run: &FaultContext, factor: u64, duration: Duration) -> bool {
+pub(super) async fn slow_down_links(run: &FaultContext, factor: u64, duration: Duration) -> bool {
     let factor = u32::try_from(factor).unwrap_or(u32::MAX).max(1);
     let slowdowns = run.cluster.slowdowns();
-    slowdowns.add_factor(factor);
+    slowdowns.add_latency_factor(factor);
     sleep(duration).await;
-    slowdowns.remove_factor(factor);
+    slowdowns.remove_latency_factor(factor);
     true
 }
 
 /// All links lose messages.
-pub(super) async fn lossy_links(loss: f64, duration: Duration) -> bool {
+pub(super) async fn make_links_lossy(loss: f64, duration: Duration) -> bool {
     network::change_conditions(|weather| weather.loss += loss);
     sleep(duration).await;
     network::change_conditions(|weather| weather.loss = (weather.loss - loss).max(0.0));

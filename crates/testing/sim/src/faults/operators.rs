@@ -14,7 +14,7 @@ use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::membership::{add_and_promote, ensure_learner, fetch_members, replace_member, update_addresses};
+use self::membership::{add_and_promote_node, ensure_learner, fetch_members, replace_member, update_addresses};
 use super::FaultContext;
 use crate::cluster::{Cluster, admin_address, machine_id_of_member, member_addresses};
 use crate::config::Target;
@@ -41,7 +41,7 @@ pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
     let id = run.cluster.add_machine_for_joining();
     run.cluster.membership_changes().joining.insert(id);
     let cluster = run.cluster.clone();
-    on_operators_machine(run, async move { add_and_promote(&cluster, id, until).await }).await;
+    on_operators_machine(run, async move { add_and_promote_node(&cluster, id, until).await }).await;
     sleep_until(until).await;
     !run.cluster.membership_changes().joining.contains(&id)
 }
@@ -49,7 +49,7 @@ pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
 /// Like [`add_node`], but returns as soon as the node votes.
 pub(crate) async fn add_voter(cluster: &Cluster) -> bool {
     let id = cluster.add_machine_for_joining();
-    Box::pin(add_and_promote(cluster, id, Instant::now() + HEAL_TIMEOUT)).await;
+    Box::pin(add_and_promote_node(cluster, id, Instant::now() + HEAL_TIMEOUT)).await;
     cluster.voters().contains(&id)
 }
 
@@ -174,7 +174,7 @@ pub(super) async fn replace_by_new_node(run: &FaultContext, old: NodeId, duratio
 
 /// The node restarts at another peer address, and an operator tells the cluster. Until then, the
 /// others cannot reach the node, so it counts as lost.
-pub(super) async fn move_node(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn change_node_address(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
@@ -220,7 +220,7 @@ pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, dur
     } else {
         // After all faults, `heal` makes the standby a voter.
         run.cluster.membership_changes().joining.insert(spare);
-        run.cluster.release(id);
+        run.cluster.release_hold(id);
     }
     is_replaced
 }
@@ -370,7 +370,7 @@ pub(super) async fn reconfigure(run: &FaultContext, target: Target, duration: Du
     sleep(duration).await;
     if let Some(before) = before {
         cluster.reconfigure(id, |config| {
-            // The node may have moved meanwhile.
+            // Keep the current listen addresses, because another fault may have changed them.
             let listen = config.listen.clone();
             *config = before;
             config.listen = listen;
@@ -410,7 +410,7 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
         }
         let joining = cluster.membership_changes().joining.clone();
         for id in joining {
-            add_and_promote(&cluster, id, until).await;
+            add_and_promote_node(&cluster, id, until).await;
         }
         // The leader completes an unfinished membership change by itself.
         while !cluster.is_membership_stable() && Instant::now() < until {
@@ -429,7 +429,7 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
             }
         }
     });
-    // If a task panicked, the process has already ended.
+    // Ignore the join error: after a panic, the panic hook has already ended the process.
     let _ = work.await;
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn kill(run: &FaultContext, target: Target, duration: Duration)
     run.cluster.hold_down(id);
     run.cluster.kill(id);
     sleep(duration).await;
-    run.cluster.release(id);
+    run.cluster.release_hold(id);
     true
 }
 
@@ -32,7 +32,7 @@ pub(super) async fn cut_power(run: &FaultContext, target: Target, duration: Dura
     run.cluster.hold_down(id);
     run.cluster.cut_power(id);
     sleep(duration).await;
-    run.cluster.release(id);
+    run.cluster.release_hold(id);
     true
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn stop(run: &FaultContext, target: Target, duration: Duration)
         run.cluster.kill(id);
     }
     sleep_until(began + duration).await;
-    run.cluster.release(id);
+    run.cluster.release_hold(id);
     true
 }
 
@@ -100,7 +100,7 @@ pub(super) async fn power_off(run: &FaultContext, chosen: impl Fn(Node) -> bool,
     }
     sleep(duration).await;
     for id in &ids {
-        run.cluster.release(*id);
+        run.cluster.release_hold(*id);
     }
     !ids.is_empty()
 }
@@ -125,6 +125,6 @@ pub(super) async fn stop_until_log_purged(run: &FaultContext, target: Target, du
         purged_it = purged.map(|log| log.index) > last.map(|log| log.index);
         sleep(POLL_INTERVAL).await;
     }
-    run.cluster.release(id);
+    run.cluster.release_hold(id);
     purged_it
 }

@@ -1,4 +1,4 @@
-//! Faults of zones, regions and read replicas, and the stories of runs with regions.
+//! Faults of zones, regions and read replicas, and the multi-step faults of multi-region runs.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::cluster::{Cluster, machine_id_of_member, zone_of};
 use crate::config::Target;
 use crate::trace;
 
-/// How long it may take to replace a killed leader. Raft's own timeout takes at least 900 ms.
+/// How long it may take to replace a killed leader. This is below Raft's election timeout of at
+/// least 900 ms.
 const FAILOVER_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a node that lost its disk may take to rejoin in its old role.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,7 +22,7 @@ const ISOLATION_DURATION: Duration = Duration::from_secs(7);
 /// How often a multi-step fault polls the condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A read replica starts in a far region.
+/// A read replica starts in a remote region.
 pub(super) fn add_replica(run: &FaultContext, region: usize) -> bool {
     run.cluster.add_replica(region);
     true
@@ -36,13 +37,13 @@ pub(super) async fn lose_zone(run: &FaultContext, target: Target, duration: Dura
     process::power_off(run, is_beside, duration).await
 }
 
-/// All nodes of a far region lose power.
+/// All nodes of a remote region lose power.
 pub(super) async fn lose_region(run: &FaultContext, region: usize, duration: Duration) -> bool {
     let is_there = |id| run.cluster.is_in_region(run.cluster.machine_id(id), region);
     process::power_off(run, is_there, duration).await
 }
 
-/// The nodes and clients of a far region reach only each other.
+/// The nodes and clients of a remote region reach only each other.
 pub(super) async fn isolate_region(run: &FaultContext, region: usize, duration: Duration) -> bool {
     let cluster = &run.cluster;
     let nodes = cluster.ids().into_iter().map(|id| cluster.machine_id(id));
@@ -79,14 +80,14 @@ pub(super) async fn failover(run: &FaultContext, duration: Duration) -> bool {
 
 /// A node loses its disk `times` times. Each time, it must rejoin in its old role under the next
 /// id.
-pub(super) async fn wipe_and_rejoin(run: &FaultContext, target: Target, told: bool, times: u64) -> bool {
+pub(super) async fn wipe_disk_and_rejoin(run: &FaultContext, target: Target, told: bool, times: u64) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
     let cluster = &run.cluster;
-    // The node may have lost a disk before.
+    // Look up the node's current id, which has changed if the node has lost a disk before.
     let mut members = cluster
-        .newest_status()
+        .newest_membership_status()
         .into_iter()
         .flat_map(|status| status.members);
     let Some((id_now, role)) = members
@@ -155,7 +156,7 @@ async fn restart_on_empty_disks(run: &FaultContext, ids: &[NodeId], told: bool) 
 }
 
 fn member_role(cluster: &Cluster, id: NodeId) -> Option<MemberRole> {
-    let members = cluster.newest_status()?.members;
+    let members = cluster.newest_membership_status()?.members;
     Some(members.iter().find(|member| member.id == id)?.role)
 }
 

@@ -1,6 +1,6 @@
 //! Faults that take several steps, and check how the cluster gets through them. Other faults could
-//! make a correct cluster fail these checks, so a run with a story has no others that stop nodes or
-//! cut links.
+//! make a correct cluster fail these checks, so a run with a multi-step fault has no others that
+//! stop nodes or cut links.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an operator may take to add or replace a node.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A node gets a wrong digest with valid checksums, while a minority of the voters is down. Halfway
-/// through, the running nodes restart if `restart` is set. Then the absent voters return, and must
-/// stop the damaged node without an operator. It is replaced afterwards.
+/// Corrupts a node's state digest, keeping the storage checksums valid, while a minority of the
+/// voters is down. Halfway through, the running nodes restart if `restart` is set. Then the absent
+/// voters return, and must stop the damaged node without an operator. It is replaced afterwards.
 pub(super) async fn corrupt_state(
     run: &FaultContext,
     target: Target,
@@ -54,7 +54,7 @@ pub(super) async fn corrupt_state(
     trace::event("wrong_state", &format!("node={damaged} absent={absent:?}"));
     cluster.suspects().record_damage(damaged);
     corrupt_digest(&cluster.disk(damaged)).await;
-    cluster.release(damaged);
+    cluster.release_hold(damaged);
     sleep(duration / 2).await;
     if restart {
         for id in voters.iter().filter(|id| !absent.contains(id)) {
@@ -64,12 +64,12 @@ pub(super) async fn corrupt_state(
     }
     sleep(duration / 2).await;
     for id in &absent {
-        cluster.release(*id);
+        cluster.release_hold(*id);
     }
     let give_up = Instant::now() + DETECTION_TIMEOUT;
     while !was_outvoted(cluster, damaged) {
         if Instant::now() >= give_up {
-            cluster.suspects().report_undetected(damaged);
+            cluster.suspects().report_undetected_damage(damaged);
             break;
         }
         sleep(POLL_INTERVAL).await;
@@ -80,16 +80,16 @@ pub(super) async fn corrupt_state(
 
 /// Changes a bit of the stored digest. The process must not be running.
 async fn corrupt_digest(disk: &FaultyDisk) {
-    const DISK_IS_HEALTHY: &str = "no other fault affects this disk";
-    let engine = disk.open().expect(DISK_IS_HEALTHY);
+    const HEALTHY_DISK_EXPECTATION: &str = "no other fault affects this disk";
+    let engine = disk.open().expect(HEALTHY_DISK_EXPECTATION);
     let key = layout::state_key(ShardId(0));
-    let stored = engine.view().get(Family::Meta, &key).expect(DISK_IS_HEALTHY);
-    let mut state = State::decode(&stored.unwrap_or_default()).expect(DISK_IS_HEALTHY);
+    let stored = engine.view().get(Family::Meta, &key).expect(HEALTHY_DISK_EXPECTATION);
+    let mut state = State::decode(&stored.unwrap_or_default()).expect(HEALTHY_DISK_EXPECTATION);
     state.digest[0] ^= 1;
     let mut batch = Batch::default();
     batch.put(Family::Meta, key, state.encode());
-    engine.write(batch).expect(DISK_IS_HEALTHY);
-    engine.sync().await.expect(DISK_IS_HEALTHY);
+    engine.write(batch).expect(HEALTHY_DISK_EXPECTATION);
+    engine.sync().await.expect(HEALTHY_DISK_EXPECTATION);
 }
 
 /// A new node needs a snapshot, and the link to it pauses for `duration` in the middle of the
@@ -98,7 +98,7 @@ pub(super) async fn pause_snapshot_transfer(run: &FaultContext, duration: Durati
     for id in run.cluster.voters() {
         operators::trigger_snapshot(run, Target::Node(id), POLL_INTERVAL).await;
     }
-    let failures = || run_end::mark_counts().get("snapshot.send-failed").copied();
+    let failures = || run_end::coverage_mark_counts().get("snapshot.send-failed").copied();
     let cluster = &run.cluster;
     let receiver = cluster.add_machine_for_joining();
     let pause = async {

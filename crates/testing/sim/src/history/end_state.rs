@@ -27,7 +27,7 @@ pub struct EndState {
     pub applied: u64,
     /// Every account, tombstones included.
     pub accounts: Vec<AccountView>,
-    /// Every claim.
+    /// Every claim (a row that records which account owns an identifier).
     pub claims: Vec<ClaimView>,
     /// The change log, in order.
     pub changes: Vec<Change>,
@@ -38,7 +38,7 @@ pub struct EndState {
     pub rows: BTreeMap<String, (u64, u64)>,
 }
 
-/// A stored claim.
+/// A stored claim: the row that records which account owns an identifier.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimView {
     /// The canonical identifier. `None` if no identifier of the run belongs to this row.

@@ -22,7 +22,7 @@ pub struct FeedMessage {
     pub complete_ms: Option<u64>,
 }
 
-/// Where a message begins.
+/// Whether a change-feed message starts a stream, or which message it follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FeedStart {
@@ -52,7 +52,7 @@ pub struct FeedChange {
     pub revision: u64,
     /// The kind of the change. `None`: the account is part of a snapshot.
     pub kind: Option<ChangeKind>,
-    /// Whether the message contains the reason of the request.
+    /// Whether the message contains the reason text that the request gave for the change.
     pub has_reason: bool,
     /// The account as it was when the node read the change. It may be newer than `revision`.
     pub image: AccountView,

@@ -176,7 +176,7 @@ impl Input {
     }
 
     /// Whether the request can lead to the account's purge, or merges the account into another one.
-    pub fn deletes(&self) -> bool {
+    pub fn may_lead_to_purge(&self) -> bool {
         matches!(
             self,
             Input::Delete { .. }
@@ -189,8 +189,7 @@ impl Input {
         )
     }
 
-    /// Whether a second change may follow without a request, because the restriction that the call
-    /// adds ends by itself.
+    /// Whether the call adds a temporary restriction, whose expiry later changes the account again.
     pub fn restricts_temporarily(&self) -> bool {
         matches!(
             self,
@@ -260,7 +259,8 @@ pub enum Consistency {
         /// The maximum staleness in milliseconds. `None` for any.
         max_ms: Option<u64>,
     },
-    /// May be arbitrarily stale, but includes what an earlier answer's token covers.
+    /// May be arbitrarily stale, but includes all changes up to an earlier answer's consistency
+    /// token.
     AtLeast {
         /// The operation whose answer contained the token.
         operation: u64,

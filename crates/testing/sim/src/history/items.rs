@@ -1,8 +1,8 @@
 //! What clients asked and were told about items.
 //!
-//! These calls go to *pairs* of accounts of their own, which only the judge of items knows. Two
-//! realms have pairs with the same ids and keys. A request is sent again until its outcome is
-//! known, and all its attempts are one event.
+//! These calls use dedicated *pairs* of accounts, which only the item judge checks. Two realms have
+//! pairs with the same ids and keys. A request is sent again until its outcome is known, and all
+//! its attempts are one event.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub const CREDIT_MIN: i64 = -100;
 pub type AccountIndex = usize;
 
 /// The [`AccountIndex`] of items that belong to the realm, not to an account.
-pub const NO_ACCOUNT: AccountIndex = 2;
+pub const REALM_ITEMS_INDEX: AccountIndex = 2;
 
 /// The collections, in the order of their names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -26,11 +26,11 @@ pub enum Collection {
     Aside,
     /// A collection with a default expiry, whose items a merge deletes.
     Brief,
-    /// One counter, which only transfers change. A merge sets it aside.
+    /// A collection with one counter, which only credit transfers change. A merge does not move it.
     Credit,
     /// A collection whose items a merge moves to the survivor.
     Moved,
-    /// A collection with unique keys, whose items a merge sets aside.
+    /// A collection with unique keys, whose items a merge does not move to the surviving account.
     Reserved,
     /// A collection with unique keys, whose items a merge moves to the survivor.
     Unique,
@@ -90,8 +90,8 @@ pub struct ItemEvent {
 /// A request about the items of a pair of test accounts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemCall {
-    /// A get or a page of a list for one account, a batch get for any account, or a lookup by key.
-    /// The vector has the items that the read covers.
+    /// A get, a list page, a batch get or a lookup by key. The first field is the account, if the
+    /// read addresses only one. The vector has the items that the read covers.
     Read(Option<AccountIndex>, Vec<ItemAddress>),
     /// PutItem.
     Put(ConditionalWrites),
@@ -103,16 +103,17 @@ pub enum ItemCall {
     Clear(AccountIndex, Collection),
     /// TakeItem.
     Take(ItemAddress),
-    /// IncrementItem, with its delta and the lifetime of a new counter in milliseconds.
+    /// An IncrementItem call, with its delta and the lifetime of a new counter in milliseconds.
     Increment(ItemAddress, i64, Option<u64>),
-    /// UpdateItem, with the new value and the new lifetime in milliseconds. Without both, it
+    /// UpdateItem, with the new value and the new lifetime in milliseconds. If both are `None`, it
     /// removes the expiry.
     Update(ItemAddress, Option<String>, Option<u64>),
     /// A take, an update or an increment by a unique key. The account in the inner call's
     /// [`ItemAddress`] is ignored.
     ByKey(Box<ItemCall>),
-    /// Transact with two parts. The given side sends the given amount of credit to the other side.
-    /// The writes are of both accounts, and the answer has the sender's counter first.
+    /// A transaction on both accounts. The given account sends the given amount of credit to the
+    /// other. The vector has further writes to either account. The answer lists the sender's
+    /// counter first.
     Transfer(AccountIndex, i64, Vec<(ItemAddress, Option<String>)>),
     /// Transact with two parts. One part takes the realm's item, which must have the expected value
     /// if one is given. The other part puts an item of an active account. The answer has only the
@@ -145,7 +146,7 @@ impl ItemCall {
 
     /// Whether the answer is the one that a retried TakeItem gets after an account purge has
     /// deleted the taken value.
-    pub fn is_purged_take_retry(&self, answer: &ItemAnswer) -> bool {
+    pub fn is_take_retry_after_purge(&self, answer: &ItemAnswer) -> bool {
         matches!(answer, ItemAnswer::Refused(reason) if reason == "REQUEST_ID_EXPIRED")
             && !self.takeable_items().is_empty()
     }

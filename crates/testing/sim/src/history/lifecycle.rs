@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The code of the restriction that clients add and remove with LifecycleService.
-pub const SUPPORT_CODE: &str = "support";
+pub const SUPPORT_RESTRICTION_CODE: &str = "support";
 
 /// A call of LifecycleService: a change of a restriction or a legal hold, or a purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

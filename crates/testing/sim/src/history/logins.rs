@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 /// The id prefix of the accounts of the login workload.
 pub const LOGIN_ACCOUNT_PREFIX: &str = "login-";
 
-/// The ends of an account's restrictions by their codes, in milliseconds since the Unix epoch.
-/// `u64::MAX`: no end.
-pub type RestrictionEnds = BTreeMap<String, u64>;
+/// The end time of each of an account's restrictions, by restriction code, in milliseconds since
+/// the Unix epoch. `u64::MAX`: no end.
+pub type RestrictionEndTimes = BTreeMap<String, u64>;
 
-/// A call that has succeeded. No two have the same request id.
+/// A successful call of the login workload. Each event has a different request id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginEvent {
     /// When the call began, in simulated nanoseconds since the run began.
@@ -35,13 +35,13 @@ pub enum LoginFact {
     /// A login has used a secret.
     Used {
         /// The hash of a recovery code, the id of a passkey, or the secret of an authenticator app.
-        /// It was only ever given to one account.
+        /// No two accounts are given the same secret.
         secret: String,
-        /// The passkey's counter, or the time step. Always 1 for a recovery code.
+        /// The passkey's signature counter, or the TOTP time step. Always 1 for a recovery code.
         mark: u64,
     },
-    /// A login with a session has ended for certain. Then a linearizable read has searched for that
-    /// session, which nothing deletes.
+    /// A login that requested a session has a definite outcome, and a later linearizable read has
+    /// looked up that session. Nothing in the workload deletes these sessions.
     Completed {
         /// False: the login was reported as a failure, or the call was refused.
         succeeded: bool,
@@ -66,14 +66,14 @@ pub enum LoginFact {
     PasswordChanged,
     /// An operator has set restrictions. They last longer than the run, and no operator changes
     /// them afterwards.
-    Restricted(RestrictionEnds),
+    Restricted(RestrictionEndTimes),
     /// A linearizable read, or the answer to a change, shows these restrictions.
-    Seen(RestrictionEnds),
+    Seen(RestrictionEndTimes),
     /// Another account was merged into this one.
     Merged {
         /// The account that was merged into this one.
         other: String,
         /// The survivor's restrictions afterwards.
-        restrictions: RestrictionEnds,
+        restrictions: RestrictionEndTimes,
     },
 }

@@ -94,8 +94,8 @@ pub struct AccountView {
     pub identifiers: Vec<String>,
     /// The account's state.
     pub state: State,
-    /// When the account last changed, by the log's hybrid clock, in milliseconds since the Unix
-    /// epoch. 0 if unknown.
+    /// When the account last changed, by the timestamps in the Raft log, in milliseconds since the
+    /// Unix epoch. 0 if unknown.
     pub update_time_ms: u64,
     /// When the purge is due, in log time. Set while the account waits for its purge, and
     /// afterwards.
@@ -108,7 +108,7 @@ pub struct AccountView {
 
 /// Whether the request that writes this fingerprint (its unique display name) also restricts the
 /// account. An update with any other fingerprint lifts the restriction.
-pub fn restricts(fingerprint: &str) -> bool {
+pub fn fingerprint_restricts(fingerprint: &str) -> bool {
     fingerprint.ends_with(RESTRICTING_SUFFIX)
 }
 
@@ -155,7 +155,7 @@ pub enum Reason {
         /// The identifier, if the answer shows which one it was.
         identifier: Option<String>,
     },
-    /// The change would exceed a limit of the record.
+    /// The change would exceed a limit on the account's contents.
     LimitExceeded,
     /// The account does not have the restriction.
     RestrictionNotFound,
@@ -163,7 +163,7 @@ pub enum Reason {
     LegalHoldNotFound,
     /// A legal hold forbids the purge.
     LegalHold,
-    /// The etag is stale. Not recorded under the request id.
+    /// The etag is stale. The service does not store this refusal, so a retry is evaluated again.
     EtagMismatch {
         /// The current revision.
         current: Option<u64>,
@@ -171,8 +171,8 @@ pub enum Reason {
     /// The request id was used before with different content. This says nothing about the outcome
     /// of the earlier request.
     RequestIdReused,
-    /// The request id is older than the request window. This says nothing about the outcome of
-    /// earlier calls with the same id.
+    /// The request id is older than the period for which the service remembers request ids. This
+    /// says nothing about the outcome of earlier calls with the same id.
     RequestIdExpired,
     /// The request id is from the future.
     RequestIdFromFuture,
@@ -184,7 +184,7 @@ pub enum Reason {
 impl Reason {
     /// Whether the service recorded this refusal under the request id. If so, every retry gets the
     /// same refusal.
-    pub fn is_recorded(&self) -> bool {
+    pub fn is_recorded_for_retries(&self) -> bool {
         matches!(
             self,
             Reason::AccountExists

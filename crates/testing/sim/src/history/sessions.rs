@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionOrStamp {
-    /// A session stamp.
+    /// A session stamp: a value that changes whenever all of an account's sessions end.
     Stamp(String),
     /// A session, by its key. No key is used twice. Only the sessions of [`DeviceFact`]s expire
     /// within a run.
@@ -41,7 +41,8 @@ pub enum SessionFact {
     Created {
         /// The new session.
         session: SessionOrStamp,
-        /// The stamp of the write, or the session that it has rotated.
+        /// The session stamp that the write carried, or the old session that a key rotation
+        /// replaced.
         from: SessionOrStamp,
     },
     /// An event such as a ban or a logout has ended sessions or stamps.
@@ -53,7 +54,7 @@ pub enum SessionFact {
         /// False if the client cannot know whether the event has ended any sessions or stamps.
         is_certain: bool,
     },
-    /// A fact about a device's session, which expires, slides and is evicted.
+    /// A fact about a device's session, which can expire, be extended by use, and be evicted.
     Device {
         /// The device's name, which identifies the session across key rotations.
         device: String,
@@ -85,7 +86,7 @@ pub enum DeviceFact {
     },
     /// A check has not found the session under this key.
     Missed(SessionOrStamp),
-    /// The session was ended by its ID. The event's `returned` says whether that is certain.
+    /// The session was ended by its ID. This is uncertain if the event's `returned` is `u64::MAX`.
     Ended,
     /// A list of the account's sessions had this many entries.
     Listed(usize),

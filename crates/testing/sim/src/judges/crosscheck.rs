@@ -149,7 +149,7 @@ fn reference_accepts(calls: &[TimedCall<Op>]) -> bool {
         let actions: Vec<_> = events
             .into_iter()
             .map(|(_, returns, at)| match returns {
-                // For `WGLChecker`, each call is a process of its own, so any calls may overlap.
+                // Give each call its own process id, so that `WGLChecker` lets any calls overlap.
                 false => (at, Call(calls[at].call)),
                 true => (at, Response(calls[at].call)),
             })

@@ -42,7 +42,7 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
                     "nodes {} and {} have both applied log index {}, but their rows of {family} differ",
                     one.node, other.node, one.applied
                 );
-                verdict.violation(JUDGE, message, []);
+                verdict.report_violation(JUDGE, message, []);
             }
         }
     }
@@ -73,7 +73,7 @@ fn check_no_rollback(
         .filter(|observed| observed.is_linearizable())
         .collect();
     reads.sort_by_key(|observed| observed.by.invoked);
-    let purgeable = track.may_be_purged(&evidence.requests);
+    let purgeable = track.may_have_been_deleted(&evidence.requests);
     let mut known = known.into_iter().peekable();
     let mut highest = (0, 0);
     for read in reads {
@@ -93,7 +93,7 @@ fn check_no_rollback(
             "account {account} {wrong}: {:?}, although revision {} had been seen or acknowledged before",
             read.seen, highest.0
         );
-        verdict.violation(
+        verdict.report_violation(
             JUDGE,
             message,
             [highest.1, read.by.id].into_iter().filter(|id| *id > 0),
@@ -112,7 +112,7 @@ fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdi
     for (account, track) in &evidence.tracks {
         verdict.checked += 1;
         let mut violation = |what: String, by: Vec<u64>| {
-            verdict.violation(
+            verdict.report_violation(
                 JUDGE,
                 format!("at the end on node {}, account {account} {what}", end.node),
                 by,
@@ -135,7 +135,7 @@ fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdi
             );
         }
         let purged = row.state == State::Deleted;
-        if purged && !track.may_be_purged(&evidence.requests) {
+        if purged && !track.may_have_been_deleted(&evidence.requests) {
             violation("was purged although no request deleted it".into(), vec![]);
         }
         if !purged && track.purged_since < NEVER {
@@ -173,7 +173,7 @@ fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdi
             "at the end on node {}, account {account} exists, although no request created it",
             end.node
         );
-        verdict.violation(JUDGE, message, []);
+        verdict.report_violation(JUDGE, message, []);
     }
 }
 
@@ -181,7 +181,7 @@ fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdi
 fn highest_revision(track: &AccountHistory<'_>) -> (u64, u64) {
     let mut highest = (0, 0);
     let mut revision = 1;
-    while let Some((_, by)) = track.reached_since(revision) {
+    while let Some((_, by)) = track.revision_reached_at(revision) {
         highest = (revision, by);
         revision += 1;
     }
@@ -204,7 +204,7 @@ fn check_change_log(end: &EndState, verdict: &mut Verdict) {
                 end.node,
                 before.unwrap_or(0)
             );
-            verdict.violation(JUDGE, message, []);
+            verdict.report_violation(JUDGE, message, []);
         }
         position = change.position;
     }
@@ -217,7 +217,7 @@ fn check_change_log(end: &EndState, verdict: &mut Verdict) {
                 "on node {}, account {} is at revision {}, but its last revision in the change log is {logged:?}",
                 end.node, row.account, row.revision
             );
-            verdict.violation(JUDGE, message, []);
+            verdict.report_violation(JUDGE, message, []);
         }
     }
 }

@@ -48,7 +48,7 @@ pub(crate) enum Freshness {
     Old,
 }
 
-/// One account in one answer.
+/// What one answer showed about one account.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Observation<'h> {
     pub(crate) by: &'h Operation,
@@ -83,23 +83,24 @@ pub(crate) struct AccountHistory<'h> {
     /// Answers that contradict each other, whatever the order of the calls: a message and the
     /// calls.
     pub(crate) contradictions: Vec<(String, Vec<u64>)>,
-    /// When the account had certainly reached a revision, and the call that shows it.
+    /// For each revision, a time by which the account had reached it, and the call that proves
+    /// this.
     since: BTreeMap<u64, (u64, u64)>,
-    /// Until when the account had certainly not exceeded a revision.
+    /// For each revision, the latest time at which the account had certainly not exceeded it.
     until: BTreeMap<u64, u64>,
     /// When a purge was first seen.
     pub(crate) purged_since: u64,
 }
 
 impl AccountHistory<'_> {
-    /// Since when the account has certainly been at this revision or a later one, and the call that
-    /// proves it.
-    pub(crate) fn reached_since(&self, revision: u64) -> Option<(u64, u64)> {
+    /// The earliest time at which the account was certainly at this revision or a later one, and
+    /// the call that proves it.
+    pub(crate) fn revision_reached_at(&self, revision: u64) -> Option<(u64, u64)> {
         self.since.range(revision..).map(|(_, proof)| *proof).min()
     }
 
-    /// Until when the account was certainly at this revision or an earlier one.
-    pub(crate) fn not_exceeded_until(&self, revision: u64) -> u64 {
+    /// The latest time at which the account was certainly at this revision or an earlier one.
+    pub(crate) fn revision_not_exceeded_until(&self, revision: u64) -> u64 {
         self.until
             .range(..=revision)
             .map(|(_, until)| *until)
@@ -108,15 +109,15 @@ impl AccountHistory<'_> {
     }
 
     /// Whether a request to delete the account may have taken effect.
-    pub(crate) fn may_be_purged(&self, requests: &[Request<'_>]) -> bool {
+    pub(crate) fn may_have_been_deleted(&self, requests: &[Request<'_>]) -> bool {
         self.requests.iter().any(|at| {
             let request = &requests[*at];
-            request.input.deletes() && request.may_have_effect()
+            request.input.may_lead_to_purge() && request.may_have_effect()
         })
     }
 }
 
-/// An analysed history.
+/// The facts derived from a history, which all judges share.
 #[derive(Debug)]
 pub(crate) struct Evidence<'h> {
     pub(crate) history: &'h History,
@@ -144,7 +145,7 @@ impl<'h> Evidence<'h> {
         // purged.
         for operation in &history.operations {
             let (Input::Export { consistency }, Some(Output::Page { accounts, last: true })) =
-                (&operation.input, output(operation))
+                (&operation.input, successful_output(operation))
             else {
                 continue;
             };
@@ -157,7 +158,7 @@ impl<'h> Evidence<'h> {
                     by: operation,
                     account,
                     seen: ObservedState::Gone,
-                    freshness: freshness(*consistency),
+                    freshness: freshness_of(*consistency),
                 });
             }
         }
@@ -198,14 +199,14 @@ impl<'h> Evidence<'h> {
     }
 }
 
-fn output(operation: &Operation) -> Option<&Output> {
+fn successful_output(operation: &Operation) -> Option<&Output> {
     match &operation.outcome {
         Outcome::Ok { output, .. } => Some(output),
         Outcome::DefinitelyNot(_) | Outcome::Unknown => None,
     }
 }
 
-fn freshness(consistency: Consistency) -> Freshness {
+fn freshness_of(consistency: Consistency) -> Freshness {
     match consistency {
         Consistency::Linearizable => Freshness::Linearizable,
         Consistency::Stale { .. } | Consistency::AtLeast { .. } => Freshness::Old,
@@ -214,7 +215,7 @@ fn freshness(consistency: Consistency) -> Freshness {
 
 /// What an answer shows about accounts.
 pub(crate) fn observations(operation: &Operation) -> Vec<Observation<'_>> {
-    let Some(output) = output(operation) else {
+    let Some(output) = successful_output(operation) else {
         return Vec::new();
     };
     let freshness = operation.input.consistency().map_or(Freshness::Old, freshness);
@@ -323,9 +324,10 @@ fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>])
             }
             // The service may have made this revision automatically (a purge or an expiry). So it
             // proves nothing about the requests with an unknown outcome.
-            (None, Some(before)) if may_be_automatic_change(before, now.as_ref()) => {}
+            (None, Some(before)) if may_be_automatic_revision(before, now.as_ref()) => {}
             (None, Some(before)) => {
-                // The request must lead from the previous state to the state that was seen.
+                // Find the unanswered requests that would turn the previous state into the observed
+                // one.
                 let leads_to =
                     |at: usize| model::state_after(before, requests[at].input, &RequestOutcome::Unknown);
                 let fits = |at: &usize| {
@@ -350,13 +352,13 @@ fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>])
 
 /// Whether the service may have created the next revision by itself, because a restriction ended or
 /// a purge was due. `now` is the account at that revision, if an answer shows it.
-fn may_be_automatic_change(before: &Account, now: Option<&Account>) -> bool {
+fn may_be_automatic_revision(before: &Account, now: Option<&Account>) -> bool {
     let ended = model::after_restriction_end(before);
-    let may_have_lost_identifier = ended.is_some_and(|ended| now.is_none_or(|now| ended == *now));
-    // A purge creates the last revision. So a revision that no answer shows, but that others
-    // follow, is not a purge.
+    let may_be_restriction_end = ended.is_some_and(|ended| now.is_none_or(|now| ended == *now));
+    // A purge creates the last revision. A revision that no answer shows is followed by later ones
+    // here, so it cannot be a purge.
     let may_be_purge = now.is_some_and(|now| model::after_purge(before).as_ref() == Some(now));
-    may_have_lost_identifier || may_be_purge
+    may_be_restriction_end || may_be_purge
 }
 
 fn derive_time_bounds(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) {

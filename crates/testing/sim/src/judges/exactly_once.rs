@@ -34,7 +34,7 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
         }
     }
     for track in evidence.tracks.values() {
-        check_names_written_once(track, &mut verdict);
+        check_fingerprints_written_once(track, &mut verdict);
     }
     for end in ends {
         check_requests_logged_once(&evidence, end, &mut verdict);
@@ -62,12 +62,12 @@ fn request_answer(call: &Operation) -> Option<RequestAnswer<'_>> {
             ..
         } => Some(RequestAnswer::Made(*revision, Some(*action))),
         Outcome::DefinitelyNot(Reason::EtagMismatch { .. }) => Some(RequestAnswer::EtagMismatch),
-        Outcome::DefinitelyNot(reason) if reason.is_recorded() => Some(RequestAnswer::Refused(reason)),
+        Outcome::DefinitelyNot(reason) if reason.is_recorded_for_retries() => Some(RequestAnswer::Refused(reason)),
         _ => None,
     }
 }
 
-/// A retry must get the same answer as the first call, if that answer was recorded.
+/// A retry must get the same answer as the first call, if the service stored that answer.
 fn check_answers_agree(request: &Request<'_>, verdict: &mut Verdict) {
     let mut first: Option<(RequestAnswer<'_>, &Operation)> = None;
     for call in &request.calls {
@@ -112,7 +112,7 @@ fn report_mismatch(
         "two answers to one request to change account {} differ: {one:?} and {other:?}",
         request.account
     );
-    verdict.violation(JUDGE, message, [one_call.id, other_call.id]);
+    verdict.report_violation(JUDGE, message, [one_call.id, other_call.id]);
 }
 
 /// Answers count as equal if they differ only in facts that one of them omits.
@@ -145,7 +145,7 @@ fn check_refused_without_effect(request: &Request<'_>, evidence: &Evidence<'_>, 
         _ => false,
     };
     let alone_creates = creates(request.input) && !others().any(|other| creates(other.input));
-    let alone_deletes = request.input.deletes() && !others().any(|other| other.input.deletes());
+    let alone_deletes = request.input.may_lead_to_purge() && !others().any(|other| other.input.may_lead_to_purge());
     for (view, seen_by) in track.views.values() {
         let trace = if request.input.fingerprint() == Some(view.fingerprint.as_str()) {
             "its display name"
@@ -162,13 +162,13 @@ fn check_refused_without_effect(request: &Request<'_>, evidence: &Evidence<'_>, 
             "a request to change account {} was refused, but {trace} appears at revision {}",
             request.account, view.revision
         );
-        verdict.violation(JUDGE, message, request.ids().chain([*seen_by]));
+        verdict.report_violation(JUDGE, message, request.ids().chain([*seen_by]));
         return;
     }
 }
 
 /// Each display name must appear at consecutive revisions only.
-fn check_names_written_once(track: &AccountHistory<'_>, verdict: &mut Verdict) {
+fn check_fingerprints_written_once(track: &AccountHistory<'_>, verdict: &mut Verdict) {
     let mut ended: BTreeMap<&str, u64> = BTreeMap::new();
     let mut now: Option<(&str, u64)> = None;
     for (view, seen_by) in track.views.values() {
@@ -185,7 +185,7 @@ fn check_names_written_once(track: &AccountHistory<'_>, verdict: &mut Verdict) {
                  replaced it, so it was written twice",
                 view.account, view.revision
             );
-            verdict.violation(JUDGE, message, [*by, *seen_by]);
+            verdict.report_violation(JUDGE, message, [*by, *seen_by]);
             return;
         }
     }
@@ -222,7 +222,7 @@ fn check_requests_logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: 
             "in the change log of node {}, request {id} to change account {} {wrong}: {changes:?}",
             end.node, request.account
         );
-        verdict.violation(JUDGE, message, request.ids());
+        verdict.report_violation(JUDGE, message, request.ids());
     }
 }
 
@@ -230,7 +230,7 @@ fn kind_matches(input: &Input, kind: ChangeKind) -> bool {
     match input {
         Input::Create { .. } => kind == ChangeKind::Created,
         Input::Update { .. } => kind == ChangeKind::Updated,
-        // A survivor gets the identifiers of the merged account.
+        // A merge is recorded as a change of the surviving account's identifiers.
         Input::ChangeIdentifiers { .. } => {
             matches!(kind, ChangeKind::IdentifiersChanged | ChangeKind::Merged)
         }

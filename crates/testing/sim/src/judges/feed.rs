@@ -47,14 +47,14 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
         let path = messages_leading_to(&history.feed, last);
         if let Err((wrong, call)) = replay_messages(&path, &log) {
             let message = format!("consumer {}, up to message {last}: {wrong}", path[0].consumer);
-            verdict.violation(JUDGE, message, call);
+            verdict.report_violation(JUDGE, message, call);
         }
     }
     verdict
 }
 
-/// A consumer never receives an older image of an account than it already had, whether it has
-/// restarted or not.
+/// A consumer must never receive an older version of an account than it already had, even after a
+/// restart.
 fn check_image_order(feed: &[FeedMessage], verdict: &mut Verdict) {
     let mut newest: BTreeMap<(u32, &str), u64> = BTreeMap::new();
     for (at, message) in feed.iter().enumerate() {
@@ -65,7 +65,7 @@ fn check_image_order(feed: &[FeedMessage], verdict: &mut Verdict) {
                 .or_default();
             let wrong = if image.revision < change.revision.max(*newest) {
                 "is too old"
-            } else if !is_erased(change) {
+            } else if !is_erased_if_purged(change) {
                 "shows data of a purged account"
             } else {
                 *newest = image.revision;
@@ -75,13 +75,13 @@ fn check_image_order(feed: &[FeedMessage], verdict: &mut Verdict) {
                 "consumer {}, message {at}: {change:?} {wrong}; revision {newest} was known",
                 message.consumer
             );
-            verdict.violation(JUDGE, message, []);
+            verdict.report_violation(JUDGE, message, []);
         }
     }
 }
 
-/// Whether the change contains no personal data, or its account was not purged.
-fn is_erased(change: &FeedChange) -> bool {
+/// False if the change's account was purged but the change still contains personal data.
+fn is_erased_if_purged(change: &FeedChange) -> bool {
     let AccountView {
         state,
         fingerprint,
@@ -127,7 +127,7 @@ impl<'h> ChangeLog<'h> {
     }
 
     /// The first change that was certainly made after this time, in simulated nanoseconds.
-    fn first_requested_after(&self, time: u64) -> usize {
+    fn first_change_after(&self, time: u64) -> usize {
         let is_later = |position: &usize| self.first_call(*position).is_some_and(|call| call.invoked > time);
         let count = self.end.changes.len();
         (0..count).find(is_later).unwrap_or(count)
@@ -150,11 +150,11 @@ fn replay_messages<'h>(path: &[&'h FeedMessage], log: &ChangeLog<'h>) -> Result<
     let mut copy: BTreeMap<&'h str, &'h FeedChange> = BTreeMap::new();
     // The position in the log of the last change delivered.
     let mut newest = None;
-    // All changes before this position have been delivered, or come before the stream.
+    // All changes before this log position have been delivered, or precede the stream's start.
     let mut delivered = if from_snapshot {
         0
     } else {
-        log.first_requested_after(path[0].received)
+        log.first_change_after(path[0].received)
     };
     for message in path.iter().copied() {
         for change in &message.changes {
@@ -187,8 +187,8 @@ fn replay_messages<'h>(path: &[&'h FeedMessage], log: &ChangeLog<'h>) -> Result<
     Ok(())
 }
 
-/// The revisions of an account follow each other without a gap. The first one is in the snapshot,
-/// or the account was created later.
+/// The revisions of an account follow each other without a gap. The first revision comes from the
+/// feed's initial snapshot or from the account's creation.
 fn check_next_revision(
     change: &FeedChange,
     known: Option<&FeedChange>,

@@ -6,8 +6,8 @@
 //! however stale, shows a state that has existed.
 //!
 //! *Algorithm.* The answers show since when an account had certainly left a revision
-//! (`AccountHistory::reached_since`). A read is too old if it shows a revision that the account had
-//! left longer ago than the bound allows.
+//! (`AccountHistory::revision_reached_at`). A read is too old if it shows a revision that the
+//! account had left longer ago than the bound allows.
 //!
 //! *What it cannot detect.* Staleness that no other answer proves. Without a token, a session may
 //! go back in time by reading from another node. Stale reads allow that, so it is not a violation.
@@ -36,7 +36,7 @@ pub fn judge(history: &History) -> Verdict {
                     check_staleness(observed, track, oldest, &mut verdict);
                 }
                 Some(Consistency::AtLeast { operation, position }) => {
-                    check_token_covered(
+                    check_read_covers_token(
                         account,
                         observed,
                         track,
@@ -71,11 +71,11 @@ fn check_not_from_future(
             "account {} was seen at revision {} before the request that created this revision was sent",
             view.account, view.revision
         );
-        verdict.violation(JUDGE, message, [observed.by.id, maker.calls[0].id]);
+        verdict.report_violation(JUDGE, message, [observed.by.id, maker.calls[0].id]);
     }
 }
 
-/// Reports the state that a read showed if it had certainly been replaced before `oldest`.
+/// Reports a violation if a read showed a state that was already overwritten at time `oldest`.
 fn check_staleness(
     observed: &Observation<'_>,
     track: &AccountHistory<'_>,
@@ -84,13 +84,13 @@ fn check_staleness(
 ) {
     verdict.checked += 1;
     let replaced = match observed.seen {
-        ObservedState::View(view) => track.reached_since(view.revision + 1),
-        ObservedState::NotFound => track.reached_since(1),
+        ObservedState::View(view) => track.revision_reached_at(view.revision + 1),
+        ObservedState::NotFound => track.revision_reached_at(1),
         // An account stays purged, so an answer that says so is never too old. `Gone` may mean
         // purged.
         ObservedState::Purged => None,
         ObservedState::Gone if track.purged_since < NEVER => None,
-        ObservedState::Gone => track.reached_since(1),
+        ObservedState::Gone => track.revision_reached_at(1),
     };
     let purged = matches!(observed.seen, ObservedState::View(_)) && track.purged_since < oldest;
     let since = replaced.filter(|(since, _)| *since < oldest);
@@ -105,7 +105,7 @@ fn check_staleness(
                 .saturating_sub(since.map_or(track.purged_since, |(since, _)| since))
                 / NS_PER_MS
         );
-        verdict.violation(
+        verdict.report_violation(
             JUDGE,
             message,
             since.map(|(_, by)| by).into_iter().chain([observed.by.id]),
@@ -113,8 +113,8 @@ fn check_staleness(
     }
 }
 
-/// A read with a token must show what the token covers.
-fn check_token_covered(
+/// A read with a consistency token must include all changes up to the token's log position.
+fn check_read_covers_token(
     account: &str,
     observed: &Observation<'_>,
     track: &AccountHistory<'_>,
@@ -127,7 +127,7 @@ fn check_token_covered(
         ObservedState::View(view) => view.revision,
         ObservedState::NotFound => 0,
         ObservedState::Purged => return,
-        ObservedState::Gone if track.may_be_purged(&evidence.requests) => return,
+        ObservedState::Gone if track.may_have_been_deleted(&evidence.requests) => return,
         ObservedState::Gone => 0,
     };
     let in_answer = track
@@ -154,11 +154,11 @@ fn check_token_covered(
             "a read with the token of operation {token_of} returned account {account} at revision {shown}, but the token \
              covers revision {least}"
         );
-        verdict.violation(JUDGE, message, [by, observed.by.id]);
+        verdict.report_violation(JUDGE, message, [by, observed.by.id]);
     }
 }
 
-/// The position in the answer must not be below the requested one.
+/// The log position in an answer must not be below the one in the request's consistency token.
 fn check_token_positions(history: &History, verdict: &mut Verdict) {
     for operation in &history.operations {
         let (
@@ -173,7 +173,7 @@ fn check_token_positions(history: &History, verdict: &mut Verdict) {
         verdict.checked += 1;
         if *got < asked {
             let message = format!("a read that required position {asked} was answered from position {got}");
-            verdict.violation(JUDGE, message, [operation.id]);
+            verdict.report_violation(JUDGE, message, [operation.id]);
         }
     }
 }
@@ -195,13 +195,13 @@ mod tests {
 
     fn base_history() -> History {
         let mut history = History::default();
-        history.ok_at(
+        history.ok_with_position(
             (0, MS),
             5,
             create("a", "f1", &[]),
             changed(view("a", 1, "f1", &[])),
         );
-        history.ok_at(
+        history.ok_with_position(
             (2 * MS, 3 * MS),
             7,
             update("a", "f2"),
@@ -248,7 +248,7 @@ mod tests {
             let mut history = base_history();
             let consistency = Consistency::AtLeast { operation, position };
             let output = Output::Account(view("a", revision, fingerprint, &[]));
-            history.ok_at((10 * MS, 11 * MS), got, get_with("a", consistency), output);
+            history.ok_with_position((10 * MS, 11 * MS), got, get_with("a", consistency), output);
             judge_rejects(&history)
         };
         assert!(!read(1, 5, 5, 1, "f1"));

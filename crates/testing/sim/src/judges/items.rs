@@ -6,9 +6,9 @@
 //! Each answer is also judged alone, which needs no search: the credit of a pair adds up to 0, and
 //! no unique key is in both accounts.
 //!
-//! Items expire by the log clock, which clients cannot see. So each expiry is a call of its own. It
-//! cannot happen before its time, and it has happened once a later write is acknowledged, because
-//! that write's entry has advanced the clock.
+//! Items expire by the time in the Raft log, which clients cannot see. So the search treats each
+//! expiry as a separate call. It cannot happen before its time, and it has happened once a later
+//! write is acknowledged, because that write's entry has advanced the clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,10 +37,10 @@ pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
             .or_default()
             .push((id, event));
         if let Some(wrong) = find_broken_invariant(event) {
-            verdict.violation(JUDGE, format!("{wrong}: {event:?}"), []);
+            verdict.report_violation(JUDGE, format!("{wrong}: {event:?}"), []);
         }
-        if !has_requested_expiry(event, clock_error_ms) {
-            verdict.violation(JUDGE, format!("an item has a wrong expiry: {event:?}"), []);
+        if !expiry_matches_ttl(event, clock_error_ms) {
+            verdict.report_violation(JUDGE, format!("an item has a wrong expiry: {event:?}"), []);
         }
     }
     for ((realm, pair), own) in pairs {
@@ -54,7 +54,7 @@ pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
             SearchResult::Not { state, stuck, .. } => {
                 let stuck: Vec<_> = own.iter().filter(|(id, _)| stuck.contains(id)).collect();
                 let message = format!("no order explains pair {pair} of {realm}: {stuck:?} after {state}");
-                verdict.violation(JUDGE, message, []);
+                verdict.report_violation(JUDGE, message, []);
             }
         }
     }
@@ -75,7 +75,7 @@ fn find_broken_invariant(event: &ItemEvent) -> Option<&'static str> {
     })
 }
 
-fn has_requested_expiry(event: &ItemEvent, error_ms: u64) -> bool {
+fn expiry_matches_ttl(event: &ItemEvent, error_ms: u64) -> bool {
     let call = match &event.call {
         ItemCall::ByKey(call) => call,
         call => call,
@@ -101,8 +101,9 @@ fn calls_and_expiries<'e>(
     all: &[ItemEvent],
     error_ms: u64,
 ) -> Vec<TimedCall<ModelStep<'e>>> {
-    // A client leaves an outcome unknown only at the end of its work on a pair of accounts. Calls
-    // that return after such a call began cannot be judged, but may have taken effect before it.
+    // Only a client's last call on a pair of accounts can have an unknown outcome. That call may
+    // affect the answers of all calls that return after it began, so those count as unanswered.
+    // They stay in the search, because they may have taken effect earlier.
     let unknown = own.iter().filter(|(_, event)| event.answer.is_none());
     let end = unknown.map(|(_, event)| event.invoked).min().unwrap_or(u64::MAX);
     let timed = |id, invoked, returned: Option<u64>, call| TimedCall {
@@ -124,7 +125,7 @@ fn calls_and_expiries<'e>(
         match (&event.call, answer) {
             (_, ItemAnswer::Written(_, expire_ms)) => expiries.extend(*expire_ms),
             (_, ItemAnswer::Items(items)) => expiries.extend(items.iter().filter_map(|one| one.1.expire_ms)),
-            (call, answer) if call.is_purged_take_retry(answer) => {
+            (call, answer) if call.is_take_retry_after_purge(answer) => {
                 let lost = |place| timed(*id, event.invoked, None, ModelStep::LostTake(place));
                 calls.extend(call.takeable_items().into_iter().map(lost));
             }
@@ -151,7 +152,7 @@ fn calls_and_expiries<'e>(
 
 enum ModelStep<'e> {
     Call(&'e ItemCall, &'e ItemAnswer),
-    /// The log clock advances from one item's expiry time to the next.
+    /// The cluster's time (from the Raft log) advances from one item's expiry time to the next.
     Clock {
         from: u64,
         to: u64,
@@ -163,14 +164,14 @@ enum ModelStep<'e> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct AccountPairState {
     items: BTreeMap<ItemAddress, ItemView>,
-    /// The survivor's items that go back if the merge is undone.
+    /// The items that a merge moved to the surviving account. Undoing the merge moves them back.
     moved: BTreeSet<ItemAddress>,
-    /// Why the items of each account cannot be used.
+    /// For each account, the error reason that calls on its items get, if it is purged or merged.
     closed: [Option<&'static str>; 3],
     /// The last etag that each account, and the realm, has assigned. Etags only grow.
     etags: [u64; 3],
-    /// Whether the survivor got a unique key of an item that the merge set aside. That is only
-    /// possible once the merge can no longer be undone.
+    /// Whether the merge can no longer be undone. The model learns this when the surviving account
+    /// gets a unique key that was reserved for an item of the merged account.
     is_merge_final: bool,
     clock_ms: u64,
 }
@@ -188,7 +189,7 @@ impl<'e> Model for &'e ItemsModel {
     fn step(&self, state: &AccountPairState, step: &ModelStep<'e>) -> Option<AccountPairState> {
         let mut pair = state.clone();
         match *step {
-            ModelStep::Call(call, answer) if call.is_purged_take_retry(answer) => {
+            ModelStep::Call(call, answer) if call.is_take_retry_after_purge(answer) => {
                 require(pair.closed.contains(&Some(PURGED_REASON)))?;
             }
             ModelStep::Call(call, ItemAnswer::Refused(reason)) => require(pair.may_refuse(call, reason))?,
@@ -234,8 +235,9 @@ impl AccountPairState {
             .any(|guess| self.expected_refusal(call, *guess) == Some(reason))
     }
 
-    /// The reason for which a call must be refused, if any. `guess` answers what the model cannot
-    /// know: whether a moved item has the expected etag, and whether a merge is final.
+    /// The reason for which a call must be refused, if any. `guess` is the assumed answer to two
+    /// questions that the model cannot decide: whether a moved item has the expected etag, and
+    /// whether a merge is final.
     fn expected_refusal(&self, call: &ItemCall, guess: bool) -> Option<&'static str> {
         let unmet = |(place, expected): &(ItemAddress, Precondition)| match (*expected, self.items.get(place))
         {

@@ -41,7 +41,7 @@ pub fn judge(history: &History, steps: u64) -> Verdict {
     let mut verdict = Verdict::default();
     for (account, track) in &evidence.tracks {
         for (message, calls) in &track.contradictions {
-            verdict.violation(JUDGE, message, calls.iter().copied());
+            verdict.report_violation(JUDGE, message, calls.iter().copied());
         }
         let calls = account::account_calls(&evidence, track);
         let model = AccountModel::new(&evidence, track);
@@ -70,7 +70,7 @@ fn record_result(verdict: &mut Verdict, what: &str, answer: SearchResult) {
                 "{what} is not linearizable: no order of the calls gives every answer. The longest attempt ends in state \
                  {state} after the calls {last:?}, and none of the calls {stuck:?} can come next"
             );
-            verdict.violation(JUDGE, message, last.into_iter().chain(stuck));
+            verdict.report_violation(JUDGE, message, last.into_iter().chain(stuck));
         }
     }
 }
@@ -87,7 +87,7 @@ impl EquivalenceClasses {
     }
 }
 
-fn timed_request<C>(request: &Request<'_>, class: Option<u32>, call: C) -> TimedCall<C> {
+fn timed_call_for_request<C>(request: &Request<'_>, class: Option<u32>, call: C) -> TimedCall<C> {
     TimedCall {
         id: request.calls[0].id,
         invoked: request.invoked,
@@ -97,7 +97,7 @@ fn timed_request<C>(request: &Request<'_>, class: Option<u32>, call: C) -> Timed
     }
 }
 
-fn timed_read<C>(observed: &Observation<'_>, call: C) -> TimedCall<C> {
+fn timed_call_for_read<C>(observed: &Observation<'_>, call: C) -> TimedCall<C> {
     TimedCall {
         id: observed.by.id,
         invoked: observed.by.invoked,
@@ -110,18 +110,18 @@ fn timed_read<C>(observed: &Observation<'_>, call: C) -> TimedCall<C> {
 /// The account's purge, as a call for the search. It took effect after a deletion was requested and
 /// after the account was last seen, but before the account was first seen as purged. `call` creates
 /// the call; its argument says whether the purge is certain.
-fn timed_purge<C>(
+fn timed_call_for_purge<C>(
     evidence: &Evidence<'_>,
     track: &AccountHistory<'_>,
     call: impl Fn(bool) -> C,
 ) -> Option<TimedCall<C>> {
     let requests = track.requests.iter().map(|at| &evidence.requests[*at]);
-    let deletes = requests.filter(|request| request.input.deletes() && request.may_have_effect());
+    let deletes = requests.filter(|request| request.input.may_lead_to_purge() && request.may_have_effect());
     let first = deletes.min_by_key(|request| request.invoked)?;
     let certain = track.purged_since < NEVER;
     Some(TimedCall {
         id: first.calls[0].id,
-        invoked: first.invoked.max(track.not_exceeded_until(NEVER)),
+        invoked: first.invoked.max(track.revision_not_exceeded_until(NEVER)),
         returned: certain.then_some(track.purged_since),
         class: None,
         call: call(certain),
@@ -297,7 +297,7 @@ mod tests {
             restricted: true,
             ..view("a", 2, "f1", &[])
         };
-        let restrict = lifecycle("a", LifecycleChange::Restrict);
+        let restrict = lifecycle_input("a", LifecycleChange::Restrict);
         let seen_later = |revision| {
             let mut history = History::default();
             history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
@@ -324,12 +324,12 @@ mod tests {
         };
         let mut history = History::default();
         history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
-        history.ok((20, 30), lifecycle("a", LifecycleChange::Hold), changed(held));
+        history.ok((20, 30), lifecycle_input("a", LifecycleChange::Hold), changed(held));
         history.ok((40, 50), delete("a"), changed(pending(3, true)));
         let mut kept = history.clone();
         kept.ok((80, 90), get("a"), Output::Purged);
         assert!(rejects(&kept));
-        let lift = lifecycle("a", LifecycleChange::Lift);
+        let lift = lifecycle_input("a", LifecycleChange::Lift);
         history.ok((60, 70), lift, changed(pending(4, false)));
         history.ok((80, 90), get("a"), Output::Purged);
         assert!(!rejects(&history));

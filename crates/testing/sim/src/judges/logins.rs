@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use crate::history::{LoginEvent, LoginFact, RestrictionEnds};
+use crate::history::{LoginEvent, LoginFact, RestrictionEndTimes};
 
 const JUDGE: &str = "logins";
 
@@ -33,10 +33,10 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
     let of = |account: &str| by_account.get(account).map_or(&[][..], Vec::as_slice);
     for event in events {
         let wrong = match &event.fact {
-            LoginFact::Used { secret, mark } => check_reuse(event, *mark, uses.entry(secret).or_default()),
+            LoginFact::Used { secret, mark } => check_secret_reuse(event, *mark, uses.entry(secret).or_default()),
             LoginFact::CodeRedeemed { code, purpose, .. } => {
-                check_reuse(event, 1, uses.entry(code).or_default())
-                    .or_else(|| check_code_ended(event, code, purpose, of(&event.account)))
+                check_secret_reuse(event, 1, uses.entry(code).or_default())
+                    .or_else(|| find_code_invalidation(event, code, purpose, of(&event.account)))
             }
             &LoginFact::Completed {
                 succeeded,
@@ -45,7 +45,7 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
                 Some(("a session must exist exactly if its login has succeeded", event))
             }
             LoginFact::Completed { has_session, .. } => {
-                check_restrictions_kept(event, &RestrictionEnds::new(), of(&event.account))
+                check_restrictions_kept(event, &RestrictionEndTimes::new(), of(&event.account))
                     .filter(|_| *has_session)
                     .map(|(_, restricted)| ("a restricted account got a session", restricted))
             }
@@ -58,7 +58,7 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
         };
         verdict.checked += 1;
         if let Some((what, earlier)) = wrong {
-            verdict.violation(JUDGE, format!("{what}: {event:?}, although {earlier:?}"), []);
+            verdict.report_violation(JUDGE, format!("{what}: {event:?}, although {earlier:?}"), []);
         }
     }
     verdict
@@ -67,8 +67,8 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
 /// A description of the violation, and the other event that conflicts with this one.
 type ViolationWithCause<'e> = Option<(&'static str, &'e LoginEvent)>;
 
-/// Checks the use of a secret against its other uses, and adds it to `others`.
-fn check_reuse<'e>(
+/// Checks that a login does not reuse a one-time secret, and adds this use to `others`.
+fn check_secret_reuse<'e>(
     event: &'e LoginEvent,
     mark: u64,
     others: &mut Vec<(&'e LoginEvent, u64)>,
@@ -84,7 +84,7 @@ fn check_reuse<'e>(
 }
 
 /// Finds an event that has invalidated a code between its creation and its redemption.
-fn check_code_ended<'e>(
+fn find_code_invalidation<'e>(
     redeemed: &LoginEvent,
     code: &str,
     purpose: &str,
@@ -110,7 +110,7 @@ fn check_code_ended<'e>(
 /// Finds an earlier restriction that is missing in `seen`, or ends earlier there.
 fn check_restrictions_kept<'e>(
     event: &LoginEvent,
-    seen: &RestrictionEnds,
+    seen: &RestrictionEndTimes,
     others: &[&'e LoginEvent],
 ) -> ViolationWithCause<'e> {
     let is_longer = |fact: &LoginFact| match fact {
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_restriction_stays_and_the_later_end_wins_in_a_merge() {
-        let until = |end: u64| RestrictionEnds::from([("fraud".to_owned(), end)]);
+        let until = |end: u64| RestrictionEndTimes::from([("fraud".to_owned(), end)]);
         let then = |fact| {
             judge_accepts(&[
                 event("a", (0, 1), LoginFact::Restricted(until(10))),
@@ -213,7 +213,7 @@ mod tests {
         };
         assert!(then(LoginFact::Seen(until(10))) && then(merged(20)));
         assert!(!then(LoginFact::Seen(until(9))));
-        assert!(!then(LoginFact::Seen(RestrictionEnds::new())));
+        assert!(!then(LoginFact::Seen(RestrictionEndTimes::new())));
         assert!(!then(merged(10)));
     }
 }

@@ -34,7 +34,7 @@ struct Row {
 
 /// The rows of the service at one log index.
 #[derive(Debug, Clone, Default)]
-struct Rows {
+struct ServiceRows {
     accounts: BTreeMap<String, Row>,
     /// The owner, and the end of the quarantine if the identifier was removed.
     claims: BTreeMap<String, (String, Option<u64>)>,
@@ -45,9 +45,9 @@ struct Rows {
 pub(crate) enum Bug {
     /// A linearizable read is answered from random earlier rows.
     StaleRead,
-    /// A read with a bound is answered from random earlier rows.
+    /// A read with a staleness bound is answered from random earlier rows.
     BoundIgnored,
-    /// A read with a token is answered from random earlier rows.
+    /// A read with a consistency token is answered from random earlier rows.
     TokenIgnored,
     /// The accounts in one answer come from different versions of the rows.
     TornAnswer,
@@ -65,26 +65,26 @@ pub(crate) enum Bug {
     IdentifierShared,
     /// Removed identifiers are free immediately.
     QuarantineSkipped,
-    /// Claims remain when their account gives up the identifier.
+    /// The row that records an identifier's owner remains after the identifier is removed.
     ClaimKept,
-    /// The token of a read contains a later index than that of its rows.
+    /// A read's consistency token has a later log index than the rows that the read returned.
     TokenAhead,
-    /// The last changes are missing at the end.
+    /// The last changes are missing from the final stored state.
     EndForgotten,
 }
 
-/// A service with a single thread.
+/// The mock service. It executes one call at a time.
 #[derive(Default)]
-pub(crate) struct Service {
+pub(crate) struct MockService {
     bug: Option<Bug>,
     /// The rows after each log entry, with the time of the entry. The last ones are current.
-    versions: Vec<(u64, Rows)>,
+    versions: Vec<(u64, ServiceRows)>,
     records: BTreeMap<(String, String), Result<(u64, ImportAction), Reason>>,
     changes: Vec<Change>,
 }
 
-impl Service {
-    fn rows(&self) -> Rows {
+impl MockService {
+    fn rows(&self) -> ServiceRows {
         self.versions
             .last()
             .map(|(_, rows)| rows.clone())
@@ -153,7 +153,7 @@ impl Service {
     fn commit(
         &mut self,
         at: u64,
-        rows: Rows,
+        rows: ServiceRows,
         account: &str,
         change: Option<(u64, ChangeKind)>,
         request_id: Option<String>,
@@ -249,7 +249,7 @@ impl Service {
         let (kind, purge_time_ms) = match input {
             _ if created => {
                 let due = now_ms + RULES.deletion_grace_ms / 2;
-                (ChangeKind::Created, input.deletes().then_some(due))
+                (ChangeKind::Created, input.may_lead_to_purge().then_some(due))
             }
             Input::ChangeIdentifiers { .. } => (ChangeKind::IdentifiersChanged, purge_time_ms),
             Input::Delete { .. } => (
@@ -279,8 +279,8 @@ impl Service {
         Ok((revision, action))
     }
 
-    /// Draws the version of the rows that a read returns. 0 is the empty one.
-    fn draw_version(&self, consistency: Consistency, at: u64, random: &mut Random) -> usize {
+    /// Draws the version of the rows that a read returns. Version 0 is the empty initial state.
+    fn draw_rows_version(&self, consistency: Consistency, at: u64, random: &mut Random) -> usize {
         let least = match consistency {
             Consistency::Linearizable if self.has_bug(Bug::StaleRead) => 0,
             Consistency::Linearizable => self.versions.len(),
@@ -297,10 +297,10 @@ impl Service {
 
     fn read(&self, operation: &Operation, at: u64, random: &mut Random) -> Outcome {
         let consistency = operation.input.consistency().expect("a read");
-        let version = self.draw_version(consistency, at, random);
-        let empty = Rows::default();
+        let version = self.draw_rows_version(consistency, at, random);
+        let empty = ServiceRows::default();
         let rows = version.checked_sub(1).map_or(&empty, |at| &self.versions[at].1);
-        // Every other account comes from earlier rows.
+        // With this bug, every second account in the answer is read from an older version.
         let torn = match self.has_bug(Bug::TornAnswer) {
             true => version.checked_sub(1 + random.below(4) as usize),
             false => None,
@@ -389,10 +389,10 @@ impl Service {
     }
 }
 
-impl Service {
+impl MockService {
     fn evaluate(
         &self,
-        rows: &Rows,
+        rows: &ServiceRows,
         account: &str,
         before: &Account,
         input: &Input,
@@ -444,7 +444,7 @@ impl Service {
     }
 }
 
-fn update_identifier_claims(rows: &mut Rows, account: &str, before: &Account, after: &Account, now_ms: u64) {
+fn update_identifier_claims(rows: &mut ServiceRows, account: &str, before: &Account, after: &Account, now_ms: u64) {
     let identifiers = |account: &Account| match account {
         Account::Present(Present { identifiers, .. }) => identifiers.clone(),
         Account::Absent | Account::Purged => Default::default(),

@@ -101,7 +101,7 @@ impl Verdict {
         self.checked += other.checked;
     }
 
-    fn violation(
+    fn report_violation(
         &mut self,
         judge: &str,
         message: impl Into<String>,

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 
 use super::evidence::{ObservedState, RequestOutcome};
 use crate::history::{
-    AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, restricts,
+    AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, fingerprint_restricts,
 };
 
-/// An account, as the rules see it.
+/// The state of an account in the model.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Account {
     /// Never created.
@@ -31,13 +31,13 @@ pub(crate) struct Present {
     pub(crate) identifiers: BTreeSet<String>,
     /// Whether the account's deletion was requested.
     pub(crate) pending: bool,
-    /// Whether the account has the restriction that ends by itself.
+    /// Whether the account has the temporary restriction that clients add through LifecycleService.
     pub(crate) restricted: bool,
     /// Whether a legal hold keeps the account from being purged.
     pub(crate) held: bool,
 }
 
-/// The result of a request in a state, if neither an identifier nor the time prevents it.
+/// The result of a request in a state, ignoring identifier conflicts and deadlines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Evaluation {
     /// The account changes to this state.
@@ -124,9 +124,9 @@ impl Present {
             && view.identifiers.iter().all(|one| self.identifiers.contains(one))
     }
 
-    /// The state that follows from the pending deletion and the restrictions.
+    /// The account's state in the API, derived from its pending deletion and its restrictions.
     pub(crate) fn state(&self) -> State {
-        match (self.pending, self.restricted || restricts(&self.fingerprint)) {
+        match (self.pending, self.restricted || fingerprint_restricts(&self.fingerprint)) {
             (true, _) => State::PendingDeletion,
             (false, true) => State::Suspended,
             (false, false) => State::Active,
@@ -167,7 +167,7 @@ pub(crate) fn evaluate(state: &Account, input: &Input) -> Evaluation {
             revision: 1,
             fingerprint: fingerprint.clone(),
             identifiers: identifiers.iter().cloned().collect(),
-            pending: input.deletes(),
+            pending: input.may_lead_to_purge(),
             restricted: false,
             held: false,
         })),
@@ -370,8 +370,8 @@ pub(crate) fn may_refuse(state: &Account, input: &Input, verdict: &Evaluation, r
     }
 }
 
-/// The state after a purge, or `None` if there is nothing to purge. A request may already have
-/// purged the account.
+/// The state after the automatic purge, or `None` if that purge cannot happen. An account that a
+/// request has already purged stays purged.
 pub(crate) fn after_purge(state: &Account) -> Option<Account> {
     match state {
         Account::Present(present) if present.pending && !present.held => Some(Account::Purged),
@@ -380,7 +380,7 @@ pub(crate) fn after_purge(state: &Account) -> Option<Account> {
     }
 }
 
-/// The state after the restriction has ended by itself, or `None` if there is none.
+/// The state after the account's restriction has expired, or `None` if it has no restriction.
 pub(crate) fn after_restriction_end(state: &Account) -> Option<Account> {
     match state {
         Account::Present(present) if present.restricted => Some(Account::Present(Present {

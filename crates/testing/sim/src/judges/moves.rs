@@ -11,8 +11,8 @@ use crate::history::{AccountView, History, Input, Output};
 fn history_with_lost_identifier(lose: Input, seen: Output) -> History {
     let mut history = History::default();
     let before = with_update_time(view("a", 1, "f1", &["x"]), 1_000);
-    history.ok_at((0, 10), 5, create("a", "f1", &["x"]), changed(before));
-    history.ok_at(
+    history.ok_with_position((0, 10), 5, create("a", "f1", &["x"]), changed(before));
+    history.ok_with_position(
         (0, 10),
         6,
         create("b", "f2", &[]),
@@ -20,9 +20,9 @@ fn history_with_lost_identifier(lose: Input, seen: Output) -> History {
     );
     let request_id = history.unknown((20, 30), lose).request_id.clone();
     let after = with_update_time(view("b", 2, "f2", &["x"]), 2_000);
-    let gain = history.ok_at((20, 30), 7, change("b", &["x"], &[]), changed(after));
+    let gain = history.ok_with_position((20, 30), 7, change("b", &["x"], &[]), changed(after));
     gain.request_id = request_id;
-    history.ok_at((40, 50), 7, get("a"), seen);
+    history.ok_with_position((40, 50), 7, get("a"), seen);
     history
 }
 

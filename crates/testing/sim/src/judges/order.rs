@@ -73,7 +73,7 @@ fn check_import_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
             let (import, account) = one;
             let message =
                 format!("item {later} of import {import} changed account {account} before item {earlier}");
-            verdict.violation(JUDGE, message, [*call, *other_call]);
+            verdict.report_violation(JUDGE, message, [*call, *other_call]);
         }
     }
 }
@@ -86,14 +86,15 @@ fn check_real_time(evidence: &Evidence<'_>, verdict: &mut Verdict) {
         .filter_map(|operation| Some((operation.returned?, log_position(operation)?, operation.id)))
         .collect();
     answers.sort_unstable();
-    // Time of invocation, position, operation, and whether it changed something.
+    // Each tuple has the invocation time, the log position, the operation's id, and whether the
+    // operation changed something.
     let reads = operations.iter().filter_map(|operation| {
         let linearizable = operation.input.consistency() == Some(Consistency::Linearizable);
         linearizable.then_some((operation.invoked, log_position(operation)?, operation.id, false))
     });
     let changes = evidence.requests.iter().filter_map(|request| match request.fate {
-        // A retry may be answered with a position below those of earlier answers, so only the first
-        // call counts.
+        // A retry may get the log position of the original call, which is below that of answers in
+        // between. So use the time of the request's first call.
         RequestOutcome::Done { position, .. } => Some((
             request.invoked,
             position?,
@@ -116,7 +117,7 @@ fn check_real_time(evidence: &Evidence<'_>, verdict: &mut Verdict) {
                 "operation {id} has position {position}, but began after operation {} had returned position {}",
                 highest.1, highest.0
             );
-            verdict.violation(JUDGE, message, [highest.1, id]);
+            verdict.report_violation(JUDGE, message, [highest.1, id]);
         }
     }
 }
@@ -151,7 +152,7 @@ fn replay(evidence: &Evidence<'_>, verdict: &mut Verdict) {
         if let Some(position) = log_position(operation)
             && operation.input.consistency().is_some()
         {
-            // Answers come after all changes at the same position.
+            // `NEVER` sorts an answer after all changes at the same log position.
             steps.push((position, NEVER, ReplayStep::Answer(at)));
         }
     }
@@ -199,14 +200,14 @@ impl<'h> ReplayState<'_, 'h> {
 
     fn report(&mut self, account: &'h str, message: String, by: impl IntoIterator<Item = u64>) {
         if self.broken.insert(account) {
-            self.verdict.violation(JUDGE, message, by);
+            self.verdict.report_violation(JUDGE, message, by);
         }
     }
 
     /// Replays an account's changes up to a revision, unless this has already happened.
     fn replay_to_revision(&mut self, account: &'h str, revision: u64, position: u64) {
-        // Only a purged account has no revision. The change came before the purge, so there is
-        // nothing to replay: `position` is only the latest position that the change can have.
+        // An account without a revision is already purged, so there is nothing to replay. This is
+        // no violation: `position` is only an upper bound, and the change came before the purge.
         let Some(now) = self.account(account).revision() else {
             return;
         };
@@ -215,7 +216,7 @@ impl<'h> ReplayState<'_, 'h> {
         }
     }
 
-    fn calls_that_created_revision(&self, account: &str, revision: u64) -> Vec<u64> {
+    fn revision_creating_calls(&self, account: &str, revision: u64) -> Vec<u64> {
         let at = self
             .evidence
             .tracks
@@ -261,7 +262,7 @@ impl<'h> ReplayState<'_, 'h> {
         self.accounts.insert(account, after);
     }
 
-    /// Compares an answer with the state at its position.
+    /// Compares an answer with the replayed state at the answer's log position.
     fn check_answer(&mut self, operation: &'h Operation, position: u64) {
         for observed in self.observations.get(&operation.id).cloned().unwrap_or_default() {
             self.check_observation(&observed, position);
@@ -293,7 +294,7 @@ impl<'h> ReplayState<'_, 'h> {
         {
             let deletes = |at: &usize| {
                 let request = &self.evidence.requests[*at];
-                request.input.deletes() && request.may_have_effect() && request.invoked < observed.returned()
+                request.input.may_lead_to_purge() && request.may_have_effect() && request.invoked < observed.returned()
             };
             let requests = self.evidence.tracks.get(account).map(|track| &track.requests);
             if pending || requests.is_some_and(|requests| requests.iter().any(deletes)) {
@@ -304,7 +305,7 @@ impl<'h> ReplayState<'_, 'h> {
         if !now.allows_read_result(&observed.seen) {
             let by = now
                 .revision()
-                .map(|revision| self.calls_that_created_revision(account, revision))
+                .map(|revision| self.revision_creating_calls(account, revision))
                 .unwrap_or_default();
             let message = format!(
                 "at position {position}, account {account} is {now:?}, but an answer from that position shows {:?}",
@@ -330,13 +331,13 @@ mod tests {
 
     fn base_history() -> History {
         let mut history = History::default();
-        history.ok_at(
+        history.ok_with_position(
             (0, 10),
             5,
             create("a", "f1", &["x"]),
             changed(view("a", 1, "f1", &["x"])),
         );
-        history.ok_at(
+        history.ok_with_position(
             (20, 30),
             7,
             update("a", "f2"),
@@ -351,7 +352,7 @@ mod tests {
         let read = |position, revision, fingerprint| {
             let mut history = base_history();
             let output = Output::Account(view("a", revision, fingerprint, &["x"]));
-            history.ok_at((40, 50), position, get_with("a", any), output);
+            history.ok_with_position((40, 50), position, get_with("a", any), output);
             rejects(&history)
         };
         assert!(!read(5, 1, "f1"));
@@ -370,10 +371,10 @@ mod tests {
             let mut history = base_history();
             for (revision, fingerprint) in [(3, "f3"), (4, "f4")] {
                 let output = changed(view("a", revision, fingerprint, &["x"]));
-                history.ok_at((40, 90), 9, update("a", fingerprint), output);
+                history.ok_with_position((40, 90), 9, update("a", fingerprint), output);
             }
             let output = Output::Account(view("a", revision, fingerprint, &["x"]));
-            history.ok_at((100, 110), position, get_with("a", any), output);
+            history.ok_with_position((100, 110), position, get_with("a", any), output);
             rejects(&history)
         };
         assert!(!read(8, 2, "f2"));
@@ -390,7 +391,7 @@ mod tests {
             (create("b", "f4", &["x"]), changed(view("b", 1, "f4", &["x"]))),
         ];
         for (input, output) in answers {
-            history.ok_at((40, 90), 9, input, output);
+            history.ok_with_position((40, 90), 9, input, output);
         }
         assert!(!rejects(&history));
     }
@@ -400,14 +401,14 @@ mod tests {
         let read = |position| {
             let mut history = base_history();
             let output = Output::Account(view("a", 2, "f2", &["x"]));
-            history.ok_at((40, 50), position, get("a"), output);
+            history.ok_with_position((40, 50), position, get("a"), output);
             rejects(&history)
         };
         assert!(!read(7));
         assert!(read(6));
         let write = |position| {
             let mut history = base_history();
-            history.ok_at(
+            history.ok_with_position(
                 (40, 50),
                 position,
                 create("b", "f3", &[]),
@@ -424,7 +425,7 @@ mod tests {
         let mut history = base_history();
         // The update's log entry is at position 8, and the answer to its first call was lost.
         history.unknown((40, 50), update("a", "f3"));
-        history.ok_at((40, 50), 8, get("a"), Output::Account(view("a", 3, "f3", &["x"])));
+        history.ok_with_position((40, 50), 8, get("a"), Output::Account(view("a", 3, "f3", &["x"])));
         let mut again = history.operations[2].clone();
         again.id = 9;
         (again.invoked, again.returned) = (60, Some(70));
@@ -436,7 +437,7 @@ mod tests {
         assert!(!rejects(&history));
         // Seen at position 8, but missing at position 9.
         let any = Consistency::Stale { max_ms: None };
-        history.ok_at(
+        history.ok_with_position(
             (60, 70),
             9,
             get_with("a", any),
@@ -449,20 +450,20 @@ mod tests {
     fn two_owners_in_the_order_of_the_log_are_rejected() {
         let mut history = base_history();
         let mut moved = history.clone();
-        history.ok_at(
+        history.ok_with_position(
             (40, 90),
             9,
             create("b", "f3", &["x"]),
             changed(view("b", 1, "f3", &["x"])),
         );
         assert!(rejects(&history));
-        moved.ok_at(
+        moved.ok_with_position(
             (40, 90),
             8,
             change("a", &[], &["x"]),
             changed(view("a", 3, "f2", &[])),
         );
-        moved.ok_at(
+        moved.ok_with_position(
             (40, 90),
             9,
             create("b", "f3", &["x"]),
@@ -488,7 +489,7 @@ mod tests {
             let changed = evidence.tracks.iter().find_map(|(account, track)| {
                 let first = track.views.get(&1).map(|(view, _)| (*view).clone())?;
                 let last = track.observations.iter().rev().find(|observed| observed.is_linearizable())?;
-                let (since, by) = track.reached_since(2)?;
+                let (since, by) = track.revision_reached_at(2)?;
                 let proof = run.history.operations.iter().find(|operation| operation.id == by)?;
                 // The answer to a retry may show later changes, which the judge does not use.
                 let is_own = |output: &Output| match output {

@@ -1,19 +1,20 @@
-//! What must be true of a person, and what a restore may change about that.
+//! A model of one simulated user's accounts, and of how a restore may change them.
 //!
 //! A person has two accounts, and the second can be merged into the first. One client makes all
 //! their requests, and retries each until it has an answer. So only a purge at the end of the grace
 //! period happens without the model being told.
 //!
-//! Long lives use [`Person::judge`]. The stories about privacy use [`Person::judge_erasure`].
+//! Long-life runs (runs with restores) use [`Person::judge`]. The privacy workload uses
+//! [`Person::judge_erasure`].
 
 use std::collections::BTreeSet;
 
 use super::Violation;
 
-/// The account that survives a merge.
-pub const FIRST: usize = 0;
-/// The account that is merged.
-pub const SECOND: usize = 1;
+/// The index of the account that survives a merge.
+pub const FIRST_ACCOUNT: usize = 0;
+/// The index of the account that a merge absorbs into the first one.
+pub const SECOND_ACCOUNT: usize = 1;
 
 /// A credential, item or purpose key of an account. No name is used twice.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +23,7 @@ pub enum Possession {
     Credential(String),
     /// An item, by its key.
     Item(String),
-    /// A purpose key, by its id.
+    /// The id of a purpose key (an encryption key tied to a consent).
     Key(Vec<u8>),
 }
 
@@ -66,11 +67,11 @@ pub enum Effect {
     Added(Possession),
     /// An item was taken, or a credential was revoked.
     Removed(Possession),
-    /// The consent was withdrawn.
+    /// The person withdrew consent, which destroys the account's purpose keys.
     Withdrew,
     /// The deletion was requested.
     Deleted {
-        /// The purge must not come before this simulated time.
+        /// The earliest simulated time at which the account may be purged.
         due_ms: u64,
     },
     /// The account was purged without a grace period.
@@ -81,39 +82,41 @@ pub enum Effect {
     Merged(bool),
 }
 
-/// The model of a person's two accounts.
+/// The expected state of a simulated user's two accounts.
 #[derive(Debug, Clone, Default)]
 pub struct Person {
     /// The ids of the accounts.
     pub ids: [String; 2],
-    /// The accounts. Possessions stay with the account that got them, because undoing a merge
-    /// returns them.
+    /// The accounts. Credentials, items and keys stay listed under their original account during a
+    /// merge, because undoing the merge returns them to it.
     pub accounts: [Account; 2],
     /// Whether the second account is merged into the first.
     pub is_merged: bool,
     due_ms: [u64; 2],
     has_withdrawn: bool,
     destroyed_keys: BTreeSet<Possession>,
-    /// Purpose keys that an account merge may have destroyed, so that a restore need not bring them
-    /// back.
+    /// Purpose keys (encryption keys tied to a consent) that an account merge may have destroyed. A
+    /// restore need not bring them back.
     doubted_keys: BTreeSet<Possession>,
-    /// Whether a restore has left it unknown if the accounts are merged. The next read decides.
-    /// `is_hold_open` says the same about each legal hold.
+    /// Whether the accounts may be either merged or separate after a restore. The model adopts what
+    /// the next read shows. `is_hold_open` does the same for each legal hold.
     is_merge_open: bool,
     is_hold_open: [bool; 2],
     /// How many restores went back to a time before a merge, or before a merge was undone.
     forks: u32,
-    /// Whether the second account's stage is unknown: two clusters disagree on whether it is erased
-    /// with the first account, and a restore applies the erasure ledgers of both.
+    /// Whether the second account's erasure stage is unknown. That happens if a restore re-applies
+    /// the erasures of two clusters, which disagree on whether it was erased with the first
+    /// account.
     is_second_open: bool,
     /// How many merges were undone.
     separations: u32,
-    /// A restore has gone back to before a merge was undone, and must have undone the merge again.
+    /// Whether the accounts must be separate: the restored state has a merge that was undone later,
+    /// and the restore must repeat that undo.
     must_be_separate: bool,
 }
 
 impl Person {
-    /// A person without accounts so far.
+    /// Creates a person whose accounts do not exist yet.
     pub fn new(name: &str) -> Self {
         Person {
             ids: ["a", "b"].map(|side| format!("{name}{side}")),
@@ -122,28 +125,28 @@ impl Person {
     }
 
     /// The index of the surviving account if the accounts are merged, and otherwise `side`.
-    pub fn side_after_merge(&self, side: usize) -> usize {
-        if self.is_merged { FIRST } else { side }
+    pub fn surviving_account_index(&self, side: usize) -> usize {
+        if self.is_merged { FIRST_ACCOUNT } else { side }
     }
 
     /// The erasure stage of an account, or that of the survivor if the account is merged.
     pub fn stage(&self, side: usize) -> ErasureStage {
-        self.accounts[self.side_after_merge(side)].stage
+        self.accounts[self.surviving_account_index(side)].stage
     }
 
     /// The possessions of an account, including those of an account that was merged into it.
     pub fn possessions(&self, side: usize) -> BTreeSet<Possession> {
-        let parts = [FIRST, SECOND]
+        let parts = [FIRST_ACCOUNT, SECOND_ACCOUNT]
             .into_iter()
-            .filter(|part| self.side_after_merge(*part) == side);
+            .filter(|part| self.surviving_account_index(*part) == side);
         parts
             .flat_map(|part| self.accounts[part].things.clone())
             .collect()
     }
 
     /// Whether the cluster still has to purge one of the accounts by itself.
-    pub fn awaits_purge(&self) -> bool {
-        let holders = [FIRST, SECOND].map(|side| &self.accounts[self.side_after_merge(side)]);
+    pub fn has_pending_purge(&self) -> bool {
+        let holders = [FIRST_ACCOUNT, SECOND_ACCOUNT].map(|side| &self.accounts[self.surviving_account_index(side)]);
         holders
             .iter()
             .any(|one| one.stage == ErasureStage::Pending && !one.is_held)
@@ -174,8 +177,8 @@ impl Person {
             Effect::Merged(is_merged) => {
                 self.is_merged = is_merged;
                 self.separations += u32::from(!is_merged);
-                self.accounts[SECOND].stage = ErasureStage::Active;
-                self.accounts[SECOND].is_held = self.accounts[FIRST].is_held;
+                self.accounts[SECOND_ACCOUNT].stage = ErasureStage::Active;
+                self.accounts[SECOND_ACCOUNT].is_held = self.accounts[FIRST_ACCOUNT].is_held;
                 self.mark_keys_uncertain();
             }
         }
@@ -187,8 +190,9 @@ impl Person {
         }
     }
 
-    /// If consent was withdrawn, stops expecting any purpose key: while the accounts are merged, a
-    /// withdrawal for one account may also destroy the key of the other.
+    /// Stops expecting any purpose key (an encryption key tied to a consent) if consent was
+    /// withdrawn. While the accounts are merged, a withdrawal for one may destroy the other's key
+    /// too.
     fn mark_keys_uncertain(&mut self) {
         if self.has_withdrawn {
             let all = self.accounts.iter().flat_map(|account| &account.things);
@@ -197,9 +201,9 @@ impl Person {
         }
     }
 
-    /// Models a restore to a point in time at which the person was `then`. Possessions are reset to
-    /// that time. Erasures, requests for deletion, their undoing, withdrawals and undone merges
-    /// stay.
+    /// Models a restore to the earlier state `then`. Credentials, items and keys are reset to that
+    /// state. Later erasures, deletions, undeletions, withdrawals of consent and undone merges stay
+    /// in effect.
     pub fn restore(&mut self, then: &Person) {
         let end = self.clone();
         self.is_merged = then.is_merged;
@@ -209,10 +213,10 @@ impl Person {
         self.forks += u32::from(self.is_merge_open);
         self.is_merge_open |= self.is_second_open;
         self.must_be_separate = was_separated && !self.is_second_open;
-        for side in [FIRST, SECOND] {
+        for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
             let (earlier, later) = (
-                &then.accounts[then.side_after_merge(side)],
-                &end.accounts[end.side_after_merge(side)],
+                &then.accounts[then.surviving_account_index(side)],
+                &end.accounts[end.surviving_account_index(side)],
             );
             self.accounts[side] = Account {
                 stage: if earlier.stage == ErasureStage::Gone {
@@ -223,18 +227,18 @@ impl Person {
                 is_held: later.is_held,
                 things: &then.accounts[side].things - &(&end.destroyed_keys | &end.doubted_keys),
             };
-            self.due_ms[side] = end.due_ms[end.side_after_merge(side)];
+            self.due_ms[side] = end.due_ms[end.surviving_account_index(side)];
             self.is_hold_open[side] = self.is_second_open || (self.is_merge_open && !later.is_held);
         }
-        // A withdrawal of consent also covers the second account if the merge happened only in
-        // another cluster.
+        // A re-applied withdrawal of consent may destroy the second account's key too, even if the
+        // accounts were merged only in another cluster.
         if then.is_merged || self.is_second_open {
             self.mark_keys_uncertain();
         }
     }
 
-    /// Compares the model with what was read until `now_ms`, and adopts what the model could not
-    /// predict.
+    /// Compares the model with the accounts in `read`, which were read no later than `now_ms`.
+    /// Updates the model with the facts that it could not predict.
     ///
     /// # Errors
     /// The first difference.
@@ -243,30 +247,30 @@ impl Person {
         if is_merged != self.is_merged && !is_open && read.iter().any(|one| one.stage != ErasureStage::Gone) {
             let message = format!(
                 "{} is merged: {is_merged}, against what was acknowledged",
-                self.ids[SECOND]
+                self.ids[SECOND_ACCOUNT]
             );
             return Err(Violation::new("nothing lost", message));
         }
         if std::mem::take(&mut self.must_be_separate) && is_merged {
-            let message = format!("{} is merged again, although that was undone", self.ids[SECOND]);
+            let message = format!("{} is merged again, although that was undone", self.ids[SECOND_ACCOUNT]);
             return Err(Violation::new("nothing forgotten", message));
         }
-        // After a restore, each account must be at its own expected stage, whether it is merged or
-        // not.
-        let expected = [FIRST, SECOND].map(|side| {
+        // If a restore left it unknown whether the accounts are merged, compare each account with
+        // its own expected erasure stage, not with the survivor's.
+        let expected = [FIRST_ACCOUNT, SECOND_ACCOUNT].map(|side| {
             if is_open {
                 side
             } else {
-                self.side_after_merge(side)
+                self.surviving_account_index(side)
             }
         });
         self.is_merged = is_merged;
-        if std::mem::take(&mut self.is_second_open) && self.accounts[SECOND].stage != ErasureStage::Gone {
-            self.accounts[SECOND].stage = read[self.side_after_merge(SECOND)].stage;
-            self.due_ms[SECOND] = 0;
+        if std::mem::take(&mut self.is_second_open) && self.accounts[SECOND_ACCOUNT].stage != ErasureStage::Gone {
+            self.accounts[SECOND_ACCOUNT].stage = read[self.surviving_account_index(SECOND_ACCOUNT)].stage;
+            self.due_ms[SECOND_ACCOUNT] = 0;
         }
-        for side in [FIRST, SECOND] {
-            let found = &read[self.side_after_merge(side)];
+        for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
+            let found = &read[self.surviving_account_index(side)];
             let judged = self.judge_stage(expected[side], found, now_ms);
             self.accounts[side].stage = found.stage;
             let judged = judged.and_then(|()| self.judge_possessions(side, &read[side]));
@@ -275,9 +279,9 @@ impl Person {
         Ok(())
     }
 
-    /// Judges whether an account is gone, and the ids of the keys that it or its survivor has. Only
-    /// its own keys are required, so the state may be from before a merge. The model is not
-    /// updated.
+    /// Checks an observed account against the model: whether it is purged (`is_gone`), and the ids
+    /// of the keys that it or its merge survivor has (`keys`). Only the account's own keys are
+    /// required, so the observation may be from before a merge. The model is not updated.
     ///
     /// # Errors
     /// What is wrong with the account.
@@ -339,7 +343,7 @@ impl Person {
                     format!("has {thing:?}, which is not part of this history"),
                 ));
             }
-            // The cluster chooses the ids of keys.
+            // The cluster chooses the ids of keys, so the model learns a new key from the read.
             self.accounts[side].things.insert(thing);
         }
         Ok(())
@@ -360,9 +364,9 @@ mod tests {
     /// A person with two active accounts, after these requests about the first.
     fn person_after(deeds: &[Effect]) -> Person {
         let mut person = Person::new("p");
-        person.apply(FIRST, Effect::Activated);
-        person.apply(SECOND, Effect::Activated);
-        deeds.iter().for_each(|deed| person.apply(FIRST, deed.clone()));
+        person.apply(FIRST_ACCOUNT, Effect::Activated);
+        person.apply(SECOND_ACCOUNT, Effect::Activated);
+        deeds.iter().for_each(|deed| person.apply(FIRST_ACCOUNT, deed.clone()));
         person
     }
 
@@ -370,8 +374,8 @@ mod tests {
     /// the second is active.
     fn objecting_judge(person: &Person, stage: ErasureStage, things: &[Possession]) -> String {
         let mut read = person_after(&[]).accounts;
-        read[FIRST].stage = stage;
-        read[FIRST].things.extend(things.iter().cloned());
+        read[FIRST_ACCOUNT].stage = stage;
+        read[FIRST_ACCOUNT].things.extend(things.iter().cloned());
         let judged = person.clone().judge(&read, false, 10);
         judged.err().map(|wrong| wrong.judge).unwrap_or_default()
     }
@@ -409,7 +413,7 @@ mod tests {
             (Effect::Withdrew, ErasureStage::Active),
         ] {
             let mut person = then.clone();
-            person.apply(FIRST, deed);
+            person.apply(FIRST_ACCOUNT, deed);
             person.restore(&then);
             assert_eq!(
                 objecting_judge(&person, ErasureStage::Active, &key),
@@ -446,11 +450,11 @@ mod tests {
     /// Like `person_after`, but each account begins with its key.
     fn person_with_keys(deeds: &[Effect]) -> Person {
         let mut person = person_after(&[]);
-        for side in [FIRST, SECOND] {
+        for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
             person.apply(side, Effect::Added(Possession::Key(KEYS[side].to_vec())));
         }
         for deed in deeds {
-            person.apply(FIRST, deed.clone());
+            person.apply(FIRST_ACCOUNT, deed.clone());
         }
         person
     }
@@ -458,7 +462,7 @@ mod tests {
     #[test]
     fn a_merged_account_must_keep_its_own_key() {
         let person = person_with_keys(&[Effect::Merged(true)]);
-        for (side, other) in [(FIRST, SECOND), (SECOND, FIRST)] {
+        for (side, other) in [(FIRST_ACCOUNT, SECOND_ACCOUNT), (SECOND_ACCOUNT, FIRST_ACCOUNT)] {
             assert_eq!(person.judge_erasure(side, false, &KEYS), Ok(()));
             assert_eq!(person.judge_erasure(side, false, &[KEYS[side]]), Ok(()));
             assert_eq!(
@@ -472,7 +476,7 @@ mod tests {
     #[test]
     fn a_purged_account_stays_gone_and_has_no_key() {
         let person = person_with_keys(&[Effect::Merged(true), Effect::Purged]);
-        for side in [FIRST, SECOND] {
+        for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
             assert_eq!(person.judge_erasure(side, true, &[]), Ok(()));
             assert_eq!(person.judge_erasure(side, false, &[]), Err("is back"));
             assert_eq!(
@@ -485,9 +489,9 @@ mod tests {
     #[test]
     fn a_withdrawal_destroys_the_second_key_only_during_a_merge() {
         let apart = person_with_keys(&[Effect::Withdrew]);
-        assert_eq!(apart.judge_erasure(SECOND, false, &[]), Err("has lost its key"));
+        assert_eq!(apart.judge_erasure(SECOND_ACCOUNT, false, &[]), Err("has lost its key"));
         let person = person_with_keys(&[Effect::Merged(true), Effect::Withdrew, Effect::Merged(false)]);
-        for side in [FIRST, SECOND] {
+        for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
             assert_eq!(person.judge_erasure(side, false, &[]), Ok(()));
             assert_eq!(
                 person.judge_erasure(side, false, &[KEYS[side]]),

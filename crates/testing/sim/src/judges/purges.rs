@@ -34,8 +34,8 @@ fn a_due_purge_is_not_attributed_to_a_later_request() {
         .request_id = request_id;
     history.ok((40, 50), get("a"), Output::Purged);
     history.ok((60, 70), create("b", "f2", &["x"]), changed(b.clone()));
-    // There is nothing left to purge, but the client does not get that answer.
-    history.unknown((80, 90), lifecycle("a", LifecycleChange::Purge));
+    // The account is already purged, but the answer that says so is lost.
+    history.unknown((80, 90), lifecycle_input("a", LifecycleChange::Purge));
     history.ok((100, 110), get("b"), Output::Account(b));
     let verdict = all(&history, &[], &RULES);
     assert!(verdict.violations.is_empty(), "{:#?}", verdict.violations);
@@ -49,7 +49,7 @@ fn a_purge_that_was_not_due_is_attributed_to_the_only_request_for_one() {
     let request_id = creation.request_id.clone();
     // Account `a` still has the identifier, because its purge has not been requested yet.
     history.ok((20, 30), create("b", "f2", &["x"]), changed(b.clone()));
-    history.unknown((40, 50), lifecycle("a", LifecycleChange::Purge));
+    history.unknown((40, 50), lifecycle_input("a", LifecycleChange::Purge));
     history.ok((60, 70), get("b"), Output::Account(b));
     history
         .ok((80, 90), create("a", "f1", &["x"]), retry_answer_after_purge(1))

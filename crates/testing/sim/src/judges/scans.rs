@@ -50,7 +50,7 @@ fn check_scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdic
         for view in accounts {
             if let Some(before) = seen.insert(&view.account, operation.id) {
                 let message = format!("a scan returned account {} twice", view.account);
-                verdict.violation(JUDGE, message, [before, operation.id]);
+                verdict.report_violation(JUDGE, message, [before, operation.id]);
             }
         }
     }
@@ -60,7 +60,7 @@ fn check_scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdic
     else {
         return;
     };
-    // A page that may be stale may lack accounts that were created within its staleness bound.
+    // A page from a stale read may lack accounts that were created within its staleness bound.
     let oldest = pages.values().map(|page| match page.input.consistency() {
         Some(Consistency::Stale { max_ms: Some(max_ms) }) => first.invoked.saturating_sub(max_ms * 1_000_000),
         Some(Consistency::Linearizable) => first.invoked,
@@ -68,15 +68,15 @@ fn check_scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdic
     });
     let oldest = oldest.min().unwrap_or(0);
     for (account, track) in &evidence.tracks {
-        let there = track.reached_since(1).filter(|(since, _)| *since < oldest);
+        let there = track.revision_reached_at(1).filter(|(since, _)| *since < oldest);
         if let Some((_, by)) = there
             && !seen.contains_key(account)
-            && !track.may_be_purged(&evidence.requests)
+            && !track.may_have_been_deleted(&evidence.requests)
         {
             let message = format!(
                 "a complete scan did not return account {account}, which existed during the whole scan"
             );
-            verdict.violation(JUDGE, message, [by, first.id]);
+            verdict.report_violation(JUDGE, message, [by, first.id]);
         }
     }
 }

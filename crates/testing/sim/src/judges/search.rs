@@ -4,8 +4,8 @@
 //! This is Wing & Gong's algorithm with the improvements of Lowe (*Testing for linearizability*,
 //! 2017) and Horn & Kroening (*Faster linearizability checking via P-compositionality*, 2015). It
 //! is a depth-first search. A call may come next if no other remaining call returned before it
-//! began. Configurations (the set of linearized calls, and the state) are not entered twice. Three
-//! additions make hot keys with many unknown outcomes feasible. None of them misses a valid order:
+//! began. No combination of linearized calls and model state is visited twice. Three additions make
+//! hot keys with many unknown outcomes feasible. None of them misses a valid order:
 //!
 //! - A call that never changes the state is placed as soon as it fits. Whatever follows in a valid
 //!   order can still follow.
@@ -37,7 +37,7 @@ pub(crate) trait Model {
     fn is_read(&self, call: &Self::Call) -> bool;
 }
 
-/// A call with its times.
+/// A call with its invocation and return times.
 #[derive(Debug, Clone)]
 pub(crate) struct TimedCall<C> {
     /// The operation that the call belongs to.
@@ -106,11 +106,11 @@ struct Search<'c, M: Model> {
     /// The linearized calls, in order.
     order: Vec<usize>,
     entered: HashSet<(BitSet, M::State)>,
-    /// The deepest attempt: the number of linearized calls, and its explanation.
+    /// The dead end with the most linearized calls so far: their number, and the failure to report.
     deepest: Option<(usize, SearchResult)>,
 }
 
-/// A configuration on the current path, and the calls that may come next.
+/// One level of the depth-first search, with the calls that may be linearized next.
 struct SearchFrame<S> {
     /// The number of linearized calls, and the value of `first`, when the search entered this
     /// frame.
@@ -125,7 +125,7 @@ impl<M: Model> Search<'_, M> {
         let mut left = steps;
         let mut stack: Vec<SearchFrame<M::State>> = Vec::new();
         loop {
-            // Go deeper: place all calls that fit and change nothing, then one that changes the
+            // Linearize all reads that the current state allows, then one call that changes the
             // state.
             let reads = self.linearize_reads(&state);
             left = left.saturating_sub(1 + reads);
@@ -187,8 +187,8 @@ impl<M: Model> Search<'_, M> {
         self.first = first;
     }
 
-    /// Linearizes every remaining read that may come next and fits, until none is left. Returns the
-    /// number of steps that this took.
+    /// Linearizes every remaining read that may come next and agrees with the state, until none is
+    /// left. Returns the number of steps that this took.
     fn linearize_reads(&mut self, state: &M::State) -> u64 {
         let mut looked = 0;
         loop {
@@ -255,7 +255,7 @@ impl<M: Model> Search<'_, M> {
             .collect()
     }
 
-    /// Records where the search got stuck, if this is its deepest attempt so far.
+    /// Records where the search got stuck, unless an earlier dead end had more linearized calls.
     fn record_dead_end(&mut self, state: &M::State) {
         let depth = self.order.len();
         if self

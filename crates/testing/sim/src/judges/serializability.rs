@@ -37,7 +37,7 @@ const JUDGE: &str = "serializability";
 /// Checks the whole history.
 pub fn judge(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
-    let mut graph = Graph::of(&evidence);
+    let mut graph = DependencyGraph::of(&evidence);
     graph.add_account_edges(&evidence);
     graph.add_identifier_edges(&evidence);
     graph.add_real_time_edges();
@@ -56,7 +56,7 @@ pub fn judge(history: &History) -> Verdict {
              brackets, and the last before the first: {}",
             steps.join(", ")
         );
-        verdict.violation(
+        verdict.report_violation(
             JUDGE,
             message,
             cycle.iter().map(|(node, _)| graph.nodes[*node].id),
@@ -80,12 +80,13 @@ struct Node {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Edge {
     Because(String),
-    /// An edge into, along or out of the chain of barriers.
+    /// A real-time edge. It leads to or from a barrier (a node that stands for a return time).
     Time,
 }
 
-struct Graph {
-    /// The operations. In `edges`, they come first, and the barriers follow.
+struct DependencyGraph {
+    /// The operations. In `edges`, they come before the barriers (nodes that stand for return
+    /// times).
     nodes: Vec<Node>,
     edges: Vec<Vec<(usize, Edge)>>,
     /// The node of each request that had an effect, by its index in the evidence.
@@ -94,9 +95,9 @@ struct Graph {
     reads: BTreeMap<u64, usize>,
 }
 
-impl Graph {
+impl DependencyGraph {
     fn of(evidence: &Evidence<'_>) -> Self {
-        let mut graph = Graph {
+        let mut graph = DependencyGraph {
             nodes: Vec::new(),
             edges: Vec::new(),
             makers: BTreeMap::new(),
@@ -136,7 +137,7 @@ impl Graph {
         }
     }
 
-    /// Adds the ww, wr and rw edges for accounts.
+    /// Adds the write-write, write-read and read-write dependencies on accounts.
     fn add_account_edges(&mut self, evidence: &Evidence<'_>) {
         for (account, track) in &evidence.tracks {
             let makers: Vec<(u64, usize)> = track
@@ -150,7 +151,7 @@ impl Graph {
                 };
                 self.add_edge(*from, *to, format!("ww {account} {one}, {other}"));
             }
-            let purgeable = track.may_be_purged(&evidence.requests);
+            let purgeable = track.may_have_been_deleted(&evidence.requests);
             for observed in &track.observations {
                 let Some(read) = self.reads.get(&observed.by.id).copied() else {
                     continue;
@@ -264,7 +265,7 @@ impl Graph {
             .is_some_and(|invoked| self.nodes[one].returned < invoked)
     }
 
-    /// Adds the chain of barriers.
+    /// Adds the real-time edges, through a chain of barrier nodes, one for each return time.
     fn add_real_time_edges(&mut self) {
         let mut returns: Vec<(u64, usize)> = self
             .nodes

@@ -50,7 +50,7 @@ pub fn judge(events: &[SessionEvent]) -> Verdict {
             };
             verdict.checked += 1;
             if let Some((what, other)) = wrong {
-                verdict.violation(JUDGE, format!("{what}: {event:?}, although {other:?}"), []);
+                verdict.report_violation(JUDGE, format!("{what}: {event:?}, although {other:?}"), []);
                 // The account's later events would only repeat this violation.
                 break;
             }
@@ -99,8 +99,8 @@ fn valid_observations<'e>(
     })
 }
 
-/// Finds an event before `event` that has certainly ended the session or stamp, or one that it was
-/// created from.
+/// Finds an event before `event` that has certainly ended the session or stamp, or the session or
+/// stamp that it was created from.
 fn find_earlier_end<'e>(
     event: &SessionEvent,
     ticket: &'e SessionOrStamp,

@@ -66,7 +66,7 @@ pub(crate) fn delete(account: &str) -> Input {
     }
 }
 
-pub(crate) fn lifecycle(account: &str, change: LifecycleChange) -> Input {
+pub(crate) fn lifecycle_input(account: &str, change: LifecycleChange) -> Input {
     Input::Lifecycle {
         account: account.into(),
         change,
@@ -142,7 +142,7 @@ impl History {
     }
 
     /// Adds a successful call whose answer has a token.
-    pub(crate) fn ok_at(
+    pub(crate) fn ok_with_position(
         &mut self,
         times: (u64, u64),
         position: u64,

@@ -31,7 +31,7 @@ const JUDGE: &str = "uniqueness";
 pub fn judge(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
-    check_within_answers(history, &mut verdict);
+    check_unique_within_answers(history, &mut verdict);
     let ownerships: Vec<Ownership<'_>> = evidence
         .tracks
         .iter()
@@ -70,7 +70,7 @@ pub fn judge(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
 
 /// In one answer, no two accounts may have the same identifier, and the account found by a lookup
 /// must have the requested one.
-fn check_within_answers(history: &History, verdict: &mut Verdict) {
+fn check_unique_within_answers(history: &History, verdict: &mut Verdict) {
     for operation in &history.operations {
         let Outcome::Ok { output, .. } = &operation.outcome else {
             continue;
@@ -82,7 +82,7 @@ fn check_within_answers(history: &History, verdict: &mut Verdict) {
                     let message = format!(
                         "one answer shows identifier {identifier} for both accounts {one} and {other}"
                     );
-                    verdict.violation(JUDGE, message, [operation.id]);
+                    verdict.report_violation(JUDGE, message, [operation.id]);
                 }
             }
             (Output::Account(view), Input::Lookup { identifier, .. }) => {
@@ -92,7 +92,7 @@ fn check_within_answers(history: &History, verdict: &mut Verdict) {
                         "a lookup of {identifier} returned account {}, which does not have it",
                         view.account
                     );
-                    verdict.violation(JUDGE, message, [operation.id]);
+                    verdict.report_violation(JUDGE, message, [operation.id]);
                 }
             }
             _ => {}
@@ -139,7 +139,7 @@ fn find_ownerships<'h>(
         let seen = track.views.get(&revision).map(|(view, _)| view.update_time_ms);
         seen.filter(|time| *time > 0)
     };
-    // The update time of a tombstone shows when all identifiers were given up.
+    // A purge removes all identifiers, so the tombstone's update time is the time of their removal.
     let purged_ms = |revision: u64| {
         let rows = ends.iter().flat_map(|end| &end.accounts);
         let mut tombstones = rows
@@ -167,8 +167,8 @@ fn find_ownerships<'h>(
                 continue;
             }
             first = None;
-            let since = track.reached_since(from);
-            let until = track.not_exceeded_until(revision);
+            let since = track.revision_reached_at(from);
+            let until = track.revision_not_exceeded_until(revision);
             let taken = from == 1 || holds(from - 1, identifier) == Some(false);
             let left = holds(revision + 1, identifier) == Some(false);
             found.push(Ownership {
@@ -190,7 +190,7 @@ fn find_ownerships<'h>(
 }
 
 /// Whether the identifier may have been moved away from the account, alone or in a merge, or
-/// released from its quarantine.
+/// released from its quarantine (the period in which other accounts cannot take it).
 fn may_lack_quarantine(track: &AccountHistory<'_>, identifier: &str, evidence: &Evidence<'_>) -> bool {
     let requests = track.requests.iter().map(|at| &evidence.requests[*at]);
     requests
@@ -215,7 +215,7 @@ fn check_no_overlap(identifier: &str, one: &Ownership<'_>, other: &Ownership<'_>
             a.0.max(b.0),
             a.1.min(b.1)
         );
-        verdict.violation(JUDGE, message, [a.2, b.2]);
+        verdict.report_violation(JUDGE, message, [a.2, b.2]);
     }
 }
 
@@ -238,7 +238,7 @@ fn check_quarantine(
             left.account,
             rules.quarantine_ms
         );
-        verdict.violation(
+        verdict.report_violation(
             JUDGE,
             message,
             taken.certain.iter().chain(&left.certain).map(|(_, _, by)| *by),
@@ -262,7 +262,7 @@ fn check_grace_period(
         if matches!(request.input, Input::Delete { .. }) && view.purge_time_ms.is_some_and(|told| told < due)
         {
             let message = format!("{view:?} is to be purged before its grace period ends at {due} ms");
-            verdict.violation(JUDGE, message, request.ids());
+            verdict.report_violation(JUDGE, message, request.ids());
         }
     }
 }
@@ -275,16 +275,16 @@ fn check_purge_times(end: &EndState, verdict: &mut Verdict) {
                 "at the end on node {}, {view:?} was purged before it was due",
                 end.node
             );
-            verdict.violation(JUDGE, message, []);
+            verdict.report_violation(JUDGE, message, []);
         }
     }
 }
 
-/// Each identifier of each account must have a claim of that account, and each active claim must
-/// belong to an identifier in its account.
+/// Each identifier of each account must have a claim (a row that records its owner) naming that
+/// account. Each active claim must name an account that has the identifier.
 fn check_claims(end: &EndState, verdict: &mut Verdict) {
     let mut violation = |what: String| {
-        verdict.violation(JUDGE, format!("at the end on node {}, {what}", end.node), []);
+        verdict.report_violation(JUDGE, format!("at the end on node {}, {what}", end.node), []);
     };
     if let Some((identifier, one, other)) = find_shared_identifier(&end.accounts) {
         violation(format!(
@@ -359,7 +359,7 @@ fn check_owners_in_log(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Ve
                 );
                 let maker = track.makers.get(&change.revision);
                 let by = maker.into_iter().flat_map(|at| evidence.requests[*at].ids());
-                verdict.violation(JUDGE, message, by);
+                verdict.report_violation(JUDGE, message, by);
             }
         }
     }

@@ -7,7 +7,7 @@ use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Import, Im
 use holdfast_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use super::{JudgeResult, LifeContext, POLL_INTERVAL, eventually};
+use super::{JudgeResult, LifeContext, POLL_INTERVAL, wait_until_or_report};
 use crate::cluster::{admin_address, member_addresses};
 use crate::config::Life;
 use crate::judges::Violation;
@@ -172,7 +172,7 @@ impl LifeContext<'_> {
                 account: Some(v1::Account::default())
             }
         );
-        self.await_convergence().await
+        self.await_member_convergence().await
     }
 
     /// Requests an erasure compaction.
@@ -190,7 +190,7 @@ impl LifeContext<'_> {
     ) -> JudgeResult {
         let last = self.erasure_status().await?.last_number;
         let is_reached = async || Ok(reached(&self.erasure_status().await?) >= last);
-        eventually(
+        wait_until_or_report(
             "nothing forgotten",
             &format!("erasure {last} is {stage}"),
             is_reached,

@@ -1,7 +1,7 @@
-//! The chapter in which the clocks of all nodes are wrong together.
+//! The test step in which the clocks of all nodes are wrong by the same offset.
 //!
-//! The judge *true time* goes by the simulator's clock: nothing is destroyed early, nothing
-//! outlives its `ttl`, and a retry has one effect. Clients have the true time, too.
+//! The judge named "true time" checks against the simulator's clock: nothing is destroyed early,
+//! nothing outlives its `ttl`, and a retry has one effect. Clients have the true time, too.
 
 use std::time::Duration;
 
@@ -10,15 +10,16 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::calls::{PROBE_ACCOUNT, call, change, item_name};
 use super::people::RequestKind;
-use super::{JudgeResult, LifeContext, POLL_INTERVAL, eventually};
+use super::{JudgeResult, LifeContext, POLL_INTERVAL, wait_until_or_report};
 use crate::judges::Violation;
-use crate::judges::person::FIRST;
+use crate::judges::person::FIRST_ACCOUNT;
 use crate::workload::convert::duration;
 
 const JUDGE: &str = "true time";
 /// An item lifetime that outlasts the wrong-clocks test, and is shorter than any clock jump.
 const LONG_TTL_MS: u64 = 300_000;
-/// How long a session that was created with wrong clocks lasts after they are corrected.
+/// The remaining lifetime, once the clocks are corrected, of a session created while they were
+/// wrong.
 const TTL_AFTER_CORRECTION_MS: u64 = 12_000;
 /// For how long an item may still be read after its expiry.
 const LATE_EXPIRY_MAX: Duration = Duration::from_millis(1_500);
@@ -27,16 +28,16 @@ const LATE_EXPIRY_MAX: Duration = Duration::from_millis(1_500);
 /// forward.
 const EARLY_EXPIRY_MAX: Duration = Duration::from_secs(5);
 /// The longest time for which the cluster certainly ignores a clock jump. Clients run only during
-/// jumps that are this short, because otherwise their purges would be late.
-const IGNORED_JUMP_MS_MAX: u64 = 20_000;
+/// jumps up to this duration, because a longer jump would delay the purges that they expect.
+const IGNORED_CLOCK_JUMP_MS_MAX: u64 = 20_000;
 
 impl LifeContext<'_> {
     pub(super) async fn skew_all_clocks(&self, by_ms: i64, for_ms: u64, restarts: bool) -> JudgeResult {
-        let (counter, request_id) = (format!("count-{}", self.newest_index()), self.request_id());
+        let (counter, request_id) = (format!("count-{}", self.highest_applied_index()), self.request_id());
         self.put_item_with_ttl("before", LONG_TTL_MS).await?;
-        self.check_increment_once(&counter, &request_id).await?;
+        self.check_increment_applied_once(&counter, &request_id).await?;
         let who = self.sign_up("clocks-").await?;
-        self.send_request(who, FIRST, RequestKind::Delete).await?;
+        self.send_request(who, FIRST_ACCOUNT, RequestKind::Delete).await?;
 
         let nodes = self.cluster.unretired_ids();
         let set = |offset_ms| {
@@ -52,7 +53,7 @@ impl LifeContext<'_> {
         nodes
             .iter()
             .filter(|_| restarts)
-            .for_each(|id| self.cluster.release(*id));
+            .for_each(|id| self.cluster.release_hold(*id));
         self.count_fault("wrong clocks");
 
         let (began, ttl_ms) = (Instant::now(), for_ms + TTL_AFTER_CORRECTION_MS);
@@ -67,16 +68,16 @@ impl LifeContext<'_> {
                 self.judge_person(who).await?;
                 sleep(POLL_INTERVAL * 4).await;
             }
-            self.check_increment_once(&counter, &request_id).await
+            self.check_increment_applied_once(&counter, &request_id).await
         };
-        match restarts || for_ms > IGNORED_JUMP_MS_MAX {
+        match restarts || for_ms > IGNORED_CLOCK_JUMP_MS_MAX {
             true => watch.await?,
             false => Box::pin(self.run_clients_during(watch)).await?,
         }
         set(0);
 
         let is_back = async || self.has_item("before").await;
-        eventually(JUDGE, "a session from before the clock jump is back", is_back).await?;
+        wait_until_or_report(JUDGE, "a session from before the clock jump is back", is_back).await?;
         if !self.has_item("during").await? && began.elapsed() + EARLY_EXPIRY_MAX < ttl {
             return Err(Violation::new(
                 JUDGE,
@@ -84,7 +85,7 @@ impl LifeContext<'_> {
             ));
         }
         if let Some(key) = slider {
-            Box::pin(self.judge_corrected_session(&key)).await?;
+            Box::pin(self.judge_session_after_skew(&key)).await?;
         }
         sleep_until(answered + ttl + LATE_EXPIRY_MAX).await;
         if self.has_item("during").await? {
@@ -93,7 +94,7 @@ impl LifeContext<'_> {
                 "a session from the wrong time outlives its ttl".into(),
             ));
         }
-        self.check_increment_once(&counter, &request_id).await
+        self.check_increment_applied_once(&counter, &request_id).await
     }
 
     async fn put_item_with_ttl(&self, key: &str, ttl_ms: u64) -> JudgeResult {
@@ -121,7 +122,7 @@ impl LifeContext<'_> {
     }
 
     /// Sends an increment with a fixed request id, and checks that the counter is still 1.
-    async fn check_increment_once(&self, key: &str, request_id: &str) -> JudgeResult {
+    async fn check_increment_applied_once(&self, key: &str, request_id: &str) -> JudgeResult {
         let counted = call!(
             self,
             increment_item,

@@ -13,9 +13,9 @@ use crate::privacy::{REALM, account_name};
 use crate::trace;
 
 const JUDGE: &str = "codes";
-const LOG_IN: i32 = v1::CodePurpose::LogIn as i32;
+const LOGIN_CODE_PURPOSE: i32 = v1::CodePurpose::LogIn as i32;
 
-/// An account and its unused code.
+/// An account's id and its unused login code.
 pub(super) type MailedCode = (String, String);
 
 fn email(id: &str) -> String {
@@ -23,7 +23,7 @@ fn email(id: &str) -> String {
 }
 
 impl LifeContext<'_> {
-    /// Creates an unused code, which a restore of the next checkpoint must invalidate.
+    /// Creates a login code and leaves it unused. Restoring the next checkpoint must invalidate it.
     pub(super) async fn create_unused_login_code(&self) -> JudgeResult {
         if self.configuration.workload.sessions {
             let id = Box::pin(self.sign_up_by_mail()).await?;
@@ -34,7 +34,7 @@ impl LifeContext<'_> {
         Ok(())
     }
 
-    /// Tries all earlier codes on the new cluster, and then a new one.
+    /// Checks that the restored cluster refuses all earlier login codes, and accepts a new one.
     pub(super) async fn judge_login_codes(&self) -> JudgeResult {
         let earlier = self.codes.borrow().clone();
         for mailed in &earlier {
@@ -112,7 +112,7 @@ impl LifeContext<'_> {
                 name: account_name(&id),
                 identifier: Some(identifier),
                 method: "email_link".into(),
-                purpose: LOG_IN
+                purpose: LOGIN_CODE_PURPOSE
             }
         );
         let created = created.ok_or_else(|| Violation::new(JUDGE, format!("{id} gets no code")))?;
@@ -127,7 +127,7 @@ impl LifeContext<'_> {
             RedeemVerificationCodeRequest {
                 name: account_name(id),
                 code: code.clone(),
-                purpose: LOG_IN
+                purpose: LOGIN_CODE_PURPOSE
             }
         );
         Ok(redeemed.is_some())

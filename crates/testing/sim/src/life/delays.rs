@@ -1,5 +1,6 @@
-//! Chapters in which a node falls behind: its log clock in an outage, or its log on a slow link.
-//! The judge *ready* demands that it serves nothing expired, and that it catches up.
+//! Test steps in which a node falls behind. In an outage, the time in its log stands still, but it
+//! must serve nothing that has expired. On a slow link, its log lags, but it must catch up. The
+//! judge named "ready" checks both.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use tonic::bandwidth;
 
 use super::calls::{PROBE_ACCOUNT, call, change, item_name};
-use super::{JudgeResult, LifeContext, eventually};
+use super::{JudgeResult, LifeContext, wait_until_or_report};
 use crate::judges::Violation;
 use crate::one_run::RECOVERY_TIMEOUT;
 use crate::trace;
@@ -29,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The number of items that the replica misses, 3 MB in total.
 const MISSED_ITEM_COUNT: usize = 50;
 const ITEM_BYTES: usize = 60_000;
-/// How long it may take until the first byte is sent: to join, or to connect again.
+/// How long the replica may take to join or reconnect before the transfer starts.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl LifeContext<'_> {
@@ -53,7 +54,7 @@ impl LifeContext<'_> {
             self.cluster.cut_power(id);
         }
         sleep(OUTAGE_DURATION).await;
-        down().for_each(|id| self.cluster.release(id));
+        down().for_each(|id| self.cluster.release_hold(id));
         self.count_fault("outage");
         try_join_all(nodes.iter().map(|id| self.check_session_expired(*id)))
             .await
@@ -88,7 +89,7 @@ impl LifeContext<'_> {
         }
         let replica = self.cluster.add_replica(0);
         if !is_new {
-            eventually("ready", "a new replica is ready", async || {
+            wait_until_or_report("ready", "a new replica is ready", async || {
                 Ok(self.is_ready(replica))
             })
             .await?;
@@ -110,7 +111,7 @@ impl LifeContext<'_> {
         };
         limit(Some(kbit_per_s));
         let of_bytes = Duration::from_millis((MISSED_ITEM_COUNT * ITEM_BYTES * 8) as u64 / kbit_per_s);
-        let (began, goal) = (Instant::now(), self.newest_index());
+        let (began, goal) = (Instant::now(), self.highest_applied_index());
         while self.applied_index(replica) < goal {
             if began.elapsed() > of_bytes * 2 + CONNECT_TIME_MAX {
                 let (applied, took) = (self.applied_index(replica), began.elapsed());

@@ -1,5 +1,5 @@
-//! Chapters in which a new cluster replaces a lost one, with the steps of `holdfast backup restore`
-//! and `holdfast recover`.
+//! Test steps in which a new cluster replaces a lost one, with the steps of `holdfast backup
+//! restore` and `holdfast recover`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use holdfast_types::{NodeId, ShardId};
 use uuid::Uuid;
 
 use super::people::RequestKind;
-use super::{JudgeResult, LifeContext, WORK_DURATION, eventually};
+use super::{JudgeResult, LifeContext, CLIENT_WORK_DURATION, wait_until_or_report};
 use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST, Person};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person};
 use crate::privacy::account_name;
 use crate::privacy::restores::{BoxError, backup_origin, restore_cluster, restore_options};
 use crate::{faults, trace};
@@ -47,7 +47,7 @@ impl Checkpoint {
                 .map_err(restore_violation)?
                 >= self.index)
         };
-        eventually("nothing lost", "the log is archived", is_archived).await
+        wait_until_or_report("nothing lost", "the log is archived", is_archived).await
     }
 }
 
@@ -79,13 +79,13 @@ impl LifeContext<'_> {
     pub(super) async fn record_checkpoint(&self) -> JudgeResult {
         let cluster_id = self.cluster.id();
         let has_backup = async || {
-            Ok(backup_before(cluster_id, self.newest_index())
+            Ok(backup_before(cluster_id, self.highest_applied_index())
                 .await
                 .map_err(restore_violation)?
                 .is_some())
         };
-        eventually("nothing lost", "the cluster has a backup", has_backup).await?;
-        let (index, people) = (self.newest_index(), self.people.borrow().clone());
+        wait_until_or_report("nothing lost", "the cluster has a backup", has_backup).await?;
+        let (index, people) = (self.highest_applied_index(), self.people.borrow().clone());
         self.checkpoints.borrow_mut().push(Checkpoint {
             cluster_id,
             index,
@@ -106,7 +106,7 @@ impl LifeContext<'_> {
 
     pub(super) async fn restore(&self, back: usize) -> JudgeResult {
         let then = self.rewind_to_checkpoint(back);
-        self.run_clients_for(WORK_DURATION).await?;
+        self.run_clients_for(CLIENT_WORK_DURATION).await?;
         let options = self.lose_cluster(&then).await?;
         let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
         self.count_fault("restore");
@@ -116,13 +116,13 @@ impl LifeContext<'_> {
 
     pub(super) async fn restore_excluding_purge(&self) -> JudgeResult {
         let who = self.sign_up("spared-").await?;
-        self.send_request(who, FIRST, RequestKind::Delete).await?;
+        self.send_request(who, FIRST_ACCOUNT, RequestKind::Delete).await?;
         self.record_checkpoint().await?;
         let then = self.rewind_to_checkpoint(0);
         self.run_clients_during(self.await_purge(who)).await?;
         let mut options = self.lose_cluster(&then).await?;
-        self.people.borrow_mut()[who].apply(FIRST, Effect::Activated);
-        options.spared = BTreeSet::from([account_name(&self.person(who).ids[FIRST])]);
+        self.people.borrow_mut()[who].apply(FIRST_ACCOUNT, Effect::Activated);
+        options.spared = BTreeSet::from([account_name(&self.person(who).ids[FIRST_ACCOUNT])]);
         let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
         self.count_fault("restore that spares");
         self.start_restored_cluster(disk.map_err(restore_violation)?)
@@ -131,13 +131,13 @@ impl LifeContext<'_> {
 
     pub(super) async fn recover(&self) -> JudgeResult {
         let then = self.rewind_to_checkpoint(0);
-        // Do not isolate the leader: it would append requests to its log that the model cannot
-        // know.
+        // Do not isolate the leader: it would append uncommitted requests to its log, and the model
+        // could not predict which of them the recovery keeps.
         let mut members = self.cluster.unretired_ids();
         members.retain(|id| Some(*id) != self.cluster.leader());
         let survivor = members[self.random_below(members.len())];
         self.isolate_node(survivor);
-        self.run_clients_for(WORK_DURATION).await?;
+        self.run_clients_for(CLIENT_WORK_DURATION).await?;
         let options = self.lose_cluster(&then).await?;
         let disk = Box::pin(self.recover_to_disk(survivor, &options)).await;
         self.count_fault("recover");
@@ -151,13 +151,13 @@ impl LifeContext<'_> {
         // Request a deletion now, so that it is still pending when the cluster is lost, despite the
         // short grace period.
         if let Some(who) = self
-            .filter_people(|one| one.stage(FIRST) == ErasureStage::Active)
+            .matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) == ErasureStage::Active)
             .first()
         {
-            self.send_request(*who, FIRST, RequestKind::Delete).await?;
+            self.send_request(*who, FIRST_ACCOUNT, RequestKind::Delete).await?;
         }
-        // Only erasures that the cluster reports as recorded must survive a restore. So this also
-        // tests that report.
+        // An erasure must survive a restore only once the cluster reports it as recorded in the
+        // erasure ledger. Waiting for that report also tests that it is true.
         self.await_erasures("recorded", |status| status.recorded_number)
             .await?;
         then.await_archive().await?;
@@ -169,15 +169,15 @@ impl LifeContext<'_> {
             person.restore(then.people.get(who).unwrap_or(&Person::default()));
         }
         Ok(RestoreOptions {
-            relatives: self.other_clusters(then.cluster_id),
+            relatives: self.other_cluster_ids(then.cluster_id),
             keeps_sessions: self.decide_if_restore_keeps_sessions(then.time)?,
             ..restore_options(self.cluster.next_cluster())
         })
     }
 
-    /// The ids of all other clusters. Each has replaced the one before, so a restore must re-apply
-    /// the erasures of all.
-    pub(super) fn other_clusters(&self, of: Uuid) -> BTreeMap<String, bool> {
+    /// The ids of all other clusters. Each cluster replaced its predecessor, so a restore must
+    /// re-apply the erasures from all of them.
+    pub(super) fn other_cluster_ids(&self, of: Uuid) -> BTreeMap<String, bool> {
         let others = self.cluster.cluster_ids().into_iter().filter(|id| *id != of);
         others.map(|id| (id.to_string(), true)).collect()
     }
@@ -205,14 +205,15 @@ impl LifeContext<'_> {
         Ok(disk)
     }
 
-    /// Starts the new cluster, judges all people on it, and lets it grow while it serves.
+    /// Starts the new cluster, checks all users' accounts on it, and adds nodes while it serves
+    /// requests.
     async fn start_restored_cluster(&self, disk: FaultyDisk) -> JudgeResult {
-        // Everything that the restore has written must be durable when it returns.
+        // Simulate a power cut, to check that everything the restore has written is durable.
         disk.crash();
         self.monitor.reset_for_new_cluster();
         self.cluster.start_next_cluster(disk);
         self.client.replace(self.cluster.operators_client());
-        self.judge_everyone().await?;
+        self.judge_all_people().await?;
         self.reread_sessions().await?;
         self.judge_login_codes().await?;
         let grow = async {

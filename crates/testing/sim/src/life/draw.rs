@@ -1,57 +1,58 @@
-//! Derives a long life from a seed.
+//! Generates the configuration of a long life (a run with restores) from a seed.
 
 use std::num::NonZeroU64;
 
 use crate::config::{Chapter, Configuration, Ending, Fault, Life, RealmRules, Regions, Target, Workload};
 use crate::workload::dice::Dice;
 
-/// The number of this module's random stream, which separates its choices from all others.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 501;
 
-/// Draws a long life with the seed, the latencies and the disks of `run`. Its cluster is lost
-/// twice.
+/// Generates a long life (a run with restores) with the seed, latencies and disks of `run`. Its
+/// cluster is lost twice.
 pub(crate) fn draw(mut run: Configuration) -> Configuration {
     let dice = &mut Dice::new(run.seed, RNG_STREAM);
     let mut chapters = vec![
         draw_fault(dice),
-        draw_disaster(dice),
+        draw_cluster_loss(dice),
         Chapter::EmptyFirstNode,
         Chapter::Outage {
-            leader_stays: dice.percent(50),
+            leader_stays: dice.percent_chance(50),
         },
         draw_fault(dice),
-        draw_disaster(dice),
+        draw_cluster_loss(dice),
     ];
-    if dice.percent(40) {
+    if dice.percent_chance(40) {
         chapters.push(Chapter::SlowLink {
             kbit_per_s: NonZeroU64::MIN.saturating_add(dice.between(3_000, 8_000)),
-            is_new: dice.percent(40),
+            is_new: dice.percent_chance(40),
         });
     }
-    if dice.percent(50)
+    if dice.percent_chance(50)
         && let Chapter::Fault { fault, for_ms } = draw_fault(dice)
     {
         chapters.push(Chapter::Mirror { fault, for_ms });
     }
-    if dice.percent(50)
+    if dice.percent_chance(50)
         && let Chapter::Fault { fault, for_ms } = draw_fault(dice)
     {
         chapters.push(Chapter::Repair { fault, for_ms });
     }
-    if dice.percent(60) {
+    if dice.percent_chance(60) {
         let size_ms = [600_000, 18_000_000, 3_456_000_000][dice.below(3) as usize];
         chapters.push(Chapter::WrongClocks {
-            by_ms: if dice.percent(70) { size_ms } else { -size_ms },
-            for_ms: if dice.percent(80) {
+            by_ms: if dice.percent_chance(70) { size_ms } else { -size_ms },
+            for_ms: if dice.percent_chance(80) {
                 dice.between(3_000, 10_000)
             } else {
                 40_000
             },
-            restarts: dice.percent(50),
+            restarts: dice.percent_chance(50),
         });
     }
-    if dice.percent(50) {
-        chapters.push(if dice.percent(60) {
+    if dice.percent_chance(50) {
+        chapters.push(if dice.percent_chance(60) {
             Chapter::Fence
         } else {
             Chapter::Stop
@@ -86,15 +87,15 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
         faults: Vec::new(),
         ending: Ending::Healed,
         life: Some(Life {
-            founds_on_command: dice.percent(50),
-            log_entries: if dice.percent(50) { 1_000 } else { 200_000 },
+            founds_on_command: dice.percent_chance(50),
+            log_entries: if dice.percent_chance(50) { 1_000 } else { 200_000 },
             chapters,
         }),
         ..run
     }
 }
 
-fn draw_disaster(dice: &mut Dice) -> Chapter {
+fn draw_cluster_loss(dice: &mut Dice) -> Chapter {
     match dice.below(4) {
         0 => Chapter::Recover,
         1 => Chapter::Spare,
@@ -105,7 +106,7 @@ fn draw_disaster(dice: &mut Dice) -> Chapter {
 }
 
 fn draw_fault(dice: &mut Dice) -> Chapter {
-    let target = if dice.percent(60) {
+    let target = if dice.percent_chance(60) {
         Target::Leader
     } else {
         Target::Follower

@@ -1,10 +1,10 @@
-//! The chapters in which an operator replaces a cluster that still serves or has just stopped, and
-//! then lifts the fence.
+//! Test steps in which a restore replaces a cluster that still serves or has just stopped. The
+//! restore sets a fence, which stops writes to the old cluster. An operator then lifts it.
 //!
-//! The judge *fence*: the restored cluster has each purge, ban and revocation that the old cluster
-//! has acknowledged, also during the restore, and reports that it is complete. The old cluster
-//! accepts no write while the fence is set, not even right after a start of all its nodes. An
-//! account whose password has only got a new hash keeps it, and is not restricted.
+//! The judge named "fence" checks that the restored cluster has each purge, ban and revocation that
+//! the old cluster has acknowledged, also during the restore, and reports that it is complete. The
+//! old cluster accepts no write while the fence is set, not even right after a start of all its
+//! nodes. An account whose password has only got a new hash keeps it, and is not restricted.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use tokio::time::sleep;
 
 use super::calls::{PROBE_ACCOUNT, change};
 use super::disasters::{Checkpoint, restore_violation};
-use super::{JudgeResult, LifeContext, POLL_INTERVAL, eventually};
+use super::{JudgeResult, LifeContext, POLL_INTERVAL, wait_until_or_report};
 use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
 use crate::privacy::restores::{BoxError, realm_rows, restore_cluster, test_restore_options};
 use crate::privacy::{REALM, account_name};
 
 const JUDGE: &str = "fence";
-/// The number of accounts to purge, ban or revoke: enough to keep the old cluster busy until it
-/// sees the fence.
+/// The number of accounts to purge, ban or revoke: enough to keep the old cluster busy until the
+/// restore's fence stops its writes.
 const TARGET_ACCOUNT_COUNT: usize = 45;
 /// The default interval for archiving the log, in seconds. The nodes shut down long before it has
 /// passed.
@@ -38,7 +38,7 @@ const LONG_ARCHIVE_INTERVAL_S: u64 = 60;
 type AccountAndCredentialId = (String, String);
 
 impl LifeContext<'_> {
-    pub(super) async fn replace_while_serving(&self) -> JudgeResult {
+    pub(super) async fn replace_serving_cluster(&self) -> JudgeResult {
         let (targets, then, mut options) = self.prepare_restore().await?;
         options.running.insert(self.cluster.id().to_string());
         let is_over = Cell::new(false);
@@ -49,7 +49,7 @@ impl LifeContext<'_> {
         };
         let (engine, done) = futures::try_join!(
             Box::pin(restore),
-            Box::pin(self.purge_ban_or_revoke_each(&targets, &is_over))
+            Box::pin(self.purge_ban_or_revoke_targets(&targets, &is_over))
         )?;
         self.count_fault("replacement of a living cluster");
         require_restored_changes(&*engine, &targets, done)?;
@@ -62,16 +62,16 @@ impl LifeContext<'_> {
         self.lift_fence(&options).await
     }
 
-    pub(super) async fn replace_after_stop(&self) -> JudgeResult {
+    pub(super) async fn replace_stopped_cluster(&self) -> JudgeResult {
         let (targets, then, options) = self.prepare_restore().await?;
         let mut nodes = self.cluster.unretired_ids();
         for id in &nodes {
             self.set_archive_interval(*id, LONG_ARCHIVE_INTERVAL_S);
             self.cluster.restart(*id);
         }
-        self.await_convergence().await?;
+        self.await_member_convergence().await?;
         let done = self
-            .purge_ban_or_revoke_each(&targets[..6], &Cell::new(false))
+            .purge_ban_or_revoke_targets(&targets[..6], &Cell::new(false))
             .await?;
         self.dice.borrow_mut().shuffle(&mut nodes);
         for id in &nodes {
@@ -80,13 +80,13 @@ impl LifeContext<'_> {
             sleep(POLL_INTERVAL * self.random_below(10) as u32).await;
         }
         let has_stopped = async || Ok(nodes.iter().all(|id| self.cluster.node(*id).is_none()));
-        eventually(JUDGE, "all nodes have stopped", has_stopped).await?;
+        wait_until_or_report(JUDGE, "all nodes have stopped", has_stopped).await?;
         let engine = Box::pin(restore_to_engine(&options, &then)).await?;
         self.count_fault("replacement of a stopped cluster");
         require_restored_changes(&*engine, &targets, done)?;
         for id in &nodes {
             self.set_archive_interval(*id, 1);
-            self.cluster.release(*id);
+            self.cluster.release_hold(*id);
         }
         self.require_writes_fenced().await?;
         self.lift_fence(&options).await
@@ -114,8 +114,8 @@ impl LifeContext<'_> {
         then.await_archive().await?;
         let options = RestoreOptions {
             purpose: Some(Purpose::Replace),
-            relatives: self.other_clusters(self.cluster.id()),
-            ..test_restore_options(self.newest_index())
+            relatives: self.other_cluster_ids(self.cluster.id()),
+            ..test_restore_options(self.highest_applied_index())
         };
         Ok((targets, then, options))
     }
@@ -135,14 +135,14 @@ impl LifeContext<'_> {
         Box::pin(lift)
             .await
             .map_err(|error| restore_violation(error.into()))?;
-        eventually(JUDGE, "the cluster takes writes again", async || {
+        wait_until_or_report(JUDGE, "the cluster takes writes again", async || {
             self.accepts_write().await
         })
         .await
     }
 
     async fn create_target_accounts(&self) -> JudgeResult<Vec<AccountAndCredentialId>> {
-        let (mut targets, first) = (Vec::new(), self.newest_index());
+        let (mut targets, first) = (Vec::new(), self.highest_applied_index());
         for number in 0..TARGET_ACCOUNT_COUNT {
             let id = format!("fence-{first}-{number}");
             change!(
@@ -160,8 +160,9 @@ impl LifeContext<'_> {
         Ok(targets)
     }
 
-    /// Purges, bans and revokes in turn. Returns how many of these were acknowledged.
-    async fn purge_ban_or_revoke_each(
+    /// Changes each target account, alternating between a purge, a ban and the revocation of a
+    /// credential. Returns how many of these changes were acknowledged.
+    async fn purge_ban_or_revoke_targets(
         &self,
         targets: &[AccountAndCredentialId],
         is_over: &Cell<bool>,

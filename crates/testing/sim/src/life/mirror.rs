@@ -1,13 +1,13 @@
-//! The chapter in which the realm temporarily mirrors another database. An export of the realm
+//! The test step in which the realm temporarily mirrors another database. An export of the realm
 //! serves as that database's initial rows.
 
 use holdfast_client::{ImportOptions, v1};
 
 use super::calls::{call, import_result};
-use super::{JudgeResult, LifeContext, WORK_DURATION};
+use super::{JudgeResult, LifeContext, CLIENT_WORK_DURATION};
 use crate::config::Fault;
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST, Possession};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Possession};
 use crate::privacy::REALM;
 use crate::trace;
 use crate::workload::request::request_id;
@@ -25,8 +25,8 @@ impl LifeContext<'_> {
             .await?;
         let copy = async {
             let source = self.export_rows().await?;
-            for who in self.filter_people(|one| one.stage(FIRST) == ErasureStage::Active) {
-                let id = &self.person(who).ids[FIRST];
+            for who in self.matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) == ErasureStage::Active) {
+                let id = &self.person(who).ids[FIRST_ACCOUNT];
                 let row = source.iter().find(|row| row.account_id == *id);
                 require(row.is_some(), id, "is not in the export")?;
                 Box::pin(self.copy_changed_row(who, row.cloned().unwrap_or_default())).await?;
@@ -36,7 +36,7 @@ impl LifeContext<'_> {
         };
         futures::try_join!(Box::pin(self.inject(fault.clone(), for_ms)), Box::pin(copy))?;
         self.set_mirror(false).await?;
-        self.run_clients_for(WORK_DURATION).await
+        self.run_clients_for(CLIENT_WORK_DURATION).await
     }
 
     /// A new mirroring process copies a changed row. The process that it has replaced then sends
@@ -85,7 +85,7 @@ impl LifeContext<'_> {
             "was not copied",
         )?;
         for deed in deeds {
-            self.record_effect(who, FIRST, invoked, deed);
+            self.record_effect(who, FIRST_ACCOUNT, invoked, deed);
         }
         require(
             self.import_row(&old, Some(replaced)).await?.is_none(),
@@ -94,7 +94,8 @@ impl LifeContext<'_> {
         )
     }
 
-    /// Switches mirroring on or off. Returns the mirror's generation.
+    /// Switches the realm's mirroring of another database on or off. Returns the generation number,
+    /// which an import must present to write mirrored rows.
     async fn set_mirror(&self, is_on: bool) -> JudgeResult<u64> {
         let mirror = &is_on.then(|| v1::Mirror {
             source: "old".into(),
@@ -156,7 +157,8 @@ impl LifeContext<'_> {
         Ok(rows.into_iter().flatten().map(item).collect())
     }
 
-    /// Mirrors a row, or compares it if there is no generation. `None`: the import was refused.
+    /// Imports a row in mirror mode, or only compares it with the stored account if `generation` is
+    /// `None`. Returns `None` if the import was refused.
     async fn import_row(
         &self,
         row: &v1::ImportItem,

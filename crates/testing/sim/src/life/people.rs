@@ -10,12 +10,12 @@ use tokio::time::sleep;
 use super::calls::{change, item_name};
 use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST, Person, Possession, SECOND};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person, Possession, SECOND_ACCOUNT};
 use crate::privacy::{PURPOSE, REALM, account_name, marker};
 use crate::trace;
 
-/// The number of people that a client serves at a time. It is small, so that each person gets many
-/// requests.
+/// The number of simulated users that a client sends requests for at a time. It is small, so that
+/// each person gets many requests.
 const PEOPLE_PER_CLIENT: usize = 2;
 /// An account with this many credentials, items and keys gets no more, so that it stays within the
 /// realm's limits.
@@ -39,7 +39,7 @@ pub(super) enum RequestKind {
 }
 
 /// The kinds of request for an active account, and how often each is chosen.
-const ACTIVE_WEIGHTS: &[(RequestKind, usize)] = &[
+const ACTIVE_ACCOUNT_WEIGHTS: &[(RequestKind, usize)] = &[
     (RequestKind::Item, 3),
     (RequestKind::Credential, 2),
     (RequestKind::Remove, 3),
@@ -51,7 +51,7 @@ const ACTIVE_WEIGHTS: &[(RequestKind, usize)] = &[
     (RequestKind::Purge, 1),
 ];
 /// The kinds of request for an account whose deletion is pending, and how often each is chosen.
-const PENDING_WEIGHTS: &[(RequestKind, usize)] = &[
+const PENDING_DELETION_WEIGHTS: &[(RequestKind, usize)] = &[
     (RequestKind::Undelete, 4),
     (RequestKind::Hold, 3),
     (RequestKind::Withdraw, 1),
@@ -64,8 +64,8 @@ impl LifeContext<'_> {
     pub(super) async fn run_client(&self, client: usize, is_over: &Cell<bool>) -> JudgeResult {
         let prefix = format!("c{client}-");
         while !is_over.get() {
-            let served = self.filter_people(|one| {
-                one.ids[FIRST].starts_with(&prefix) && one.stage(FIRST) != ErasureStage::Gone
+            let served = self.matching_people_indexes(|one| {
+                one.ids[FIRST_ACCOUNT].starts_with(&prefix) && one.stage(FIRST_ACCOUNT) != ErasureStage::Gone
             });
             match served.get(self.random_below(PEOPLE_PER_CLIENT)) {
                 Some(who) => self.send_random_request(*who).await?,
@@ -78,7 +78,7 @@ impl LifeContext<'_> {
     }
 
     /// The indexes of the people that `is_chosen` accepts.
-    pub(super) fn filter_people(&self, is_chosen: impl Fn(&Person) -> bool) -> Vec<usize> {
+    pub(super) fn matching_people_indexes(&self, is_chosen: impl Fn(&Person) -> bool) -> Vec<usize> {
         let people = self.people.borrow();
         (0..people.len()).filter(|who| is_chosen(&people[*who])).collect()
     }
@@ -94,7 +94,7 @@ impl LifeContext<'_> {
         self.people
             .borrow_mut()
             .push(Person::new(&format!("{prefix}{who}")));
-        for side in [FIRST, SECOND] {
+        for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
             for wish in [
                 RequestKind::Create,
                 RequestKind::Item,
@@ -110,11 +110,11 @@ impl LifeContext<'_> {
     async fn send_random_request(&self, who: usize) -> JudgeResult {
         let person = self.person(who);
         let side = Some(self.random_below(2)).filter(|side| person.stage(*side) != ErasureStage::Gone);
-        let side = person.side_after_merge(side.unwrap_or(FIRST));
+        let side = person.surviving_account_index(side.unwrap_or(FIRST_ACCOUNT));
         let weights = if person.stage(side) == ErasureStage::Active {
-            ACTIVE_WEIGHTS
+            ACTIVE_ACCOUNT_WEIGHTS
         } else {
-            PENDING_WEIGHTS
+            PENDING_DELETION_WEIGHTS
         };
         let wishes: Vec<_> = weights
             .iter()

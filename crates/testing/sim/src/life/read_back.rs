@@ -4,7 +4,7 @@ use futures::future::try_join_all;
 use holdfast_client::v1;
 
 use super::calls::{call, collection_name};
-use super::{JudgeResult, LifeContext, eventually};
+use super::{JudgeResult, LifeContext, wait_until_or_report};
 use crate::judges::person::{Account, ErasureStage, Person, Possession};
 use crate::privacy::{PURPOSE, REALM, account_name};
 use crate::trace;
@@ -20,16 +20,16 @@ impl LifeContext<'_> {
         self.people.borrow_mut()[who].judge(&[first, second], is_merged, trace::now_ms())
     }
 
-    pub(super) async fn judge_everyone(&self) -> JudgeResult {
-        let everyone = self.filter_people(|_| true).into_iter();
+    pub(super) async fn judge_all_people(&self) -> JudgeResult {
+        let everyone = self.matching_people_indexes(|_| true).into_iter();
         try_join_all(everyone.map(|who| self.judge_person(who)))
             .await
             .map(drop)
     }
 
-    /// Each request for deletion must end in a purge, unless the account is held.
+    /// Each request for deletion must end in a purge, unless the account has a legal hold.
     pub(super) async fn await_purges(&self) -> JudgeResult {
-        for who in self.filter_people(Person::awaits_purge) {
+        for who in self.matching_people_indexes(Person::has_pending_purge) {
             self.await_purge(who).await?;
         }
         Ok(())
@@ -40,9 +40,9 @@ impl LifeContext<'_> {
         let is_purged = async || {
             self.judge_person(who)
                 .await
-                .map(|()| !self.person(who).awaits_purge())
+                .map(|()| !self.person(who).has_pending_purge())
         };
-        eventually("nothing forgotten", &what, is_purged).await
+        wait_until_or_report("nothing forgotten", &what, is_purged).await
     }
 
     /// An account, and whether it is merged.

@@ -1,4 +1,4 @@
-//! The judge *ready*: a node that calls itself ready can answer.
+//! The judge named "ready": a node that reports itself as ready must be able to answer.
 //!
 //! It reads the probe account with a stale read. That needs no quorum, so an election or a
 //! partition is no excuse.
@@ -18,7 +18,7 @@ use crate::privacy::account_name;
 /// The pause between two checks of all nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A node may fail this many checks in a row, because a fault may hit the call itself.
-const FAILURES_MAX: u32 = 3;
+const FAILED_CHECKS_MAX: u32 = 3;
 
 impl LifeContext<'_> {
     /// Whether a node reports that it is ready. A paused node does not count, because it would not
@@ -27,7 +27,7 @@ impl LifeContext<'_> {
         !self.cluster.is_paused(id) && self.cluster.node(id).is_some_and(|node| node.is_ready())
     }
 
-    /// Checks all ready nodes in a loop. Returns only with a violation.
+    /// Checks all ready nodes in a loop. Returns only when it finds a violation.
     pub(super) async fn watch_readiness(&self) -> JudgeResult {
         let mut failures = BTreeMap::new();
         loop {
@@ -39,7 +39,7 @@ impl LifeContext<'_> {
                 }
                 self.results.borrow_mut().checked += 1;
                 if let Err(error) = Box::pin(self.read_probe_account(id)).await {
-                    if before == FAILURES_MAX {
+                    if before == FAILED_CHECKS_MAX {
                         return Err(Violation::new(
                             "ready",
                             format!("node {id} is ready, but keeps answering: {error}"),

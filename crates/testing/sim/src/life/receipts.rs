@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
-use crate::judges::person::{ErasureStage, FIRST};
+use crate::judges::person::{ErasureStage, FIRST_ACCOUNT};
 use crate::privacy::{REALM, account_name, marker};
 use crate::trace;
 
@@ -22,7 +22,7 @@ use crate::trace;
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(1_500);
 /// How long a consumer reads in each round.
 const READ_DURATION: Duration = Duration::from_millis(100);
-/// The number of receipts that are judged in each round.
+/// The number of erasure receipts that are checked in each round.
 const RECEIPTS_PER_ROUND: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,8 @@ enum ConsumerKind {
     Complete,
     /// The consumer asks only for creations and updates.
     Filtering,
-    /// The consumer sometimes loses its cursor, and continues with new changes on its old copy.
+    /// The consumer sometimes loses its cursor, and then skips to new changes without rebuilding
+    /// its copy of the accounts.
     Forgetful,
 }
 
@@ -115,7 +116,8 @@ impl Consumer {
 }
 
 impl LifeContext<'_> {
-    /// Runs the consumers and judges receipts in a loop. Returns only with a violation.
+    /// Runs the change-feed consumers and checks erasure receipts in a loop, until it finds a
+    /// violation.
     pub(super) async fn watch_receipts(&self) -> JudgeResult {
         loop {
             // A new cluster refuses the old cursors, so the consumers make new copies.
@@ -133,7 +135,7 @@ impl LifeContext<'_> {
                         trace::event("consumer", &format!("name={} {error}", consumer.name()));
                     }
                 }
-                let mut purged = self.filter_people(|person| person.stage(FIRST) == ErasureStage::Gone);
+                let mut purged = self.matching_people_indexes(|person| person.stage(FIRST_ACCOUNT) == ErasureStage::Gone);
                 self.dice.borrow_mut().shuffle(&mut purged);
                 for who in purged.into_iter().take(RECEIPTS_PER_ROUND) {
                     let [id, _] = self.person(who).ids;

@@ -1,4 +1,5 @@
-//! An operator stops a job, and repairs accounts by writes with etags.
+//! The test step in which an operator blocks a faulty batch job, and repairs accounts with writes
+//! that are conditional on etags.
 
 use holdfast_client::{Client, ClientConfig, ImportOptions, v1};
 
@@ -6,12 +7,12 @@ use super::calls::{call, change, import_result};
 use super::{JudgeResult, LifeContext};
 use crate::config::Fault;
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST, Possession};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Possession};
 use crate::privacy::{REALM, account_name};
 use crate::trace;
 use crate::workload::request::request_id;
 
-fn fail_if(has_happened: bool, id: &str, what: &str) -> JudgeResult {
+fn violation_if(has_happened: bool, id: &str, what: &str) -> JudgeResult {
     match has_happened {
         true => Err(Violation::new("repair", format!("{id} {what}"))),
         false => Ok(()),
@@ -21,14 +22,14 @@ fn fail_if(has_happened: bool, id: &str, what: &str) -> JudgeResult {
 impl LifeContext<'_> {
     pub(super) async fn repair_during_fault(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
         self.count_fault("repair");
-        // Use a new caller name for each job. A stopped caller is never resumed, because delayed
-        // duplicates of its requests could then take effect.
+        // Use a new caller name for each job. The test never unblocks a caller after `StopCaller`,
+        // because delayed duplicates of its requests could then take effect.
         let job = format!("job-{}", self.request_id());
         call!(self, stop_caller, StopCallerRequest { caller: job.clone() });
         let repairs = async {
-            for who in self.filter_people(|one| one.stage(FIRST) == ErasureStage::Active) {
-                let id = &self.person(who).ids[FIRST];
-                fail_if(
+            for who in self.matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) == ErasureStage::Active) {
+                let id = &self.person(who).ids[FIRST_ACCOUNT];
+                violation_if(
                     self.import_patch(id, &job, "").await?,
                     id,
                     "was changed by a stopped caller",
@@ -44,20 +45,20 @@ impl LifeContext<'_> {
     async fn check_etag_conditions(&self, who: usize, id: &str) -> JudgeResult {
         let first = self.etag_of(id).await?;
         let Some(added) = self.add_passkey_with_etag(id, &first).await? else {
-            return fail_if(self.etag_of(id).await? == first, id, "refused its current etag");
+            return violation_if(self.etag_of(id).await? == first, id, "refused its current etag");
         };
         let thing = Possession::Credential(added.clone());
-        self.people.borrow_mut()[who].apply(FIRST, Effect::Added(thing.clone()));
+        self.people.borrow_mut()[who].apply(FIRST_ACCOUNT, Effect::Added(thing.clone()));
         let is_changed = self.add_passkey_with_etag(id, &first).await?.is_some()
             || self.revoke_with_etag(id, &added, &first).await?
             || self.restrict_with_etag(id, &first).await?
             || self.import_patch(id, "repair", &first).await?;
-        fail_if(is_changed, id, "was changed under a stale etag")?;
+        violation_if(is_changed, id, "was changed under a stale etag")?;
         let (second, invoked) = (self.etag_of(id).await?, trace::now());
         if !self.revoke_with_etag(id, &added, &second).await? {
-            return fail_if(self.etag_of(id).await? == second, id, "refused its current etag");
+            return violation_if(self.etag_of(id).await? == second, id, "refused its current etag");
         }
-        self.record_effect(who, FIRST, invoked, Effect::Removed(thing));
+        self.record_effect(who, FIRST_ACCOUNT, invoked, Effect::Removed(thing));
         Ok(())
     }
 

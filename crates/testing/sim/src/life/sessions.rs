@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::calls::{PROBE_ACCOUNT, change};
 use super::{JudgeResult, LifeContext};
 use crate::history::{EndScope, SessionFact};
-use crate::judges::person::{Effect, ErasureStage, FIRST, Possession, SECOND};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Possession, SECOND_ACCOUNT};
 use crate::judges::{self, Violation};
 use crate::privacy::{REALM, account_name};
 use crate::trace;
@@ -19,14 +19,14 @@ use crate::workload::dice::Dice;
 use crate::workload::sessions::SessionClient;
 
 /// The number of clients that use sessions concurrently.
-const SESSION_CLIENTS: usize = 2;
+const SESSION_CLIENT_COUNT: usize = 2;
 
 impl LifeContext<'_> {
     /// Takes random actions with the sessions of all people, until `is_over` is set.
     pub(super) async fn use_sessions(&self, is_over: &Cell<bool>) -> JudgeResult {
         let serve = async || {
             while self.configuration.workload.sessions && !is_over.get() {
-                let people = self.filter_people(|one| one.stage(FIRST) != ErasureStage::Gone);
+                let people = self.matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) != ErasureStage::Gone);
                 let id = match people.get(self.random_below(people.len() + 1)) {
                     Some(who) => self.person(*who).ids[self.random_below(2)].clone(),
                     None => PROBE_ACCOUNT.into(),
@@ -36,7 +36,7 @@ impl LifeContext<'_> {
                 sleep(Duration::from_millis(self.random_below(150) as u64 + 1)).await;
             }
         };
-        futures::future::join_all((0..SESSION_CLIENTS).map(|_| serve())).await;
+        futures::future::join_all((0..SESSION_CLIENT_COUNT).map(|_| serve())).await;
         Ok(())
     }
 
@@ -51,12 +51,13 @@ impl LifeContext<'_> {
         }
     }
 
-    /// Records the effect of a request that was sent at `invoked`, also on the person's sessions.
+    /// Applies the effect of a request sent at `invoked` to the model, and records which of the
+    /// person's sessions it ends.
     pub(super) fn record_effect(&self, who: usize, side: usize, invoked: u64, deed: Effect) {
         let ended: &[usize] = match deed {
             Effect::Removed(Possession::Credential(_)) | Effect::Deleted { .. } | Effect::Purged => &[side],
-            Effect::Merged(true) => &[SECOND],
-            Effect::Merged(false) => &[FIRST, SECOND],
+            Effect::Merged(true) => &[SECOND_ACCOUNT],
+            Effect::Merged(false) => &[FIRST_ACCOUNT, SECOND_ACCOUNT],
             _ => &[],
         };
         for side in ended {
@@ -83,7 +84,7 @@ impl LifeContext<'_> {
             self.count_fault("restore that keeps sessions");
             let now = trace::now();
             self.recorder
-                .with_sessions(|events| judges::sessions::rewind_events(events, then, now));
+                .with_session_events(|events| judges::sessions::rewind_events(events, then, now));
         } else {
             self.record_session_end("", trace::now(), "restore".into());
         }
@@ -99,7 +100,7 @@ impl LifeContext<'_> {
     fn judge_sessions(&self) -> JudgeResult {
         let verdict = self
             .recorder
-            .with_sessions(|events| judges::sessions::judge(events));
+            .with_session_events(|events| judges::sessions::judge(events));
         verdict.violations.into_iter().next().map_or(Ok(()), Err)
     }
 

@@ -1,8 +1,9 @@
-//! A session whose expiry slides while retention runs, or while the clocks are wrong.
+//! Tests a session that is extended by use (slides) while the retention rules look for inactive
+//! accounts, or while the clocks are wrong.
 //!
-//! The judge *sliding* demands that the session's account counts as active, and that the session's
-//! times are right again once the clocks are corrected. With a last use in the future, no client
-//! library would slide the session before it expires.
+//! The judge named "sliding" demands that the session's account counts as active, and that the
+//! session's times are right again once the clocks are corrected. With a last use in the future, no
+//! client library would slide the session before it expires.
 
 use std::time::Duration;
 
@@ -50,10 +51,10 @@ impl LifeContext<'_> {
                 session_stamp: record.clone().unwrap_or_default().session_stamp
             }
         );
-        self.check_and_slide(&id).await.map(|_| id)
+        self.check_and_slide_session(&id).await.map(|_| id)
     }
 
-    async fn check_and_slide(&self, key: &str) -> JudgeResult<v1::LookupItemResponse> {
+    async fn check_and_slide_session(&self, key: &str) -> JudgeResult<v1::LookupItemResponse> {
         let found = call!(
             self,
             lookup_item,
@@ -79,9 +80,9 @@ impl LifeContext<'_> {
         Ok(found)
     }
 
-    /// Judges a session that began and slid while the clocks were wrong.
-    pub(super) async fn judge_corrected_session(&self, key: &str) -> JudgeResult {
-        let found = self.check_and_slide(key).await?;
+    /// Checks the times of a session that was created and extended while the clocks were wrong.
+    pub(super) async fn judge_session_after_skew(&self, key: &str) -> JudgeResult {
+        let found = self.check_and_slide_session(key).await?;
         let (item, latest) = (
             found.item.unwrap_or_default(),
             millis(found.check_time) + CLOCK_ERROR_MS_MAX,
@@ -94,13 +95,13 @@ impl LifeContext<'_> {
         Ok(())
     }
 
-    /// Runs the chapter about sliding session expiry, in which only timeouts and evictions end
+    /// Runs the test step about sliding session expiry, in which only timeouts and evictions end
     /// sessions.
     pub(super) async fn run_sliding_chapter(&self) -> JudgeResult {
         let id = format!("devices-{}", self.request_id());
         self.create_with_password(&id).await?;
         let mut service = self.session_client(self.random_below(usize::MAX) as u64);
-        let devices = Box::pin(service.use_devices_undisturbed(&id));
+        let devices = Box::pin(service.use_sessions_until_expiry(&id));
         futures::join!(devices, Box::pin(self.check_retention_skips_active())).1?;
         self.reread_sessions().await
     }
@@ -109,7 +110,7 @@ impl LifeContext<'_> {
         let (id, began) = (self.create_sliding_session().await?, Instant::now());
         while began.elapsed() < Duration::from_millis(INACTIVE_MS_MIN + 2_000) {
             sleep(POLL_INTERVAL).await;
-            self.check_and_slide(&id).await?;
+            self.check_and_slide_session(&id).await?;
         }
         let retention = v1::Retention {
             inactive_accounts: Some(duration(INACTIVE_MS_MIN)),

@@ -11,7 +11,7 @@ use holdfast_types::Family;
 use crate::cluster::{Cluster, machine_id_of_member};
 use crate::config::Node;
 
-/// Identifies an entry, by the first bytes stored for it.
+/// Identifies a log entry by the term and checksum in its stored header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EntryId {
     pub(super) term: u64,
@@ -68,7 +68,7 @@ pub(super) fn is_installing_snapshot(disk: &dyn View) -> bool {
     matches!(disk.get(Family::RaftMeta, &[0, 0, 0, 0, b'i']), Ok(Some(_)))
 }
 
-/// The index in a stored log id: format, term, index.
+/// Reads the index from a stored log id, which consists of a format byte, a term and an index.
 fn decode_log_id_index(disk: &dyn View, family: Family, tag: u8) -> u64 {
     let stored = disk.get(family, &[0, 0, 0, 0, tag]).ok().flatten();
     stored

@@ -14,8 +14,8 @@ use crate::history::{EndState, History, Input, Outcome, Output};
 use crate::judges::Violation;
 use crate::{end_state, index_rows, item_rows};
 
-/// Waits until all members, except those of one of the sets in `behind`, have applied the same
-/// index. Then compares their digests.
+/// Waits until all members have applied the same index. The members of any one set in `behind` may
+/// lag. Then compares their digests.
 pub(crate) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> Result<(), String> {
     let until = Instant::now() + RECOVERY_TIMEOUT;
     let mut last = String::from("there is no leader, or a membership change is in progress");
@@ -94,7 +94,7 @@ pub(super) fn read_end_states(
     for id in [cluster.voters(), cluster.replicas()].concat() {
         let Some(node) = cluster.node(id) else { continue };
         let (applied, state) = node.group().applied();
-        // The final reads have not waited for a read replica, so it may lag slightly.
+        // Skip a read replica that still lags: the run's final reads wait only for voters.
         if cluster.is_replica(id) && states.iter().all(|voter| voter.applied != applied) {
             continue;
         }

@@ -21,8 +21,8 @@ const WATCH_TIME_MIN: Duration = Duration::from_secs(22);
 /// failed transfer.
 const WATCH_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// Leadership must move to the most preferred zone that has a voter which has not led yet. On a
-/// network that loses no messages, it must move only to more preferred zones.
+/// Checks that leadership moves until each voter in a more preferred zone than the leader's has
+/// led. On a network that loses no messages, leadership must move only to more preferred zones.
 pub(super) async fn judge(cluster: Arc<Cluster>, configuration: Configuration) -> Result<(), String> {
     let Some(regions) = &configuration.regions else {
         return Ok(());

@@ -1,4 +1,5 @@
-//! A consumer that is sometimes behind, and the judge of what receipts say about it.
+//! A change-feed consumer that sometimes lags, and the check that erasure receipts say correctly
+//! whether it has received a purge.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +15,7 @@ const CONSUMER_NAME: &str = "lake";
 /// The consumer reads until no message has come for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// What the consumer has stored.
+/// The stored state of a change-feed consumer.
 #[derive(Default)]
 pub(super) struct Consumer {
     cursor: Bytes,
@@ -67,7 +68,8 @@ impl Consumer {
         };
         let receipt = Box::pin(client.get_erasure_receipt(request, &options)).await?;
         let has_it = self.purged.contains(&account_name(id));
-        // A consumer that was registered after the purge is in neither list.
+        // Check only that the consumer is not in the wrong list of the receipt. It is in neither
+        // list if it was registered after the purge.
         let wrong = if has_it {
             &receipt.pending_consumers
         } else {

@@ -19,25 +19,25 @@ use super::{POLL_INTERVAL, PrivacyWorkload};
 use crate::trace;
 use crate::workload::dice::Dice;
 
-/// The number of this module's random stream, which separates its choices from those of other
-/// clients.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 401;
 const LAGGING_NODE: NodeId = 1;
-const MAIN_SOURCE: &str = "root";
-const LAGGING_SOURCE: &str = "late-root";
+const MAIN_KEY_SOURCE: &str = "root";
+const LAGGING_KEY_SOURCE: &str = "late-root";
 /// The key source that has all versions of the root key, as restores need.
-const ARCHIVE_SOURCE: &str = "archived-root";
+const ALL_VERSIONS_KEY_SOURCE: &str = "archived-root";
 
 thread_local! {
     /// The newest version of the root key in the lagging node's source.
-    static LAGGING_VERSION: Cell<u32> = const { Cell::new(1) };
+    static LAGGING_ROOT_KEY_VERSION: Cell<u32> = const { Cell::new(1) };
 }
 
 /// Gives all key sources their first version of the root key.
-pub(crate) fn init_sources() {
-    simulated::set(MAIN_SOURCE, &[1]);
-    simulated::set(LAGGING_SOURCE, &[1]);
-    simulated::set(ARCHIVE_SOURCE, &Vec::from_iter(1..100));
+pub(crate) fn init_key_sources() {
+    simulated::set(MAIN_KEY_SOURCE, &[1]);
+    simulated::set(LAGGING_KEY_SOURCE, &[1]);
+    simulated::set(ALL_VERSIONS_KEY_SOURCE, &Vec::from_iter(1..100));
 }
 
 fn key_source(name: &str) -> RootKeySource {
@@ -49,18 +49,18 @@ fn key_source(name: &str) -> RootKeySource {
 
 pub(crate) fn node_key_source(node: NodeId) -> RootKeySource {
     key_source(if node == LAGGING_NODE {
-        LAGGING_SOURCE
+        LAGGING_KEY_SOURCE
     } else {
-        MAIN_SOURCE
+        MAIN_KEY_SOURCE
     })
 }
 
 /// All versions of the root key.
 pub(crate) fn all_root_keys() -> RootKeys {
-    RootKeys::new(key_source(ARCHIVE_SOURCE), None)
+    RootKeys::new(key_source(ALL_VERSIONS_KEY_SOURCE), None)
 }
 
-/// The data keys of a state, for a judge.
+/// Reads and unwraps the data keys in `view`, so that a judge can decrypt rows.
 pub(crate) fn read_keyring(view: &dyn View) -> Result<Arc<Keyring>, EngineError> {
     let (stored, ring) = (schema::keys::read(view)?.value.keys, Keyring::default());
     let wrapped: Vec<_> = stored.iter().map(WrappedKey::to_wrapped).collect();
@@ -84,7 +84,7 @@ impl PrivacyWorkload {
     pub(super) fn judge_keys(&self, status: &v1::GetPrivacyStatusResponse) {
         let is_member = status.members.iter().any(|member| member.node_id == LAGGING_NODE);
         if let Some(version) =
-            root_key_version(status).filter(|version| is_member && *version > LAGGING_VERSION.get())
+            root_key_version(status).filter(|version| is_member && *version > LAGGING_ROOT_KEY_VERSION.get())
         {
             self.report(
                 "keys",
@@ -93,7 +93,8 @@ impl PrivacyWorkload {
         }
     }
 
-    /// Rotates the keys again and again. In the end, all sources work and have the same versions.
+    /// Rotates the keys again and again. Afterwards, all root key sources are available and have
+    /// the same versions.
     pub(super) async fn rotate_keys_until(&self, until: Instant) {
         let mut dice = Dice::new(self.configuration.seed, RNG_STREAM);
         let wait = |ms| sleep_until(until.min(Instant::now() + Duration::from_millis(ms)));
@@ -104,27 +105,27 @@ impl PrivacyWorkload {
                 return;
             }
             versions.push(version);
-            simulated::set(MAIN_SOURCE, &versions);
+            simulated::set(MAIN_KEY_SOURCE, &versions);
             let request = v1::RotateKeysRequest {
-                root_only: dice.percent(20),
+                root_only: dice.percent_chance(20),
                 ..Default::default()
             };
             let client = self.cluster.operators_client();
             let rotated = Box::pin(client.rotate_keys(request, &self.options())).await;
             trace::event("keys", &format!("version={version} rotated={}", rotated.is_ok()));
-            simulated::set_down(MAIN_SOURCE, dice.percent(30));
+            simulated::set_down(MAIN_KEY_SOURCE, dice.percent_chance(30));
             wait(dice.between(0, 4_000)).await;
-            simulated::set_down(MAIN_SOURCE, false);
-            simulated::set(LAGGING_SOURCE, &versions);
-            LAGGING_VERSION.set(version);
+            simulated::set_down(MAIN_KEY_SOURCE, false);
+            simulated::set(LAGGING_KEY_SOURCE, &versions);
+            LAGGING_ROOT_KEY_VERSION.set(version);
             while rotated.is_ok() && Instant::now() < until {
                 if Box::pin(self.check_status())
                     .await
                     .is_ok_and(|status| root_key_version(&status) == Some(version))
                 {
                     versions = vec![version];
-                    simulated::set(MAIN_SOURCE, &versions);
-                    simulated::set(LAGGING_SOURCE, &versions);
+                    simulated::set(MAIN_KEY_SOURCE, &versions);
+                    simulated::set(LAGGING_KEY_SOURCE, &versions);
                     break;
                 }
                 sleep(POLL_INTERVAL).await;

@@ -1,5 +1,6 @@
-//! Restores points in time in the middle of stories, re-applies the later erasures, and compares
-//! the result with the expected state. Then the ledger loses a file, which a restore must notice.
+//! Restores points in time in the middle of the erasure scenarios, re-applies the later erasures,
+//! and compares the result with the expected state. Then it removes a file from the erasure ledger,
+//! which a restore must notice.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::backups::BACKUP_LOCATION;
 use crate::cluster::SkewedClock;
 use crate::workload::dice::Dice;
 
-/// The number of this module's random stream, which separates its choices from those of other
-/// clients.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 402;
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
@@ -90,7 +91,7 @@ pub(crate) async fn restore_cluster(
     Ok(Box::pin(prepared.carry_out(engine, &mut OperatorMachine)).await?)
 }
 
-/// The rows of the people's realm in a state.
+/// The rows in `view` that belong to the privacy workload's realm.
 pub(crate) fn realm_rows(view: &Arc<dyn View>) -> Result<RowView, BoxError> {
     let realms: Vec<_> = schema::realm::all(&**view).collect::<Result<_, _>>()?;
     let realm = realms

@@ -12,17 +12,17 @@ use super::{
     purpose_keys, retry_until, set_retention,
 };
 use crate::history::PERSON_ID_PREFIX;
-use crate::judges::person::{Effect, FIRST, Person, Possession, SECOND};
+use crate::judges::person::{Effect, FIRST_ACCOUNT, Person, Possession, SECOND_ACCOUNT};
 use crate::trace;
 use crate::workload::convert::token_index;
 use crate::workload::dice::Dice;
 use crate::workload::request::request_id;
 
-/// The number of this module's random stream, which separates its choices from those of other
-/// clients.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 400;
 
-struct Story<'s> {
+struct ErasureScenario<'s> {
     people: &'s PrivacyWorkload,
     dice: Dice,
     until: Instant,
@@ -45,12 +45,12 @@ macro_rules! change {
 }
 
 impl PrivacyWorkload {
-    pub(super) async fn run_stories(&self, until: Instant) {
+    pub(super) async fn run_scenarios(&self, until: Instant) {
         let (dice, mut consumer) = (
             Dice::new(self.configuration.seed, RNG_STREAM),
             Consumer::default(),
         );
-        let mut story = Story {
+        let mut story = ErasureScenario {
             people: self,
             dice,
             until,
@@ -58,7 +58,7 @@ impl PrivacyWorkload {
         for number in 1.. {
             drop(Box::pin(consumer.catch_up(self)).await);
             let person = Person::new(&format!("{PERSON_ID_PREFIX}{number}"));
-            if Box::pin(story.run_story(&person, &mut consumer)).await.is_err() || Instant::now() >= until {
+            if Box::pin(story.run_scenario(&person, &mut consumer)).await.is_err() || Instant::now() >= until {
                 return;
             }
             sleep(Duration::from_millis(story.dice.between(100, 1_500))).await;
@@ -66,16 +66,17 @@ impl PrivacyWorkload {
     }
 }
 
-impl Story<'_> {
-    async fn run_story(&mut self, person: &Person, consumer: &mut Consumer) -> Result<(), ClientError> {
+impl ErasureScenario<'_> {
+    async fn run_scenario(&mut self, person: &Person, consumer: &mut Consumer) -> Result<(), ClientError> {
         let [id, other] = &person.ids;
-        Box::pin(self.create_account(person, FIRST)).await?;
-        let mut moments = vec![Box::pin(self.create_account(person, SECOND)).await?];
-        let is_undone = self.dice.percent(40);
-        let merges = self.dice.percent(70);
+        Box::pin(self.create_account(person, FIRST_ACCOUNT)).await?;
+        let mut moments = vec![Box::pin(self.create_account(person, SECOND_ACCOUNT)).await?];
+        let is_undone = self.dice.percent_chance(40);
+        let merges = self.dice.percent_chance(70);
         if merges {
-            // The merge's reason appears in the histories of both accounts, so it gets the marker
-            // of the account that is kept.
+            // The reason text of the merge is stored in the histories of both accounts. So it
+            // contains the marker (the string that disks are searched for) of the account that is
+            // kept.
             let about = if is_undone { other } else { id };
             moments.push(change!(
                 self,
@@ -88,7 +89,7 @@ impl Story<'_> {
             ));
             self.record_effect(id, Effect::Merged(true));
         }
-        if self.dice.percent(40) {
+        if self.dice.percent_chance(40) {
             self.record_unanswered_request(id, Effect::Withdrew);
             Box::pin(self.record_consent(id, v1::ConsentDecision::Withdrawn)).await?;
             self.record_effect(id, Effect::Withdrew);
@@ -106,7 +107,7 @@ impl Story<'_> {
         }
         self.people.notes.lock().moments.extend(&moments);
         let (client, options) = (self.people.cluster.operators_client(), self.people.options());
-        if self.dice.percent(60) {
+        if self.dice.percent_chance(60) {
             self.record_unanswered_request(id, Effect::Purged);
             change!(
                 self,
@@ -120,7 +121,7 @@ impl Story<'_> {
             if merges && !is_undone {
                 self.people.notes.lock().before_a_merge = Some(moments[0]);
             }
-            if self.dice.percent(50) {
+            if self.dice.percent_chance(50) {
                 drop(Box::pin(consumer.catch_up(self.people)).await);
             }
             drop(Box::pin(consumer.judge_receipt(self.people, id)).await);
@@ -142,15 +143,15 @@ impl Story<'_> {
     fn record_effect(&self, id: &str, deed: Effect) {
         if let Some(subject) = self.people.notes.lock().people.get_mut(id) {
             subject.pending = None;
-            subject.person.apply(FIRST, deed);
+            subject.person.apply(FIRST_ACCOUNT, deed);
         }
     }
 
     /// Records that an account is fully created. The first account must be recorded before the
     /// second.
-    fn record_created(&self, person: &Person, side: usize, key: Vec<u8>, complete_at: u64) {
+    fn record_account_created(&self, person: &Person, side: usize, key: Vec<u8>, complete_at: u64) {
         let mut notes = self.people.notes.lock();
-        let entry = notes.people.entry(person.ids[FIRST].clone());
+        let entry = notes.people.entry(person.ids[FIRST_ACCOUNT].clone());
         let subject = entry.or_insert_with(|| DataSubject {
             person: person.clone(),
             pending: None,
@@ -187,7 +188,8 @@ impl Story<'_> {
                 account: Some(account)
             }
         );
-        // Values of items are encrypted, but their keys are not.
+        // Put the marker in the item's key, because a disk search cannot find it in the encrypted
+        // value.
         let item = format!("{}/collections/notes/items/{}", account_name(id), marker(id));
         let one = Some(v1::put_item_request::Value::Json("1".into()));
         change!(
@@ -204,7 +206,7 @@ impl Story<'_> {
             client, id, options
         ))?;
         let key = keys.first().map(|key| key.id.to_vec()).unwrap_or_default();
-        self.record_created(person, side, key, complete_at);
+        self.record_account_created(person, side, key, complete_at);
         Ok(complete_at)
     }
 

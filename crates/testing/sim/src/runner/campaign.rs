@@ -1,4 +1,5 @@
-//! A file that adds up the runs of one commit over several sessions. The flag `--ledger` names it.
+//! A file that adds up the simulation results of one commit over several invocations. The flag
+//! `--ledger` names it.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::swarm::Swarm;
+use super::swarm::SwarmResults;
 use super::{ErrorMessage, Totals};
 
 /// The accumulated results of the simulation runs of one commit.
@@ -20,7 +21,7 @@ pub struct Campaign {
     /// their seeds.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub done: BTreeSet<u64>,
-    /// The totals of each session, which is one swarm with this ledger.
+    /// The totals of each batch of runs (a swarm) that was started with this file as `--ledger`.
     pub sittings: Vec<Totals>,
 }
 
@@ -65,9 +66,9 @@ impl Campaign {
             .map_err(|why| format!("cannot write {}: {why}", path.display()))
     }
 
-    /// This campaign together with another session, which may still be running.
+    /// A copy of this campaign with the results of one more batch of runs, which may be unfinished.
     #[must_use]
-    pub fn with_session(&self, sitting: &Swarm) -> Self {
+    pub fn with_session(&self, sitting: &SwarmResults) -> Self {
         let mut campaign = self.clone();
         campaign.next_seed = sitting.next;
         campaign.done.clone_from(&sitting.done);
@@ -75,7 +76,7 @@ impl Campaign {
         campaign
     }
 
-    /// The totals of all sessions.
+    /// The combined totals of all batches of runs in this campaign.
     pub fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for sitting in &self.sittings {

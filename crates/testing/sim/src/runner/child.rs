@@ -19,7 +19,7 @@ const REPORT_TIME_MAX: Duration = Duration::from_secs(30);
 /// The run to execute.
 #[derive(Debug, Clone)]
 pub enum RunSource<'a> {
-    /// The configuration that the swarm draws from a seed.
+    /// The random configuration that this seed generates.
     Seed(u64),
     /// A stored configuration.
     Stored(&'a Path),
@@ -28,7 +28,8 @@ pub enum RunSource<'a> {
 }
 
 impl<'a> RunSource<'a> {
-    /// The run of a seed: a variation of `scenario`, or else a drawn one.
+    /// The stored run `scenario` with this seed, or without a scenario the run that the seed
+    /// generates.
     pub fn of_seed(scenario: Option<&'a Path>, seed: u64) -> Self {
         scenario.map_or(RunSource::Seed(seed), |path| RunSource::Varied(path, seed))
     }

@@ -131,7 +131,7 @@ const UNREACHABLE_MARKS: &[(&str, &str, &str)] = &[
 ///
 /// # Errors
 /// If the sources cannot be read. The program must run on the machine where it was built.
-pub fn marks() -> Result<BTreeMap<String, String>, ErrorMessage> {
+pub fn all_coverage_marks() -> Result<BTreeMap<String, String>, ErrorMessage> {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut found = BTreeMap::new();
     let mut directories = vec![crates.clone()];
@@ -141,8 +141,8 @@ pub fn marks() -> Result<BTreeMap<String, String>, ErrorMessage> {
         for entry in entries {
             let path = entry.map_err(|why| why.to_string())?.path();
             if path.is_dir() {
-                // The files in these directories mention marks, but are not production code that
-                // passes them.
+                // Skip these directories: they mention the coverage macros, but are not production
+                // code.
                 if !path.ends_with("markers") && !path.ends_with("sim") && !path.ends_with("tests") {
                     directories.push(path);
                 }
@@ -150,7 +150,7 @@ pub fn marks() -> Result<BTreeMap<String, String>, ErrorMessage> {
                 let text = fs::read_to_string(&path)
                     .map_err(|why| format!("cannot read {}: {why}", path.display()))?;
                 let name = path.strip_prefix(&crates).unwrap_or(&path).display().to_string();
-                for mark in marks_in(&text) {
+                for mark in coverage_marks_in(&text) {
                     found.insert(mark.to_owned(), name.clone());
                 }
             }
@@ -159,7 +159,7 @@ pub fn marks() -> Result<BTreeMap<String, String>, ErrorMessage> {
     Ok(found)
 }
 
-fn marks_in(text: &str) -> impl Iterator<Item = &str> {
+fn coverage_marks_in(text: &str) -> impl Iterator<Item = &str> {
     ["reached!(", "crash_point!(", "unlucky!("]
         .into_iter()
         .flat_map(move |call| {
@@ -169,13 +169,13 @@ fn marks_in(text: &str) -> impl Iterator<Item = &str> {
         })
 }
 
-/// The marks that no run reached, and the `varieties` of faults that never happened. Each has one
-/// line, with the reason if there is one.
+/// The coverage marks (such as `reached!`) that no run reached, and the fault names in `varieties`
+/// that never happened. Each has one line, with the reason if there is one.
 ///
 /// # Errors
 /// If the sources cannot be read.
 pub fn coverage_gaps(totals: &Totals, varieties: &BTreeSet<String>) -> Result<Vec<String>, ErrorMessage> {
-    let mut lines: Vec<String> = marks()?
+    let mut lines: Vec<String> = all_coverage_marks()?
         .into_iter()
         .filter(|(mark, _)| !totals.reached.contains_key(mark))
         .map(
@@ -203,12 +203,12 @@ mod tests {
     #[test]
     fn marks_are_found_with_and_without_line_breaks() {
         let text = "reached!(\"a.b\"); x(crash_point!(\n    \"c.d\"\n).await) reached!(other)";
-        assert_eq!(marks_in(text).collect::<Vec<_>>(), ["a.b", "c.d"]);
+        assert_eq!(coverage_marks_in(text).collect::<Vec<_>>(), ["a.b", "c.d"]);
     }
 
     #[test]
     fn the_sources_have_marks() {
-        let marks = marks().unwrap();
+        let marks = all_coverage_marks().unwrap();
         assert!(marks.len() > 50);
         for (mark, ..) in UNREACHABLE_MARKS {
             assert!(marks.contains_key(*mark), "there is no mark {mark}");

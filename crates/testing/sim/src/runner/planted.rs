@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 
 use super::{ErrorMessage, child, regressions, swarm};
-use crate::planted::{PLANTED, PlantedBug};
+use crate::planted::{PLANTED_BUGS, PlantedBug};
 use crate::summary::Summary;
 
-/// Number of bugs that [`pick_bugs`] chooses, and the most seeds that each may need. A rarer bug
-/// can take longer than all other checks together.
+/// The number of bugs that [`pick_bugs`] chooses. The next constant limits the seeds that each may
+/// need, because catching a rarer bug can take longer than all other tests together.
 const PICKED_BUG_COUNT: usize = 3;
-const PICKED_SEEDS_MAX: u64 = 100;
+const SEEDS_PER_PICKED_BUG_MAX: u64 = 100;
 
 /// The result for one planted bug.
 #[derive(Debug, Clone)]
@@ -24,12 +24,11 @@ pub struct PlantedBugResult {
     pub by: String,
 }
 
-/// The names of a few bugs that are caught within few seeds. Different numbers choose different
-/// bugs.
+/// The names of a few bugs that are caught within few seeds. `number` selects which ones.
 pub fn pick_bugs(number: u64) -> Vec<String> {
-    let quick: Vec<_> = PLANTED
+    let quick: Vec<_> = PLANTED_BUGS
         .iter()
-        .filter(|bug| bug.within <= PICKED_SEEDS_MAX)
+        .filter(|bug| bug.within <= SEEDS_PER_PICKED_BUG_MAX)
         .collect();
     let first = (number % quick.len() as u64) as usize;
     let picked = quick.iter().cycle().skip(first).take(PICKED_BUG_COUNT);
@@ -43,11 +42,11 @@ pub fn pick_bugs(number: u64) -> Vec<String> {
 pub fn detect_bugs(names: &[String], first: u64) -> Result<Vec<PlantedBugResult>, ErrorMessage> {
     if let Some(unknown) = names
         .iter()
-        .find(|name| PLANTED.iter().all(|bug| bug.name != **name))
+        .find(|name| PLANTED_BUGS.iter().all(|bug| bug.name != **name))
     {
         return Err(format!("there is no planted bug `{unknown}`"));
     }
-    PLANTED
+    PLANTED_BUGS
         .iter()
         .filter(|bug| names.is_empty() || names.iter().any(|name| name == bug.name))
         .map(|bug| detect_bug(bug, first))
@@ -106,7 +105,7 @@ fn reporting_judges(run: &Summary) -> String {
 }
 
 impl PlantedBugResult {
-    /// A line of the table.
+    /// Formats this result as a row of the README's table of planted bugs.
     pub fn table_row(&self) -> String {
         let seeds = self
             .seeds
@@ -116,7 +115,7 @@ impl PlantedBugResult {
 }
 
 /// The table for the README of this crate.
-pub fn table(catches: &[PlantedBugResult]) -> String {
+pub fn markdown_table(catches: &[PlantedBugResult]) -> String {
     let mut table = "| planted bug | noticed by | seeds to catch | limit |\n|---|---|---|---|\n".to_owned();
     for catch in catches {
         // Writing to a string does not fail.

@@ -1,7 +1,7 @@
 //! Makes a failing run smaller. It removes faults, kinds of actions, clients, calls and time, as
 //! long as the same judge still reports a violation. This is delta debugging (Zeller and
-//! Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, 2002), without the search for
-//! the last few percent.
+//! Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, 2002), without the exhaustive
+//! final search for a minimal result.
 
 use std::path::{Path, PathBuf};
 
@@ -85,7 +85,7 @@ impl Shrinker<'_> {
         Ok(smallest)
     }
 
-    /// Removes the chapters of a long life one by one, from the last.
+    /// Removes the steps of a long life (a run with restores) one by one, from the last.
     fn shrink_chapters(&mut self, mut smallest: Configuration) -> Result<Configuration, ErrorMessage> {
         for at in (0..smallest.life.as_ref().map_or(0, |life| life.chapters.len())).rev() {
             let mut smaller = smallest.clone();

@@ -11,7 +11,7 @@ use super::{ErrorMessage, Totals, child};
 use crate::config::Life;
 use crate::summary::Summary;
 
-/// How often results are saved during a swarm.
+/// How often the results so far are saved while seeds are running.
 const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often progress is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -27,11 +27,12 @@ pub struct SwarmPlan {
     pub lives_only: bool,
     /// The maximum number of seeds.
     pub count: Option<u64>,
-    /// No run is started once the swarm has taken this long.
+    /// The time limit, after which no new run is started.
     pub time: Option<Duration>,
     /// The number of concurrent runs.
     pub jobs: usize,
-    /// The stored run that the seeds vary. `None`: each seed draws its own configuration.
+    /// The file of a stored run to repeat with each seed. `None`: each seed generates its own
+    /// configuration.
     pub scenario: Option<PathBuf>,
     /// A bug to plant in each run.
     pub planted: Option<String>,
@@ -61,9 +62,9 @@ impl Default for SwarmPlan {
     }
 }
 
-/// The results of a swarm.
+/// The results of a swarm (a batch of runs with different seeds).
 #[derive(Debug, Default)]
-pub struct Swarm {
+pub struct SwarmResults {
     /// The totals of all runs.
     pub totals: Totals,
     /// The failed runs.
@@ -78,7 +79,7 @@ pub struct Swarm {
 ///
 /// # Errors
 /// If runs cannot be started. A failed run is not an error here.
-pub fn run(plan: &SwarmPlan) -> Result<Swarm, ErrorMessage> {
+pub fn run(plan: &SwarmPlan) -> Result<SwarmResults, ErrorMessage> {
     run_and_save(plan, |_| Ok(()))
 }
 
@@ -89,8 +90,8 @@ pub fn run(plan: &SwarmPlan) -> Result<Swarm, ErrorMessage> {
 /// The errors of [`run`], and the first error of `keep`, which ends the swarm.
 pub fn run_and_save(
     plan: &SwarmPlan,
-    mut keep: impl FnMut(&Swarm) -> Result<(), ErrorMessage>,
-) -> Result<Swarm, ErrorMessage> {
+    mut keep: impl FnMut(&SwarmResults) -> Result<(), ErrorMessage>,
+) -> Result<SwarmResults, ErrorMessage> {
     let next = AtomicU64::new(plan.first);
     let began = Instant::now();
     let shared = Mutex::new(SharedState::default());
@@ -128,7 +129,7 @@ pub fn run_and_save(
 /// State shared by the worker threads.
 #[derive(Default)]
 struct SharedState {
-    swarm: Swarm,
+    swarm: SwarmResults,
     /// Why runs cannot be started, or results cannot be saved.
     failure: Option<ErrorMessage>,
     /// When progress was last reported.
@@ -153,7 +154,7 @@ fn run_worker(plan: &SwarmPlan, next: &AtomicU64, began: Instant, shared: &Mutex
             let failed = plan.stop_at_failure && !shared.swarm.failures.is_empty();
             let late = plan.time.is_some_and(|time| began.elapsed() >= time);
             let mut seed = next.load(Ordering::SeqCst);
-            while plan.done.contains(&seed) || (plan.lives_only && !Life::is_drawn_by(seed)) {
+            while plan.done.contains(&seed) || (plan.lives_only && !Life::is_long_life_seed(seed)) {
                 seed += 1;
             }
             let all = plan.count.is_some_and(|count| seed - plan.first >= count);

@@ -104,7 +104,7 @@ impl Totals {
         }
     }
 
-    /// Operations that clients began per simulated second of the safety phases.
+    /// Operations that clients began per simulated second while faults were injected.
     pub fn operations_per_second(&self) -> f64 {
         per_second(self.safety_operations, self.safety_ms)
     }

@@ -9,7 +9,7 @@ impl Worker {
     pub(super) async fn batch_change(&mut self) -> bool {
         let mut changes: Vec<Mutation> = Vec::new();
         for _ in 0..self.dice.between(2, 8) {
-            let change = self.any_mutation(0).await;
+            let change = self.random_mutation(0).await;
             if change.message.to_batched().is_some() {
                 changes.push(change);
             }
@@ -19,7 +19,7 @@ impl Worker {
         }
         let via = self.choose_route();
         let done = self.caller.batch_change(&changes, &via).await;
-        if self.dice.percent(30) && changes.len() > 1 {
+        if self.dice.percent_chance(30) && changes.len() > 1 {
             let via = self.any_node_route();
             self.caller.batch_change(&changes[1..], &via).await;
         }

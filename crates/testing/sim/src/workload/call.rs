@@ -23,7 +23,7 @@ use tonic::transport::{Channel, Endpoint as Address};
 use tonic::{Code, Request, Response, Status};
 
 use super::Endpoint;
-use super::convert::{self, failed_mutation, token_index};
+use super::convert::{self, failed_mutation_outcome, token_index};
 use super::pool::{AccountPool, Token};
 use super::record::{CallId, Recorder};
 use super::request::{Message, Mutation};
@@ -65,7 +65,7 @@ pub(super) struct Freshness {
 }
 
 impl Freshness {
-    /// Includes everything acknowledged before the read.
+    /// A read that includes every change acknowledged before it began.
     pub(super) fn linearizable() -> Self {
         Freshness {
             recorded: Consistency::Linearizable,
@@ -73,7 +73,7 @@ impl Freshness {
         }
     }
 
-    /// May be stale, within a bound.
+    /// A read that may be stale by at most `max_ms`.
     pub(super) fn stale(max_ms: Option<u64>) -> Self {
         Freshness {
             recorded: Consistency::Stale { max_ms },
@@ -84,7 +84,7 @@ impl Freshness {
         }
     }
 
-    /// May be stale, but includes what the token covers.
+    /// A read that may be stale, but includes all changes up to the consistency token.
     pub(super) fn at_least(token: &Token) -> Self {
         Freshness {
             recorded: Consistency::AtLeast {
@@ -144,8 +144,8 @@ fn sends_batches(number: u32) -> bool {
 }
 
 impl Caller {
-    /// Creates the client with this number. Its name is the scope of its request ids. Every third
-    /// client sends its calls in batches.
+    /// Creates the client with this number. The server tracks request ids separately for each
+    /// client name. Every third client sends its calls in batches.
     pub(super) fn new(
         number: u32,
         endpoints: Vec<String>,
@@ -204,7 +204,7 @@ impl Caller {
         };
         let outcome = match answer {
             Ok(answer) => self.change_outcome(call, answer.account, answer.revision, &answer.token),
-            Err(error) => failed_mutation(&error, &mutation.edits),
+            Err(error) => failed_mutation_outcome(&error, &mutation.edits),
         };
         self.finish_call(call, Some(&mutation.account), outcome)
     }
@@ -218,7 +218,7 @@ impl Caller {
             return;
         };
         if send!(self, via, update_account, message).is_ok() {
-            self.recorder.violation(format!(
+            self.recorder.record_violation(format!(
                 "request id {id} had succeeded for {}, and then succeeded again with different content",
                 mutation.account
             ));
@@ -233,14 +233,14 @@ impl Caller {
                 Output::Changed { account, .. } | Output::Account(account) => Some(account.account.clone()),
                 _ => None,
             };
-            self.pool.keep_token(Token {
+            self.pool.store_token(Token {
                 operation: call.0,
                 position,
                 account,
                 bytes: token.to_vec(),
             });
         } else {
-            self.recorder.violation(format!(
+            self.recorder.record_violation(format!(
                 "operation {} was answered without a valid consistency token",
                 call.0
             ));
@@ -249,7 +249,7 @@ impl Caller {
     }
 
     pub(super) fn invalid_answer(&self, call: CallId) -> Outcome {
-        self.recorder.violation(format!(
+        self.recorder.record_violation(format!(
             "operation {} was answered with an invalid account",
             call.0
         ));
@@ -281,7 +281,8 @@ impl Caller {
         CallOptions::deadline(self.deadline)
     }
 
-    /// Makes a call with the production client, which enforces its deadline itself.
+    /// Awaits a call of the production client, and reports a hang if the call overruns its
+    /// deadline.
     pub(super) async fn with_hang_check<R>(
         &self,
         call: impl Future<Output = Result<R, ClientError>>,
@@ -321,7 +322,7 @@ impl Caller {
 
     /// Reports a client that did not return in time.
     pub(super) fn report_hang(&self, limit: Duration) {
-        self.recorder.violation(format!(
+        self.recorder.record_violation(format!(
             "client {} was still busy after {} ms with a deadline of {} ms",
             self.number,
             limit.as_millis(),

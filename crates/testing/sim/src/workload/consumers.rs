@@ -21,18 +21,18 @@ use super::retries::DeferredRetry;
 use super::{Recorder, convert, endpoints_of, probe};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
-use crate::history::{FeedMessage, FeedStart, has_own_judge};
+use crate::history::{FeedMessage, FeedStart, has_dedicated_judge};
 use crate::trace;
 
-/// The number of this module's random stream, which separates its choices from those of other
-/// clients.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 900;
 /// The pause after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Most restarts of a consumer resume after one of its newest messages, chosen among this many.
-const RECENT_MESSAGES: usize = 5;
+const RECENT_MESSAGE_COUNT: usize = 5;
 
-/// A consumer. Everything that it has stored is in the recorder.
+/// A change-feed consumer. It keeps its messages and cursors in the recorder.
 pub(super) struct Consumer {
     number: u32,
     deadline: Duration,
@@ -61,7 +61,7 @@ pub async fn catch_up(
         .collect();
     let work = cluster.operators_machine().spawn(async move {
         for mut consumer in consumers {
-            let stored = consumer.recorder.messages_of(consumer.number);
+            let stored = consumer.recorder.message_positions_of(consumer.number);
             for start in [stored.last(), stored.first()] {
                 let start = start.map_or(FeedStart::Snapshot, |message| FeedStart::After(*message));
                 let following = Box::pin(consumer.follow_feed(start, Some(newest.as_str())));
@@ -95,8 +95,8 @@ impl Consumer {
         }
     }
 
-    /// Follows the changes until the given time. Returns an empty list, because it defers no
-    /// retries to the end of the run.
+    /// Follows the changes until the given time. Returns the requests to retry at the end of the
+    /// run, which here are always none.
     pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
@@ -105,16 +105,16 @@ impl Consumer {
             }
             let start = self.choose_start();
             let life = Duration::from_millis(self.dice.between(100, 8_000)).min(left);
-            // `follow_feed` does not end by itself here. The timeout kills the consumer.
+            // `follow_feed` never returns here. The timeout simulates a crash of the consumer.
             let _ = timeout(life, Box::pin(self.follow_feed(start, None))).await;
             sleep(Duration::from_millis(self.dice.between(1, 500))).await;
         }
     }
 
     fn choose_start(&mut self) -> FeedStart {
-        let stored = self.recorder.messages_of(self.number);
-        let recent = if self.dice.percent(80) {
-            RECENT_MESSAGES
+        let stored = self.recorder.message_positions_of(self.number);
+        let recent = if self.dice.percent_chance(80) {
+            RECENT_MESSAGE_COUNT
         } else {
             stored.len()
         };
@@ -133,7 +133,7 @@ impl Consumer {
             if !error.is_retryable() {
                 if error.reason != "CURSOR_EXPIRED" {
                     let what = format!("consumer {} cannot continue {start:?}: {error}", self.number);
-                    self.recorder.violation(what);
+                    self.recorder.record_violation(what);
                 }
                 start = FeedStart::Snapshot;
             }
@@ -148,7 +148,7 @@ impl Consumer {
             start: match *start {
                 FeedStart::Now => None,
                 FeedStart::Snapshot => Some(Start::Snapshot(v1::SnapshotStart {})),
-                FeedStart::After(message) => Some(Start::Cursor(self.recorder.cursor(message).into())),
+                FeedStart::After(message) => Some(Start::Cursor(self.recorder.message_cursor(message).into())),
             },
             include_accounts: true,
             ..v1::WatchAccountsRequest::default()
@@ -162,12 +162,12 @@ impl Consumer {
                 !change
                     .account
                     .as_ref()
-                    .is_some_and(|account| has_own_judge(&account.account_id))
+                    .is_some_and(|account| has_dedicated_judge(&account.account_id))
             });
             let changes: Option<Vec<_>> = judged.map(convert::feed_change).collect();
             let changes = changes.unwrap_or_else(|| {
                 let what = format!("consumer {} received an invalid change", self.number);
-                self.recorder.violation(what);
+                self.recorder.record_violation(what);
                 Vec::new()
             });
             let is_last = changes
@@ -191,7 +191,7 @@ impl Consumer {
         let nodes = endpoints_of(&self.cluster).into_iter();
         let mut endpoints: Vec<String> = nodes.map(|node| node.client).collect();
         self.dice.shuffle(&mut endpoints);
-        if self.dice.percent(25) {
+        if self.dice.percent_chance(25) {
             endpoints.truncate(1);
         }
         let config = ClientConfig {

@@ -6,10 +6,10 @@ use holdfast_client::{ClientError, v1};
 use holdfast_types::ConsistencyToken;
 
 use super::request::fingerprint_of;
-use crate::history::{AccountView, ChangeKind, FeedChange, Outcome, Output, Reason, SUPPORT_CODE, State};
+use crate::history::{AccountView, ChangeKind, FeedChange, Outcome, Output, Reason, SUPPORT_RESTRICTION_CODE, State};
 
-/// The identifiers at one position of a request. A refusal contains only the position, so the
-/// identifier is looked up here.
+/// The identifiers in one element of a request's list of changes. A refusal contains only the
+/// element's index, so the identifier is looked up here.
 #[derive(Debug, Clone, Default)]
 pub(super) struct IdentifierEdit {
     /// The identifier to add.
@@ -47,12 +47,12 @@ pub(super) fn view(account: &v1::Account) -> Option<AccountView> {
         state,
         update_time_ms: account.update_time.as_ref().map_or(0, millis),
         purge_time_ms: account.purge_time.as_ref().map(millis),
-        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT_CODE),
+        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT_RESTRICTION_CODE),
         held: !account.legal_holds.is_empty(),
     })
 }
 
-/// Converts a change of a stream. Returns `None` if its kind or its account is invalid.
+/// Converts an entry of the change feed. Returns `None` if its kind or its account is invalid.
 pub(super) fn feed_change(change: &v1::AccountChange) -> Option<FeedChange> {
     let kind = match change.kind() {
         v1::ChangeKind::Created => Some(ChangeKind::Created),
@@ -93,14 +93,14 @@ pub(crate) fn duration(ms: u64) -> prost_types::Duration {
     }
 }
 
-/// The log index in a token, or `None` if the token is invalid.
+/// The log index in a consistency token, or `None` if the token is invalid.
 pub(crate) fn token_index(token: &[u8]) -> Option<u64> {
     ConsistencyToken::decode(token).ok().map(|token| token.index)
 }
 
 /// The outcome of a mutation that failed. The client has already combined its attempts: it reports
 /// "not applied" only if no attempt can have had an effect.
-pub(super) fn failed_mutation(error: &ClientError, edits: &[IdentifierEdit]) -> Outcome {
+pub(super) fn failed_mutation_outcome(error: &ClientError, edits: &[IdentifierEdit]) -> Outcome {
     // `had_no_effect` describes only the current call, even if an earlier call with the same
     // request ID had an effect. The workload reuses request IDs on purpose, and the judges combine
     // all calls with the same ID.
@@ -112,7 +112,7 @@ pub(super) fn failed_mutation(error: &ClientError, edits: &[IdentifierEdit]) -> 
 }
 
 /// The outcome of a read that returned no account.
-pub(super) fn failed_read(error: &ClientError) -> Outcome {
+pub(super) fn failed_read_outcome(error: &ClientError) -> Outcome {
     let output = match error.reason.as_str() {
         "ACCOUNT_NOT_FOUND" | "IDENTIFIER_NOT_FOUND" => Output::NotFound,
         "ACCOUNT_PURGED" => Output::Purged,
@@ -132,7 +132,7 @@ fn reason_name(error: &ClientError) -> String {
     }
 }
 
-/// Converts a reason from its name and facts.
+/// Builds a [`Reason`] from an error's reason name and metadata.
 pub(super) fn parse_reason(name: &str, facts: &BTreeMap<String, String>, edits: &[IdentifierEdit]) -> Reason {
     let edit = facts
         .get("index")

@@ -26,7 +26,7 @@ impl Dice {
     }
 
     /// True with a probability of `often` percent.
-    pub(crate) fn percent(&mut self, often: u64) -> bool {
+    pub(crate) fn percent_chance(&mut self, often: u64) -> bool {
         self.0.below(100) < often
     }
 

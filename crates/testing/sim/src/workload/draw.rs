@@ -8,17 +8,17 @@ use holdfast_types::SplitMix64;
 
 use crate::config::{Action, RealmRules, Workload};
 
-/// The minimum number of calls per second in a run. It is a little above 30, because a swarm fails
-/// if its runs have fewer than 30 on average.
+/// The minimum number of calls per second in a run. It is a little above 30, because a batch of
+/// random runs fails if it averages fewer than 30.
 const CALLS_PER_SECOND_MIN: u32 = 32;
 
 /// The number of consumers in every run.
-const CONSUMERS: u32 = 3;
+const CONSUMER_COUNT: u32 = 3;
 
-/// The usual weight and cost of an action, from which a mix is drawn.
+/// An action's default weight and cost, from which each run's random mix of actions is derived.
 struct ActionProfile {
     action: Action,
-    /// The action's weight in an even mix.
+    /// The action's relative frequency before each run's random variation.
     weight: u32,
     /// Approximately how many calls the action makes.
     calls: u64,
@@ -26,7 +26,7 @@ struct ActionProfile {
     ms: u64,
 }
 
-const fn profile(action: Action, weight: u32, calls: u64, ms: u64) -> ActionProfile {
+const fn action_profile(action: Action, weight: u32, calls: u64, ms: u64) -> ActionProfile {
     ActionProfile {
         action,
         weight,
@@ -37,27 +37,27 @@ const fn profile(action: Action, weight: u32, calls: u64, ms: u64) -> ActionProf
 
 /// All actions. Actions with many calls have a lower weight.
 const ACTION_PROFILES: [ActionProfile; 21] = [
-    profile(Action::Create, 12, 1, 25),
-    profile(Action::Update, 16, 1, 30),
-    profile(Action::UpdateChecked, 12, 2, 60),
-    profile(Action::ChangeIdentifiers, 14, 1, 30),
-    profile(Action::MoveIdentifier, 8, 2, 50),
-    profile(Action::TransferIdentifier, 6, 3, 70),
-    profile(Action::VerifyIdentifier, 3, 7, 160),
-    profile(Action::Delete, 5, 1, 25),
-    profile(Action::Undelete, 5, 2, 40),
-    profile(Action::Get, 16, 1, 20),
-    profile(Action::BatchGet, 5, 1, 20),
-    profile(Action::Lookup, 12, 1, 20),
-    profile(Action::GetStale, 8, 1, 15),
-    profile(Action::GetWithToken, 8, 1, 15),
-    profile(Action::List, 2, 5, 100),
-    profile(Action::Import, 2, 16, 300),
-    profile(Action::RetryStorm, 3, 7, 150),
-    profile(Action::LateDuplicate, 5, 3, 80),
-    profile(Action::Export, 1, 1, 20),
-    profile(Action::Lifecycle, 6, 1, 30),
-    profile(Action::MergeAccounts, 3, 6, 130),
+    action_profile(Action::Create, 12, 1, 25),
+    action_profile(Action::Update, 16, 1, 30),
+    action_profile(Action::UpdateChecked, 12, 2, 60),
+    action_profile(Action::ChangeIdentifiers, 14, 1, 30),
+    action_profile(Action::MoveIdentifier, 8, 2, 50),
+    action_profile(Action::TransferIdentifier, 6, 3, 70),
+    action_profile(Action::VerifyIdentifier, 3, 7, 160),
+    action_profile(Action::Delete, 5, 1, 25),
+    action_profile(Action::Undelete, 5, 2, 40),
+    action_profile(Action::Get, 16, 1, 20),
+    action_profile(Action::BatchGet, 5, 1, 20),
+    action_profile(Action::Lookup, 12, 1, 20),
+    action_profile(Action::GetStale, 8, 1, 15),
+    action_profile(Action::GetWithToken, 8, 1, 15),
+    action_profile(Action::List, 2, 5, 100),
+    action_profile(Action::Import, 2, 16, 300),
+    action_profile(Action::RetryStorm, 3, 7, 150),
+    action_profile(Action::LateDuplicate, 5, 3, 80),
+    action_profile(Action::Export, 1, 1, 20),
+    action_profile(Action::Lifecycle, 6, 1, 30),
+    action_profile(Action::MergeAccounts, 3, 6, 130),
 ];
 
 /// Draws what clients do, and the rules of their realm.
@@ -68,7 +68,7 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
     let weights = draw_weights(choices);
     let workload = Workload {
         clients: clients as u32,
-        pause_ms: pause_ms(&weights, clients, calls_per_second),
+        pause_ms: pause_ms_for_rate(&weights, clients, calls_per_second),
         hot_accounts: between(choices, 2, 8) as u32,
         tail_accounts: one_of(choices, &[0, 10, 40, 150]) as u32,
         hot_share: one_of(choices, &[30, 60, 80, 95]) as f64 / 100.0,
@@ -76,7 +76,7 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
         deadline_ms: one_of(choices, &[500, 1_000, 2_000, 3_000, 5_000, 10_000]),
         calls_per_second_min: Some(CALLS_PER_SECOND_MIN),
         calls_max: None,
-        consumers: CONSUMERS,
+        consumers: CONSUMER_COUNT,
         roles: one_of(choices, &[0, 1]) == 1,
         logins: false,
         sessions: false,
@@ -87,8 +87,8 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
     let rules = RealmRules {
         quarantine_ms: one_of(choices, &[0, 300, 1_000, 2_500, 6_000, 12_000]),
         deletion_grace_ms: one_of(choices, &[0, 500, 2_000, 5_000, 10_000]),
-        // The service allows no window shorter than a minute. Some request ids are created with an
-        // old timestamp, so they expire within the run.
+        // The service remembers request ids for at least a minute. Some request ids are created
+        // with an old timestamp, so they expire within the run.
         request_window_ms: one_of(choices, &[60_000, 60_000, 75_000, 120_000]),
         login_failures_max: 0,
         search: one_of(choices, &[0, 1, 1]) == 1,
@@ -97,7 +97,7 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
 }
 
 /// The pause with which the clients reach this number of calls per second without faults.
-fn pause_ms(weights: &BTreeMap<Action, u32>, clients: u64, calls_per_second: u64) -> u64 {
+fn pause_ms_for_rate(weights: &BTreeMap<Action, u32>, clients: u64, calls_per_second: u64) -> u64 {
     let weight = |usual: &ActionProfile| u64::from(weights.get(&usual.action).copied().unwrap_or_default());
     let sum = |of: fn(&ActionProfile) -> u64| -> u64 {
         ACTION_PROFILES

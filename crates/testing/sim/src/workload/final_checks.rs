@@ -32,9 +32,9 @@ const BATCH_SIZE: usize = 50;
 /// The number of accounts on one page.
 const PAGE_SIZE: i32 = 500;
 /// The client number of the probe.
-const PROBE_CLIENT: u32 = 999;
+const PROBE_CLIENT_NUMBER: u32 = 999;
 /// The first client number of the final readers. The others follow, by node and reader.
-const FIRST_READER_CLIENT: u32 = 1_000;
+const FIRST_READER_CLIENT_NUMBER: u32 = 1_000;
 
 /// Waits until the cluster creates an account and returns it in a linearizable read. Returns the
 /// account's id.
@@ -46,13 +46,13 @@ pub async fn probe(cluster: &Arc<Cluster>, recorder: &Recorder, timeout: Duratio
         .into_iter()
         .map(|node| node.client)
         .collect();
-    let caller = new_caller(PROBE_CLIENT, endpoints, recorder)?;
+    let caller = new_caller(PROBE_CLIENT_NUMBER, endpoints, recorder)?;
     let work = cluster.operators_machine().spawn(async move {
         let until = Instant::now() + timeout;
-        let mut dice = Dice::new(caller.recorder.count() as u64, u64::from(PROBE_CLIENT));
+        let mut dice = Dice::new(caller.recorder.call_count() as u64, u64::from(PROBE_CLIENT_NUMBER));
         loop {
-            let account = format!("probe.{}", caller.recorder.count());
-            let fingerprint = caller.recorder.next_fingerprint(PROBE_CLIENT);
+            let account = format!("probe.{}", caller.recorder.call_count());
+            let fingerprint = caller.recorder.next_fingerprint(PROBE_CLIENT_NUMBER);
             let mutation = Mutation::create(request_id(&mut dice, 0), account.clone(), fingerprint, &[]);
             let mut outcome = caller.mutate(&mutation, &Route::Client).await;
             if is_found(&outcome) {
@@ -88,8 +88,8 @@ pub async fn final_reads(cluster: &Arc<Cluster>, recorder: &Recorder, rules: &Re
     match work.await {
         Ok(problems) => problems
             .into_iter()
-            .for_each(|problem| recorder.violation(problem)),
-        Err(error) => recorder.violation(format!("the final reads ended unexpectedly: {error}")),
+            .for_each(|problem| recorder.record_violation(problem)),
+        Err(error) => recorder.record_violation(format!("the final reads ended unexpectedly: {error}")),
     }
 }
 
@@ -126,7 +126,7 @@ async fn read_from_all_nodes(live: Vec<Endpoint>, recorder: Recorder, search: bo
                     _ => None,
                 },
             };
-            let number = FIRST_READER_CLIENT + node.node as u32 * 10 + reader as u32;
+            let number = FIRST_READER_CLIENT_NUMBER + node.node as u32 * 10 + reader as u32;
             match new_caller(number, addresses.clone(), &recorder) {
                 Ok(caller) => readers.push(tokio::spawn(run_reader(caller, node.clone(), part))),
                 Err(why) => problems.push(why),

@@ -6,7 +6,7 @@ use holdfast_client::v1;
 use holdfast_types::RequestId;
 
 use super::call::{Caller, Freshness, Route};
-use super::convert::{self, IdentifierEdit, failed_mutation};
+use super::convert::{self, IdentifierEdit, failed_mutation_outcome};
 use super::record::CallId;
 use super::request::{Change, Mutation, TypedIdentifier, account_name, context_with_reason, request_id};
 use super::worker::{Worker, is_found};
@@ -16,7 +16,7 @@ impl Worker {
     /// Finds the account that has an identifier, and moves the identifier to another account in one
     /// step.
     pub(super) async fn transfer_identifier(&mut self) -> bool {
-        let identifier = self.caller.pool.identifier(&mut self.dice);
+        let identifier = self.caller.pool.random_identifier(&mut self.dice);
         let typed = TypedIdentifier::new(&identifier, &mut self.dice);
         let via = self.choose_route();
         let holder = self.caller.lookup(&typed, &Freshness::linearizable(), &via).await;
@@ -58,7 +58,7 @@ impl Worker {
         let Some(code) = self.caller.create_code(id, &account, &email[0]).await else {
             return false;
         };
-        let is_verified = self.redeem_twice(&account, &code).await;
+        let is_verified = self.redeem_code_twice(&account, &code).await;
         let id = request_id(&mut self.dice, 0);
         let removal = Mutation::change(id, account.clone(), &[Change::Remove(email[0].clone())], None);
         if is_found(&self.caller.mutate(&removal, &Route::Client).await) {
@@ -78,14 +78,14 @@ impl Worker {
                     "{} was released, but no account could take it",
                     email[0].canonical
                 );
-                self.caller.recorder.violation(what);
+                self.caller.recorder.record_violation(what);
             }
         }
         is_verified
     }
 
     /// Redeems a code with two requests at once, of which only one may succeed.
-    async fn redeem_twice(&mut self, account: &str, code: &str) -> bool {
+    async fn redeem_code_twice(&mut self, account: &str, code: &str) -> bool {
         let ids = [(); 2].map(|()| request_id(&mut self.dice, 0));
         let redemptions = ids.map(|id| {
             let (caller, account, code) = (self.caller.clone(), account.to_owned(), code.to_owned());
@@ -97,7 +97,7 @@ impl Worker {
         }
         if successes > 1 {
             let what = format!("a verification code of account {account} was redeemed twice");
-            self.caller.recorder.violation(what);
+            self.caller.recorder.record_violation(what);
         }
         successes > 0
     }
@@ -146,7 +146,7 @@ impl Caller {
                     add: Some(identifier.clone()),
                     remove: Some(identifier),
                 };
-                outcomes_for_both_accounts(failed_mutation(&error, &[edit]))
+                outcomes_for_both_accounts(failed_mutation_outcome(&error, &[edit]))
             }
         };
         self.recorder.end_call(loss, lost);
@@ -155,8 +155,8 @@ impl Caller {
 
     /// Creates a code to verify an identifier.
     async fn create_code(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> Option<String> {
-        // The code is derived from the request id, so the change log has another id for the
-        // request.
+        // The verification code is derived from the request id, so the change log stores a
+        // different id for this request. Record the call under that id.
         let call = self.record_revision_bump(recorded_id(id), account, ChangeKind::VerificationRequested);
         let request = v1::CreateVerificationCodeRequest {
             name: account_name(account),
@@ -180,7 +180,7 @@ impl Caller {
                     Some(answer.code),
                 )
             }
-            Err(error) => (failed_mutation(&error, &[]), None),
+            Err(error) => (failed_mutation_outcome(&error, &[]), None),
         };
         self.finish_call(call, Some(account), outcome);
         code
@@ -204,12 +204,13 @@ impl Caller {
             Ok(answer) => {
                 self.change_outcome(call, answer.account, answer.revision, &answer.consistency_token)
             }
-            Err(error) => failed_mutation(&error, &[]),
+            Err(error) => failed_mutation_outcome(&error, &[]),
         };
         is_found(&self.finish_call(call, Some(account), outcome))
     }
 
-    /// Releases an identifier that this account has given up.
+    /// Ends the quarantine of an identifier that this account has removed, so that others can take
+    /// it.
     async fn release_identifier(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> bool {
         let call = self.record_revision_bump(id, account, ChangeKind::IdentifierReleased);
         let request = v1::ReleaseIdentifierRequest {
@@ -229,7 +230,7 @@ impl Caller {
                 };
                 self.record_success(call, output, &answer.consistency_token)
             }
-            Err(error) => failed_mutation(&error, &[]),
+            Err(error) => failed_mutation_outcome(&error, &[]),
         };
         is_found(&self.finish_call(call, Some(account), outcome))
     }

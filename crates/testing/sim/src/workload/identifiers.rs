@@ -14,11 +14,11 @@ impl Worker {
             .pool
             .last_seen(&account)
             .map_or_else(Vec::new, |seen| seen.identifiers);
-        let wanted = self.caller.pool.identifier(&mut self.dice);
+        let wanted = self.caller.pool.random_identifier(&mut self.dice);
         // The identifier to remove: usually one that the account is known to have.
         let given_up = match self.dice.pick(&held) {
-            Some(held) if self.dice.percent(85) => held.clone(),
-            _ => self.caller.pool.identifier(&mut self.dice),
+            Some(held) if self.dice.percent_chance(85) => held.clone(),
+            _ => self.caller.pool.random_identifier(&mut self.dice),
         };
         let new = TypedIdentifier::new(&wanted, &mut self.dice);
         let old = TypedIdentifier::new(&given_up, &mut self.dice);
@@ -38,7 +38,7 @@ impl Worker {
     /// Finds the account that has an identifier, removes it, and adds it to another account around
     /// the end of its quarantine.
     pub(super) async fn move_identifier(&mut self) -> bool {
-        let identifier = self.caller.pool.identifier(&mut self.dice);
+        let identifier = self.caller.pool.random_identifier(&mut self.dice);
         let typed = TypedIdentifier::new(&identifier, &mut self.dice);
         let via = self.choose_route();
         let holder = self.caller.lookup(&typed, &Freshness::linearizable(), &via).await;
@@ -54,7 +54,7 @@ impl Worker {
         let id = request_id(&mut self.dice, 0);
         let mutation = Mutation::change(id, holder.account.clone(), &[Change::Remove(typed)], None);
         let removed = self.send(&mutation).await;
-        let taker = self.any_account();
+        let taker = self.random_account();
         let quarantine_ms = self.rules.quarantine_ms;
         let after_ms = match self.dice.below(4) {
             // Within the quarantine, so only the previous owner can add the identifier again.
@@ -63,7 +63,7 @@ impl Worker {
             // Around the end of the quarantine.
             _ => quarantine_ms.saturating_sub(50) + self.dice.between(0, 150),
         };
-        let account = if self.dice.percent(15) {
+        let account = if self.dice.percent_chance(15) {
             holder.account
         } else {
             taker

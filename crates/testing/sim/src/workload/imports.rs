@@ -52,31 +52,31 @@ impl Worker {
     /// Runs a new import, or resumes an interrupted one.
     pub(super) async fn import(&mut self) -> bool {
         let batch = match self.import_to_resend.take() {
-            Some(import_to_resend) if self.dice.percent(70) => import_to_resend,
+            Some(import_to_resend) if self.dice.percent_chance(70) => import_to_resend,
             _ => self.draw_import(),
         };
         let break_after = self
             .dice
-            .percent(40)
+            .percent_chance(40)
             .then(|| self.dice.below(batch.items.len() as u64));
         let window = self.dice.between(1, 64) as usize;
         let pace = Duration::from_millis(match self.dice.below(3) {
             0 => 0,
             _ => self.dice.between(0, 30),
         });
-        let twin = self.dice.percent(15).then(|| {
+        let twin = self.dice.percent_chance(15).then(|| {
             let (caller, batch) = (self.caller.clone(), batch.clone());
             tokio::spawn(async move { run_import_stream(&caller, &batch, window, pace, None).await })
         });
         let complete = run_import_stream(&self.caller, &batch, window, pace, break_after).await;
         if let Some(twin) = twin {
-            // If the task panicked, its calls have no end in the history, so the error can be
-            // ignored.
+            // Ignore a panic of the task: its calls then stay in the history with an unknown
+            // outcome.
             drop(twin.await);
         }
         // A complete import is sometimes sent again too. The service must then know the result of
         // every item.
-        if !complete || self.dice.percent(20) {
+        if !complete || self.dice.percent_chance(20) {
             self.import_to_resend = Some(batch);
         }
         complete
@@ -89,18 +89,18 @@ impl Worker {
             2 => ImportMode::Patch,
             _ => ImportMode::Upsert,
         };
-        let restore = matches!(mode, ImportMode::Create | ImportMode::Skip) && self.dice.percent(40);
+        let restore = matches!(mode, ImportMode::Create | ImportMode::Skip) && self.dice.percent_chance(40);
         let import = request::request_id(&mut self.dice, 0);
         let now = import.birth();
         let mut items = Vec::new();
         let mut index = 0;
         for _ in 0..self.dice.between(3, 30) {
             index += self.dice.between(1, 2);
-            let account = self.any_account();
+            let account = self.random_account();
             let identifiers = self.draw_initial_identifiers(&account);
             // Some restored accounts are pending deletion, and some of their purges are already
             // due.
-            let deletion = (restore && self.dice.percent(30)).then(|| {
+            let deletion = (restore && self.dice.percent_chance(30)).then(|| {
                 let asked = now.minus(self.dice.between(5_000, 10_000));
                 (asked, asked.plus(self.dice.between(0, 20_000)))
             });
@@ -161,7 +161,7 @@ async fn run_import_stream(
                 let call = lock(&open).calls.remove(&result.index);
                 match call {
                     Some(call) => caller.recorder.end_call(call, item_outcome(&result)),
-                    None => caller.recorder.violation(format!(
+                    None => caller.recorder.record_violation(format!(
                         "import {} returned a result for item {}, which has no open call",
                         batch.import, result.index
                     )),

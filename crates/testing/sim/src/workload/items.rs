@@ -16,7 +16,7 @@ use holdfast_client::CallOptions;
 use tokio::time::{Instant, sleep};
 
 use self::calls::{
-    BRIEF_TTL_MS, COLLECTIONS, KEYS, PairClient, UNIQUE_COLLECTIONS, all_items, items_of_side, key_count,
+    BRIEF_COLLECTION_TTL_MS, COLLECTIONS, KEYS, PairClient, UNIQUE_COLLECTIONS, all_items, items_of_account, key_count,
 };
 pub(super) use self::realms::declare_collections;
 use super::Recorder;
@@ -26,12 +26,12 @@ use super::retries::DeferredRetry;
 use crate::cluster::Cluster;
 use crate::config::Configuration;
 use crate::history::{
-    AccountIndex, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent, NO_ACCOUNT,
+    AccountIndex, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent, REALM_ITEMS_INDEX,
     Precondition,
 };
 
-/// The number of this module's random stream, which separates its choices from those of other
-/// clients.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 600;
 /// The number of steps that each client takes with one pair of accounts. Only the last steps may
 /// purge an account.
@@ -40,8 +40,8 @@ const STEPS_WITHOUT_PURGE: u64 = 48;
 /// The pause before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// Works in all three realms until the given time. Returns an empty list, because it defers no
-/// retries to the end of the run.
+/// Runs the item clients in all three test realms until the given time. Returns the requests to
+/// retry at the end of the run, which here are always none.
 pub(super) fn run(
     configuration: &Configuration,
     cluster: &Arc<Cluster>,
@@ -100,12 +100,12 @@ pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
             let all: Vec<ItemAddress> = all_items().collect();
             match Box::pin(pair.batch_get(&all)).await {
                 Ok(answer) => record_call(&own, &pair, invoked, ItemCall::Read(None, all), Some(answer)),
-                Err(error) => own.violation(format!("the items of pair {number} cannot be read: {error}")),
+                Err(error) => own.record_violation(format!("the items of pair {number} cannot be read: {error}")),
             }
         }
     });
     if let Err(error) = work.await {
-        recorder.violation(format!("the last reads of items ended unexpectedly: {error}"));
+        recorder.record_violation(format!("the last reads of items ended unexpectedly: {error}"));
     }
 }
 
@@ -137,8 +137,8 @@ fn record_call(
 
 /// A client waits this long at most for an item to expire.
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How close to an item's expiry it is looked up. This is long enough for one write, and too short
-/// for writes to invalidate every cached answer.
+/// How long before and after its expiry an item is looked up. In this time, one write can complete,
+/// but writes do not invalidate every cached lookup.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(80);
 
 /// A client that reads and writes the items of a pair of accounts.
@@ -184,7 +184,7 @@ impl ItemClient {
                     Box::pin(self.send_changes(&[call])).await?;
                 }
                 0..=5 => Box::pin(self.read(side)).await,
-                6 => Box::pin(self.put_and_look_up(side)).await?,
+                6 => Box::pin(self.put_and_look_up_item(side)).await?,
                 7 => {
                     let batch = [side, 0].map(|side| self.draw_transaction(side));
                     Box::pin(self.send_changes(&batch)).await?;
@@ -207,7 +207,7 @@ impl ItemClient {
             ttl_ms,
         };
         match self.dice.below(52) {
-            _ if step >= STEPS_WITHOUT_PURGE && self.dice.percent(20) => ItemCall::Purge(side),
+            _ if step >= STEPS_WITHOUT_PURGE && self.dice.percent_chance(20) => ItemCall::Purge(side),
             0..=12 => {
                 let (value, ttl_ms) = (self.unique_value(), self.draw_ttl_ms(place));
                 ItemCall::Put(alone(self, Some(value), ttl_ms))
@@ -225,7 +225,7 @@ impl ItemClient {
             }
             26..=31 => self.draw_transaction(side),
             32 => ItemCall::Clear(side, place.1),
-            33 | 34 => ItemCall::Hold(side, self.dice.percent(35)),
+            33 | 34 => ItemCall::Hold(side, self.dice.percent_chance(35)),
             35 => ItemCall::Merge,
             36..=40 => self.draw_transfer(side),
             41..=43 => self.draw_update(place),
@@ -245,7 +245,7 @@ impl ItemClient {
     /// Draws a change of the realm's own items. It never deletes the whole collection, because all
     /// pairs of accounts share that collection.
     fn draw_realm_change(&mut self, side: AccountIndex) -> ItemCall {
-        let place = self.draw_item(NO_ACCOUNT, &[Collection::Unowned]);
+        let place = self.draw_item(REALM_ITEMS_INDEX, &[Collection::Unowned]);
         match self.dice.below(10) {
             0..=3 => {
                 let (value, ttl_ms) = (self.unique_value(), self.draw_ttl_ms(place));
@@ -268,7 +268,7 @@ impl ItemClient {
     }
 
     async fn read_realm_items(&mut self) {
-        let (invoked, place) = (now_ns(), self.draw_item(NO_ACCOUNT, &[Collection::Unowned]));
+        let (invoked, place) = (now_ns(), self.draw_item(REALM_ITEMS_INDEX, &[Collection::Unowned]));
         let answer = calls::definite_answer(self.pair.get(place).await);
         self.record_read(invoked, ItemCall::Read(None, vec![place]), answer);
         self.list(place).await;
@@ -278,7 +278,7 @@ impl ItemClient {
         let ttl_ms = self.draw_ttl_ms(place);
         let value = self
             .dice
-            .percent(if ttl_ms.is_none() { 80 } else { 30 })
+            .percent_chance(if ttl_ms.is_none() { 80 } else { 30 })
             .then(|| self.unique_value());
         ItemCall::Update(place, value, ttl_ms)
     }
@@ -287,11 +287,11 @@ impl ItemClient {
     /// display name.
     fn draw_transfer(&mut self, from: AccountIndex) -> ItemCall {
         let mut values = Vec::new();
-        if self.dice.percent(50) {
+        if self.dice.percent_chance(50) {
             let key = self.draw_item(from, &UNIQUE_COLLECTIONS);
             values.extend([(key, None), (key.in_other_account(), Some(self.unique_value()))]);
         }
-        if self.dice.percent(30) {
+        if self.dice.percent_chance(30) {
             values.push((
                 ItemAddress(1 - from, Collection::DisplayName, 0),
                 Some(self.unique_value()),
@@ -308,14 +308,14 @@ impl ItemClient {
         let mut conditions: Vec<_> = self.draw_condition(checked).into_iter().collect();
         conditions.extend(
             self.dice
-                .percent(20)
+                .percent_chance(20)
                 .then_some((put, Precondition::Exists(false))),
         );
         let mut values = vec![(put, Some(self.unique_value()))];
         if other != put {
-            values.push((other, self.dice.percent(50).then(|| self.unique_value())));
+            values.push((other, self.dice.percent_chance(50).then(|| self.unique_value())));
         }
-        if self.dice.percent(40) {
+        if self.dice.percent_chance(40) {
             values.push((
                 ItemAddress(side, Collection::DisplayName, 0),
                 Some(self.unique_value()),
@@ -340,7 +340,7 @@ impl ItemClient {
     fn draw_condition(&mut self, place: ItemAddress) -> Option<(ItemAddress, Precondition)> {
         let expected = match self.dice.below(6) {
             0 => Precondition::Exists(false),
-            1 | 2 => Precondition::Etag(self.etags.get(&place)? + u64::from(self.dice.percent(25))),
+            1 | 2 => Precondition::Etag(self.etags.get(&place)? + u64::from(self.dice.percent_chance(25))),
             _ => return None,
         };
         Some((place, expected))
@@ -353,16 +353,17 @@ impl ItemClient {
 
     fn draw_ttl_ms(&mut self, place: ItemAddress) -> Option<u64> {
         match place {
-            // The survivor's items in this collection never expire. A merge may still be moving
-            // items after it has answered. With an expiry, the judge could not tell whether the
-            // survivor still had the key when the merge reached it.
+            // Items of the merge's surviving account never expire in this collection. A merge may
+            // still be moving items after its answer. If they expired, the judge could not tell
+            // whether a moved item collided with an existing key.
             ItemAddress(0, Collection::Moved, _) => None,
-            _ if self.dice.percent(40) => Some(self.dice.between(1, 2_000)),
-            ItemAddress(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_TTL_MS),
+            _ if self.dice.percent_chance(40) => Some(self.dice.between(1, 2_000)),
+            ItemAddress(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_COLLECTION_TTL_MS),
         }
     }
 
-    /// Sends changes until their outcomes are known, and sometimes once more.
+    /// Retries changes until their outcomes are known. Sometimes resends them afterwards, to check
+    /// that the answers are the same.
     async fn send_changes(&mut self, calls: &[ItemCall]) -> Option<()> {
         let ids: Vec<String> = calls
             .iter()
@@ -383,19 +384,19 @@ impl ItemClient {
             record_call(&self.recorder, &self.pair, invoked, call.clone(), answer.clone());
         }
         (!answers.contains(&None)).then_some(())?;
-        if self.dice.percent(15) {
+        if self.dice.percent_chance(15) {
             let invoked = now_ns();
             let again = self.pair.send(calls, &ids).await;
             for ((call, first), again) in calls.iter().zip(answers).zip(again) {
                 if again
                     .as_ref()
-                    .is_some_and(|again| call.is_purged_take_retry(again))
+                    .is_some_and(|again| call.is_take_retry_after_purge(again))
                 {
-                    // Record the retry's answer too, because only the judge can tell whether a
-                    // purge explains it.
+                    // Record the retry's answer too, because only the judge can tell whether an
+                    // account purge explains why it differs from the first answer.
                     record_call(&self.recorder, &self.pair, invoked, call.clone(), again);
                 } else if again.is_some() && again != first {
-                    self.recorder.violation(format!(
+                    self.recorder.record_violation(format!(
                         "{call:?} had the answer {first:?}, and its retry {again:?}"
                     ));
                 }
@@ -433,7 +434,7 @@ impl ItemClient {
 
     /// Puts an item with a unique key, and looks it up. This tests the lookup cache, because other
     /// lookups rarely find an item.
-    async fn put_and_look_up(&mut self, side: AccountIndex) -> Option<()> {
+    async fn put_and_look_up_item(&mut self, side: AccountIndex) -> Option<()> {
         let place = self.draw_item(side, &UNIQUE_COLLECTIONS);
         let put = ItemCall::Put(ConditionalWrites {
             conditions: Vec::new(),
@@ -464,14 +465,14 @@ impl ItemClient {
         }
     }
 
-    /// Lists the given item's collection, or all collections. Each page is a read of the keys that
-    /// it spans.
+    /// Lists the given item's collection, or all collections. Each page is recorded as a read of
+    /// all keys in its range.
     async fn list(&mut self, ItemAddress(side, collection, _): ItemAddress) {
-        let collection = (side == NO_ACCOUNT || self.dice.percent(60)).then_some(collection);
+        let collection = (side == REALM_ITEMS_INDEX || self.dice.percent_chance(60)).then_some(collection);
         // A list across all collections supports no key prefix, no start key and no descending
         // order.
         let [has_prefix, has_start, descending] =
-            [30; 3].map(|percent| self.dice.percent(percent) && collection.is_some());
+            [30; 3].map(|percent| self.dice.percent_chance(percent) && collection.is_some());
         let start = if has_start { KEYS[1] } else { "" };
         let prefix = if has_prefix { KEYS[0] } else { "" };
         let is_wanted = |place: &ItemAddress| {
@@ -479,7 +480,7 @@ impl ItemClient {
                 && KEYS[place.2].starts_with(prefix)
                 && KEYS[place.2] >= start
         };
-        let mut rest: Vec<ItemAddress> = items_of_side(side).filter(is_wanted).collect();
+        let mut rest: Vec<ItemAddress> = items_of_account(side).filter(is_wanted).collect();
         if descending {
             rest.reverse();
         }
@@ -494,8 +495,8 @@ impl ItemClient {
             let last = match &answer {
                 Some(ItemAnswer::Items(items)) if !token.is_empty() => match items.get(size - 1) {
                     Some((last, _)) => Some(*last),
-                    // The page is shorter than requested, and only its opaque token says at which
-                    // key it ends.
+                    // The page is shorter than requested, so the key range that it covers is
+                    // unknown. It cannot be judged.
                     None => return,
                 },
                 _ => None,

@@ -8,22 +8,22 @@ use holdfast_types::RequestId;
 use super::convert::duration;
 use super::request::{Message, Mutation, account_name, context_with_reason, etag, request_id};
 use super::worker::Worker;
-use crate::history::{Input, LifecycleChange, SUPPORT_CODE};
+use crate::history::{Input, LifecycleChange, SUPPORT_RESTRICTION_CODE};
 
 /// The case reference of every legal hold.
 const LEGAL_CASE: &str = "case 1";
 
 impl Worker {
     /// Restricts an account temporarily, places a legal hold on it, or purges it immediately.
-    pub(super) async fn lifecycle(&mut self) -> bool {
+    pub(super) async fn change_lifecycle(&mut self) -> bool {
         let account = self.likely_existing_account().await;
-        let mutation = self.lifecycle_change(account, 0);
+        let mutation = self.lifecycle_mutation(account, 0);
         self.send(&mutation).await
     }
 
-    /// A change of any kind, whose request id was created `age_ms` ago. Usually it is possible in
-    /// the account's last known state.
-    pub(super) fn lifecycle_change(&mut self, account: String, age_ms: u64) -> Mutation {
+    /// A change of any kind, whose request id was created `age_ms` ago. The change is usually valid
+    /// in the account's last known state.
+    pub(super) fn lifecycle_mutation(&mut self, account: String, age_ms: u64) -> Mutation {
         let seen = self.caller.pool.last_seen(&account);
         let (restricted, held) = seen.map_or((false, false), |seen| (seen.restricted, seen.held));
         let change = match self.dice.below(10) {
@@ -44,7 +44,7 @@ impl Worker {
             .last_seen(&account)
             .filter(|_| is_conditional)
             .map(|seen| seen.revision.saturating_sub(lasts_ms % 2));
-        Mutation::lifecycle(
+        Mutation::for_lifecycle_change(
             request_id(&mut self.dice, age_ms),
             account,
             change,
@@ -56,7 +56,7 @@ impl Worker {
 
 impl Mutation {
     /// A call of LifecycleService. `lasts_ms`: how long a restriction lasts.
-    fn lifecycle(
+    fn for_lifecycle_change(
         id: RequestId,
         account: String,
         change: LifecycleChange,
@@ -67,7 +67,7 @@ impl Mutation {
         let message = match change {
             LifecycleChange::Restrict => Message::Restrict(v1::AddRestrictionRequest {
                 name,
-                code: SUPPORT_CODE.into(),
+                code: SUPPORT_RESTRICTION_CODE.into(),
                 end: Some(End::Duration(duration(lasts_ms))),
                 case_reference: LEGAL_CASE.into(),
                 request_id,
@@ -77,7 +77,7 @@ impl Mutation {
             }),
             LifecycleChange::Unrestrict => Message::Unrestrict(v1::RemoveRestrictionRequest {
                 name,
-                code: SUPPORT_CODE.into(),
+                code: SUPPORT_RESTRICTION_CODE.into(),
                 request_id,
                 context,
                 read_mask: None,

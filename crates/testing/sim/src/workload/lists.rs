@@ -11,7 +11,7 @@ impl Worker {
     /// Lists the accounts page by page, or finds all of them by their creation time. Each page may
     /// come from another node.
     pub(super) async fn list(&mut self) -> bool {
-        let order = match self.rules.search && self.dice.percent(50) {
+        let order = match self.rules.search && self.dice.percent_chance(50) {
             true => ListOrder::CreateTime,
             false => ListOrder::Any,
         };

@@ -33,11 +33,11 @@ use super::sessions::{COLLECTION, KnownSessions, SessionClient, collection_rules
 use super::{Recorder, convert};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
-use crate::history::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEnds};
+use crate::history::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEndTimes};
 use crate::trace;
 
-/// The number of this module's random stream, which separates its choices from those of other
-/// clients.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 700;
 /// The number of steps that each client takes with one pair of accounts.
 const STEPS_PER_PAIR: u64 = 50;
@@ -47,12 +47,12 @@ pub(crate) const LOGIN_FAILURES_MAX: u32 = 2;
 const LOCKOUT_CODE: &str = "login_failures";
 /// The codes of the restrictions that last for the whole run.
 const RESTRICTION_CODES: [&str; 2] = ["fraud", LOCKOUT_CODE];
-/// Restrictions last a multiple of this time, which is longer than a lockout and any jump of a
-/// clock.
+/// The unit of restriction durations. It is longer than a lockout and than any clock jump, so these
+/// restrictions never expire during a run.
 const RESTRICTION_MS: u64 = 10 * 3_600_000;
 
-/// Runs the login clients on successive pairs of accounts until the given time. Returns an empty
-/// list, because it defers no retries to the end of the run.
+/// Runs the login clients on successive pairs of accounts until the given time. Returns the
+/// requests to retry at the end of the run, which here are always none.
 pub(super) fn run(
     configuration: &Configuration,
     cluster: &Arc<Cluster>,
@@ -81,7 +81,7 @@ pub(super) fn run(
                 number,
                 first_step: totp_step() - 2 * STEPS_PER_PAIR,
                 is_restricted: AtomicBool::new(false),
-                may_end_realm: !configuration.has_duplicates(),
+                may_end_realm: !configuration.may_duplicate_requests(),
                 codes: Mutex::default(),
                 sessions: KnownSessions::default(),
             });
@@ -106,7 +106,8 @@ pub(super) fn run(
     }
 }
 
-/// Declares the collection of sessions that expire. That fails until the upgrade is final.
+/// Declares the collection of sessions that expire. The cluster refuses this until its version
+/// upgrade is finalized.
 async fn declare_device_collection(
     cluster: &Cluster,
     configuration: &Configuration,
@@ -118,7 +119,7 @@ async fn declare_device_collection(
             .await
             .is_ok();
     if is_declared && !configuration.gets_all_features() {
-        recorder.violation("eviction was declared before the upgrade was final".into());
+        recorder.record_violation("eviction was declared before the upgrade was final".into());
     }
     is_declared
 }
@@ -136,8 +137,8 @@ type AccountIndex = usize;
 /// Two accounts that the login clients share.
 struct AccountPair {
     number: u64,
-    /// The TOTP time step from which the logins of these accounts count upwards. They never use a
-    /// step in the future.
+    /// The TOTP time step at which the logins of these accounts start. Later logins use higher
+    /// steps, but never one in the future.
     first_step: u64,
     /// Whether the pair may have restrictions that last for the whole run.
     is_restricted: AtomicBool,
@@ -200,10 +201,10 @@ impl LoginClient {
         }
     }
 
-    /// Creates both accounts. Every second pair of accounts is restricted. `None`: a call has
-    /// failed.
+    /// Creates both accounts. Half of the pairs, chosen at random, may get restrictions. Returns
+    /// `None` if a call failed.
     async fn create_accounts(&mut self) -> Option<()> {
-        let is_restricted = self.dice.percent(50);
+        let is_restricted = self.dice.percent_chance(50);
         self.pair.is_restricted.store(is_restricted, Ordering::Relaxed);
         for side in [0, 1] {
             let email = v1::Identifier {
@@ -225,7 +226,7 @@ impl LoginClient {
             self.client.create_account(request, &self.options).await.ok()?;
             self.add_first_credentials(side).await?;
             for code in RESTRICTION_CODES {
-                if is_restricted && self.dice.percent(75) {
+                if is_restricted && self.dice.percent_chance(75) {
                     self.restrict(side, code).await?;
                 }
             }
@@ -268,7 +269,7 @@ impl LoginClient {
         self.record_fact(
             invoked,
             side,
-            LoginFact::Restricted(restriction_ends(&answer.account?.restrictions)),
+            LoginFact::Restricted(restriction_end_times(&answer.account?.restrictions)),
         );
         Some(())
     }
@@ -288,8 +289,8 @@ impl LoginClient {
         self.read_login_record(side).await
     }
 
-    /// Undoes the merge of the accounts, or merges them if that is refused. A retry gets the
-    /// account as it is now, perhaps after the other client has done the opposite.
+    /// Undoes the merge of the accounts, or merges them if that is refused. A retry's answer shows
+    /// the account's current state, in which the other client may already have reversed the change.
     async fn merge_or_undo(&mut self) -> Option<()> {
         let undo = v1::UndoMergeRequest {
             name: self.name(1),
@@ -307,7 +308,7 @@ impl LoginClient {
             self.record_fact(
                 invoked,
                 1,
-                LoginFact::Seen(restriction_ends(&account.restrictions)),
+                LoginFact::Seen(restriction_end_times(&account.restrictions)),
             );
             return self.read_login_record(0).await;
         }
@@ -326,10 +327,10 @@ impl LoginClient {
         }
         let answer = answer.ok()?;
         let account = answer.account.filter(|now| now.revision == answer.revision);
-        self.record_survivor_ban(invoked, account.as_ref().map(|now| &now.restrictions[..]));
+        self.record_ban_from_merge(invoked, account.as_ref().map(|now| &now.restrictions[..]));
         let merged = LoginFact::Merged {
             other: self.pair.account(1),
-            restrictions: restriction_ends(&account?.restrictions),
+            restrictions: restriction_end_times(&account?.restrictions),
         };
         self.record_fact(invoked, 0, merged);
         self.read_login_record(0).await
@@ -351,7 +352,7 @@ impl LoginClient {
             self.record_fact(
                 invoked,
                 side,
-                LoginFact::Seen(restriction_ends(&record.restrictions)),
+                LoginFact::Seen(restriction_end_times(&record.restrictions)),
             );
         }
         self.read[side] = record.credentials;
@@ -377,7 +378,7 @@ impl LoginClient {
     }
 }
 
-fn restriction_ends(restrictions: &[v1::Restriction]) -> RestrictionEnds {
+fn restriction_end_times(restrictions: &[v1::Restriction]) -> RestrictionEndTimes {
     let end = |one: &v1::Restriction| one.expire_time.as_ref().map_or(u64::MAX, convert::millis);
     restrictions
         .iter()

@@ -4,11 +4,11 @@ use holdfast_client::v1;
 use holdfast_types::RequestId;
 
 use super::call::{Caller, Freshness, Route};
-use super::convert::failed_mutation;
+use super::convert::failed_mutation_outcome;
 use super::identifier_transfers::outcomes_for_both_accounts;
 use super::request::{Mutation, TypedIdentifier, account_name, context_with_reason, request_id};
 use super::worker::{Worker, is_found};
-use crate::history::{Input, Outcome, restricts};
+use crate::history::{Input, Outcome, fingerprint_restricts};
 
 impl Worker {
     /// Creates two accounts with an identifier each, and merges them. The request is sent twice. No
@@ -37,7 +37,7 @@ impl Worker {
         // Skip display names that also restrict the account. A merge would move the restriction to
         // the survivor, whose fields would then come from two requests and fail the fingerprint
         // check.
-        while restricts(&fingerprint) {
+        while fingerprint_restricts(&fingerprint) {
             fingerprint = recorder.next_fingerprint(self.caller.number);
         }
         let account = format!("{kind}-{fingerprint}");
@@ -81,7 +81,7 @@ impl Caller {
                 Outcome::Unknown,
                 self.change_outcome(gain, answer.account, answer.revision, &answer.consistency_token),
             ),
-            Err(error) => outcomes_for_both_accounts(failed_mutation(&error, &[])),
+            Err(error) => outcomes_for_both_accounts(failed_mutation_outcome(&error, &[])),
         };
         self.recorder.end_call(loss, lost);
         is_found(&self.finish_call(gain, Some(survivor), gained))

@@ -9,18 +9,18 @@ use super::request::{Change, Mutation, TypedIdentifier, request_id};
 use super::worker::{Worker, is_found};
 use crate::history::{Outcome, Output, State};
 
-/// The longest grace period whose end a client waits for.
-const AWAITED_GRACE_MS_MAX: u64 = 2_000;
+/// The longest deletion grace period whose end a client waits for.
+const AWAITED_DELETION_GRACE_MS_MAX: u64 = 2_000;
 
 impl Worker {
     /// Creates an account with identifiers that other clients want too. Sometimes the account
     /// exists, or existed before.
     pub(super) async fn create(&mut self) -> bool {
         let share = self.workload.hot_share;
-        let unseen = self.dice.percent(80);
+        let unseen = self.dice.percent_chance(80);
         let account = match self.caller.pool.unseen_account(&mut self.dice, share) {
             Some(account) if unseen => account,
-            _ => self.any_account(),
+            _ => self.random_account(),
         };
         let mutation = self.create_mutation(account);
         self.send(&mutation).await
@@ -28,7 +28,7 @@ impl Worker {
 
     /// Updates an account without an etag, or sends several changes in one request.
     pub(super) async fn update(&mut self) -> bool {
-        if self.dice.percent(20) {
+        if self.dice.percent_chance(20) {
             return self.batch_change().await;
         }
         let account = self.likely_existing_account().await;
@@ -49,7 +49,7 @@ impl Worker {
         else {
             return false;
         };
-        if self.dice.percent(30) {
+        if self.dice.percent_chance(30) {
             sleep(Duration::from_millis(self.dice.between(1, 100))).await;
         }
         // Sometimes the etag is stale on purpose.
@@ -69,7 +69,7 @@ impl Worker {
         let mutation = self.delete_mutation(account.clone(), 0);
         let done = self.send(&mutation).await;
         let grace_ms = self.rules.deletion_grace_ms;
-        if done && (1..=AWAITED_GRACE_MS_MAX).contains(&grace_ms) && self.dice.percent(40) {
+        if done && (1..=AWAITED_DELETION_GRACE_MS_MAX).contains(&grace_ms) && self.dice.percent_chance(40) {
             let early_ms = self.dice.between(0, 80).min(grace_ms);
             sleep(Duration::from_millis(grace_ms - early_ms)).await;
             let id = request_id(&mut self.dice, 0);
@@ -90,7 +90,7 @@ impl Worker {
             // If no deleted account is known, one is deleted first.
             None => {
                 let account = self.likely_existing_account().await;
-                if self.dice.percent(60) {
+                if self.dice.percent_chance(60) {
                     let deletion = self.delete_mutation(account.clone(), 0);
                     self.send(&deletion).await;
                 }
@@ -109,7 +109,7 @@ impl Worker {
     }
 
     /// A mutation of any kind, whose request id was created `age_ms` ago.
-    pub(super) async fn any_mutation(&mut self, age_ms: u64) -> Mutation {
+    pub(super) async fn random_mutation(&mut self, age_ms: u64) -> Mutation {
         let account = self.likely_existing_account().await;
         match self.dice.below(11) {
             0..=2 => {
@@ -125,7 +125,7 @@ impl Worker {
             }
             3..=6 => self.update_mutation(account, age_ms),
             7..=8 => {
-                let identifier = self.caller.pool.identifier(&mut self.dice);
+                let identifier = self.caller.pool.random_identifier(&mut self.dice);
                 let typed = TypedIdentifier::new(&identifier, &mut self.dice);
                 let id = request_id(&mut self.dice, age_ms);
                 let held = self
@@ -141,7 +141,7 @@ impl Worker {
                 Mutation::change(id, account, &[change], None)
             }
             9 => self.delete_mutation(account, age_ms),
-            _ => self.lifecycle_change(account, age_ms),
+            _ => self.lifecycle_mutation(account, age_ms),
         }
     }
 
@@ -157,11 +157,11 @@ impl Worker {
         Mutation::create(id, account, fingerprint, &identifiers)
     }
 
-    /// Identifiers for a new account: often one that no other client wants, and sometimes some that
-    /// all want.
+    /// Identifiers for a new account: often a private one, and sometimes some that all clients
+    /// compete for.
     pub(super) fn draw_initial_identifiers(&mut self, account: &str) -> Vec<TypedIdentifier> {
         let mut wanted = Vec::new();
-        if self.dice.percent(60) {
+        if self.dice.percent_chance(60) {
             wanted.push(format!("{account}@example.org"));
         }
         let contested = match self.dice.below(10) {
@@ -170,7 +170,7 @@ impl Worker {
             _ => 2,
         };
         for _ in 0..contested {
-            let identifier = self.caller.pool.identifier(&mut self.dice);
+            let identifier = self.caller.pool.random_identifier(&mut self.dice);
             if !wanted.contains(&identifier) {
                 wanted.push(identifier);
             }
@@ -193,7 +193,7 @@ impl Worker {
 
     /// In one of five calls, returns the account's last seen revision as an etag.
     pub(super) fn maybe_etag(&mut self, account: &str) -> Option<u64> {
-        let asked = self.dice.percent(20);
+        let asked = self.dice.percent_chance(20);
         let seen = self.caller.pool.last_seen(account).filter(|_| asked)?;
         Some(seen.revision)
     }

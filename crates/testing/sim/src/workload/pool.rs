@@ -13,7 +13,7 @@ use super::dice::Dice;
 use crate::config::Action;
 use crate::history::{AccountView, Output, Reason, State};
 
-/// The number of tokens that are kept for reads from other nodes.
+/// The number of consistency tokens that are kept for reads from other nodes.
 const TOKENS_MAX: usize = 32;
 /// How many entries of the pool are checked to find an account of a certain kind.
 const SEARCH_ATTEMPTS_MAX: usize = 24;
@@ -30,13 +30,13 @@ struct PoolState {
     /// Canonical identifiers.
     identifiers: Vec<String>,
     tokens: VecDeque<Token>,
-    tallies: BTreeMap<Action, Tally>,
+    tallies: BTreeMap<Action, ActionCounts>,
 }
 
 #[derive(Debug, Default)]
 struct PoolEntry {
     generation: u32,
-    /// The newest state of this generation that any client has seen.
+    /// The newest state of the entry's current account that any client has seen.
     seen: Option<AccountView>,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Token {
 
 /// How often an action was tried, and how often its main call succeeded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct ActionCounts {
     /// How often the action was tried.
     pub tried: u64,
     /// How often the action's main call succeeded.
@@ -76,12 +76,13 @@ impl AccountPool {
         })))
     }
 
-    /// Any account. Sometimes one of an earlier generation.
-    pub(super) fn account(&self, dice: &mut Dice, hot_share: f64) -> String {
+    /// A random account id. Sometimes it is that of a purged account, which a newer one has
+    /// replaced.
+    pub(super) fn random_account(&self, dice: &mut Dice, hot_share: f64) -> String {
         let inner = self.lock();
         let at = inner.draw_index(dice, hot_share);
         let generation = inner.entries[at].generation;
-        let past = u32::from(generation > 0 && dice.percent(5));
+        let past = u32::from(generation > 0 && dice.percent_chance(5));
         inner.account_id(at, generation - past)
     }
 
@@ -119,14 +120,14 @@ impl AccountPool {
     }
 
     /// An identifier that all clients compete for.
-    pub(super) fn identifier(&self, dice: &mut Dice) -> String {
+    pub(super) fn random_identifier(&self, dice: &mut Dice) -> String {
         let inner = self.lock();
         let at = dice.below(inner.identifiers.len() as u64) as usize;
         inner.identifiers[at].clone()
     }
 
-    /// Keeps a token for all clients.
-    pub(super) fn keep_token(&self, token: Token) {
+    /// Stores a consistency token, so that any client can use it for a read.
+    pub(super) fn store_token(&self, token: Token) {
         let mut inner = self.lock();
         if inner.tokens.len() == TOKENS_MAX {
             inner.tokens.pop_front();
@@ -134,8 +135,8 @@ impl AccountPool {
         inner.tokens.push_back(token);
     }
 
-    /// A token that any client has received.
-    pub(super) fn token(&self, dice: &mut Dice) -> Option<Token> {
+    /// A random consistency token among those that clients have received.
+    pub(super) fn random_token(&self, dice: &mut Dice) -> Option<Token> {
         let inner = self.lock();
         let count = inner.tokens.len() as u64;
         let at = if count == 0 {
@@ -166,8 +167,8 @@ impl AccountPool {
         }
     }
 
-    /// Counts an action.
-    pub(super) fn tally(&self, action: Action, done: bool) {
+    /// Counts an attempt at an action, and whether it succeeded.
+    pub(super) fn count_action(&self, action: Action, done: bool) {
         let mut inner = self.lock();
         let tally = inner.tallies.entry(action).or_default();
         tally.tried += 1;
@@ -175,7 +176,7 @@ impl AccountPool {
     }
 
     /// How often each action was tried and succeeded.
-    pub(super) fn tallies(&self) -> BTreeMap<Action, Tally> {
+    pub(super) fn tallies(&self) -> BTreeMap<Action, ActionCounts> {
         self.lock().tallies.clone()
     }
 
@@ -199,7 +200,7 @@ impl PoolState {
         format!("{kind}{at}.{generation}")
     }
 
-    /// The index of the entry whose current generation has this account id.
+    /// The index of the pool entry that currently uses this account id.
     fn index_of(&self, account: &str) -> Option<usize> {
         let (entry, generation) = account.get(1..)?.split_once('.')?;
         let (at, generation) = (entry.parse::<usize>().ok()?, generation.parse::<u32>().ok()?);

@@ -40,7 +40,7 @@ async fn set_up_with_retries(
 ) -> Result<(), String> {
     let until = Instant::now() + SETUP_TIMEOUT;
     loop {
-        match Box::pin(set_up_once(client, configuration, roles)).await {
+        match Box::pin(try_set_up(client, configuration, roles)).await {
             Ok(()) => {
                 trace::event("prepared", "");
                 return Ok(());
@@ -51,7 +51,7 @@ async fn set_up_with_retries(
     }
 }
 
-async fn set_up_once(
+async fn try_set_up(
     client: &Client,
     configuration: &Configuration,
     roles: &[v1::AccessRule],
@@ -81,7 +81,7 @@ const INDEXED_FIELDS: [&str; 6] = [
 ];
 
 /// Reads the rules and changes them. Fails until the search indexes are complete. If the outcome of
-/// a change is unknown, the next read shows it.
+/// a change is unknown, the next attempt's read shows whether it took effect.
 async fn set_realm_rules(client: &Client, rules: &RealmRules) -> Result<(), ClientError> {
     let options = CallOptions::deadline(Duration::from_secs(10));
     let request = v1::GetRealmRequest {

@@ -17,7 +17,7 @@ impl Worker {
 
     /// Reads an account from any node, with a short deadline.
     pub(super) async fn read_with_short_deadline(&mut self) {
-        let account = self.any_account();
+        let account = self.random_account();
         let via = self.any_node_route();
         let usual = self.caller.deadline;
         self.caller.deadline = Duration::from_millis(self.dice.between(100, 400)).min(usual);
@@ -32,7 +32,7 @@ impl Worker {
     /// Reads several accounts from one view, by id or by identifier.
     pub(super) async fn batch_get(&mut self) -> bool {
         let via = self.choose_route();
-        if self.dice.percent(40) {
+        if self.dice.percent_chance(40) {
             return self.batch_lookup(&Freshness::linearizable(), &via).await;
         }
         let outcome = self.get_random_batch(&Freshness::linearizable(), &via).await;
@@ -64,7 +64,7 @@ impl Worker {
         is_found(&outcome)
     }
 
-    /// Reads from another node with the token of an earlier answer.
+    /// Reads from another node with the consistency token of an earlier answer.
     pub(super) async fn get_with_token(&mut self) -> bool {
         let Some(token) = self.random_token() else {
             // There is no token yet. The answer to this read contains one.
@@ -72,7 +72,7 @@ impl Worker {
         };
         let via = self.any_node_route();
         let fresh = Freshness::at_least(&token);
-        let account = token.account.filter(|_| self.dice.percent(70));
+        let account = token.account.filter(|_| self.dice.percent_chance(70));
         let outcome = self.random_read(account, &fresh, &via).await;
         is_found(&outcome)
     }
@@ -87,7 +87,7 @@ impl Worker {
                 self.caller.lookup(&identifier, fresh, via).await
             }
             _ => {
-                let account = self.any_account();
+                let account = self.random_account();
                 self.caller.get(&account, fresh, via).await
             }
         }
@@ -96,7 +96,7 @@ impl Worker {
     async fn get_random_batch(&mut self, fresh: &Freshness, via: &Route) -> Outcome {
         let mut accounts = Vec::new();
         for _ in 0..self.dice.between(2, 10) {
-            let account = self.any_account();
+            let account = self.random_account();
             if !accounts.contains(&account) {
                 accounts.push(account);
             }
@@ -115,12 +115,12 @@ impl Worker {
 
     /// An identifier that an account may have.
     fn random_identifier(&mut self) -> TypedIdentifier {
-        let account = self.any_account();
+        let account = self.random_account();
         let canonical = match self.caller.pool.last_seen(&account) {
-            Some(seen) if self.dice.percent(25) => self.dice.pick(&seen.identifiers).cloned(),
+            Some(seen) if self.dice.percent_chance(25) => self.dice.pick(&seen.identifiers).cloned(),
             _ => None,
         };
-        let canonical = canonical.unwrap_or_else(|| self.caller.pool.identifier(&mut self.dice));
+        let canonical = canonical.unwrap_or_else(|| self.caller.pool.random_identifier(&mut self.dice));
         TypedIdentifier::new(&canonical, &mut self.dice)
     }
 }

@@ -50,7 +50,7 @@ impl Recorder {
     }
 
     /// The number of calls so far.
-    pub fn count(&self) -> usize {
+    pub fn call_count(&self) -> usize {
         self.lock().history.operations.len()
     }
 
@@ -80,7 +80,7 @@ impl Recorder {
     }
 
     /// Lowers the recorded staleness bound of a read to the staleness that its answer reports.
-    pub(super) fn tighten_staleness(&self, call: CallId, age_ms: u64) {
+    pub(super) fn tighten_staleness_bound(&self, call: CallId, age_ms: u64) {
         if let Input::Get {
             consistency: Consistency::Stale { max_ms },
             ..
@@ -103,7 +103,7 @@ impl Recorder {
         }
     }
 
-    /// Records a message of a stream of changes. Returns its position.
+    /// Records a change-feed message. Returns its index in the history.
     pub(super) fn record_message(&self, message: FeedMessage) -> usize {
         let mut inner = self.lock();
         let position = inner.history.feed.len();
@@ -127,7 +127,7 @@ impl Recorder {
     }
 
     /// Reads or changes the events about sessions.
-    pub(crate) fn with_sessions<T>(&self, act: impl FnOnce(&mut Vec<SessionEvent>) -> T) -> T {
+    pub(crate) fn with_session_events<T>(&self, act: impl FnOnce(&mut Vec<SessionEvent>) -> T) -> T {
         act(&mut self.lock().history.sessions)
     }
 
@@ -144,8 +144,8 @@ impl Recorder {
         self.lock().history.items.push(event);
     }
 
-    /// The positions of all messages that a consumer has received.
-    pub(super) fn messages_of(&self, consumer: u32) -> Vec<usize> {
+    /// The history indexes of all change-feed messages that a consumer has received.
+    pub(super) fn message_positions_of(&self, consumer: u32) -> Vec<usize> {
         let inner = self.lock();
         let feed = inner.history.feed.iter().enumerate();
         feed.filter(|(_, message)| message.consumer == consumer)
@@ -154,12 +154,12 @@ impl Recorder {
     }
 
     /// The cursor of a message.
-    pub(super) fn cursor(&self, message: usize) -> Vec<u8> {
+    pub(super) fn message_cursor(&self, message: usize) -> Vec<u8> {
         self.lock().history.feed[message].cursor.clone()
     }
 
     /// Records a violation.
-    pub(super) fn violation(&self, what: String) {
+    pub(super) fn record_violation(&self, what: String) {
         trace::event("violation", &what);
         self.lock().violations.push(what);
     }

@@ -8,7 +8,7 @@ use holdfast_types::{Millis, RequestId};
 
 use super::convert::IdentifierEdit;
 use super::dice::Dice;
-use crate::history::{Input, SUPPORT_CODE, restricts};
+use crate::history::{Input, SUPPORT_RESTRICTION_CODE, fingerprint_restricts};
 
 /// The name of the label and of the attribute that contain the request's fingerprint, a string that
 /// no other request writes.
@@ -32,7 +32,7 @@ pub(crate) fn request_id(dice: &mut Dice, age_ms: u64) -> RequestId {
     RequestId::from_parts(Millis(now_ms.saturating_sub(age_ms)), dice.id_bytes())
 }
 
-/// A request id from further in the future than clocks may differ.
+/// A request id whose timestamp is further in the future than the allowed clock skew.
 pub(super) fn future_request_id(dice: &mut Dice, ahead_ms: u64) -> RequestId {
     let birth = request_id(dice, 0).birth();
     RequestId::from_parts(birth.plus(CLOCK_SKEW_MS_MAX + ahead_ms), dice.id_bytes())
@@ -87,9 +87,9 @@ impl TypedIdentifier {
     }
 }
 
-/// The fields that a request writes besides identifiers. Each field contains the request's
-/// fingerprint. So [`fingerprint_of`] detects an account that mixes the fields of two requests, or
-/// has only some of the fields of one.
+/// The fields that a request writes besides identifiers. Each contains the request's fingerprint (a
+/// unique string). So [`fingerprint_of`] detects an account that mixes the fields of two requests,
+/// or has only some of the fields of one.
 fn fingerprinted_account(fingerprint: &str) -> v1::Account {
     let label = (FINGERPRINT_FIELD.to_owned(), fingerprint.to_owned());
     let restriction = v1::Restriction {
@@ -100,7 +100,7 @@ fn fingerprinted_account(fingerprint: &str) -> v1::Account {
         display_name: fingerprint.to_owned(),
         labels: BTreeMap::from([label]),
         attributes: attributes(fingerprint),
-        restrictions: restricts(fingerprint)
+        restrictions: fingerprint_restricts(fingerprint)
             .then_some(restriction)
             .into_iter()
             .collect(),
@@ -127,7 +127,7 @@ pub(super) fn fingerprint_of(account: &v1::Account) -> Option<&str> {
     };
     let codes = |account: &v1::Account| -> Vec<String> {
         let codes = account.restrictions.iter().map(|restriction| &restriction.code);
-        codes.filter(|code| *code != SUPPORT_CODE).cloned().collect()
+        codes.filter(|code| *code != SUPPORT_RESTRICTION_CODE).cloned().collect()
     };
     let values = |account: &v1::Account| -> Vec<_> {
         let attributes = account.attributes.iter();
@@ -187,7 +187,7 @@ pub(super) struct Mutation {
     pub(super) account: String,
     /// The request, as recorded in the history.
     pub(super) input: Input,
-    /// The identifiers at each position that a refusal may name.
+    /// The identifiers that the request changes, in order. A refusal names one only by its index.
     pub(super) edits: Vec<IdentifierEdit>,
     pub(super) message: Message,
 }
@@ -387,7 +387,8 @@ impl Mutation {
     }
 }
 
-/// A context with a reason, which must not be shown any more once the account is purged.
+/// A request context with a reason text. The service must hide that text once the account is
+/// purged.
 pub(super) fn context_with_reason(id: RequestId) -> Option<v1::RequestContext> {
     Some(v1::RequestContext {
         reason: format!("reason of {id}"),
@@ -425,7 +426,7 @@ mod tests {
             assert_eq!(fingerprint_of(&stale), None);
             let mut free = whole;
             free.restrictions.clear();
-            assert_eq!(fingerprint_of(&free).is_none(), restricts(fingerprint));
+            assert_eq!(fingerprint_of(&free).is_none(), fingerprint_restricts(fingerprint));
         }
         let mut tombstone = v1::Account::default();
         assert_eq!(fingerprint_of(&tombstone), Some(""));

@@ -26,7 +26,7 @@ impl DeferredRetry {
 impl Worker {
     /// Sends one request to several nodes at once, like middleware that retries too eagerly.
     pub(super) async fn retry_storm(&mut self) -> bool {
-        let mutation = self.any_mutation(0).await;
+        let mutation = self.random_mutation(0).await;
         let mut copies = Vec::new();
         for copy in 0..self.dice.between(3, 8) {
             let via = if copy == 0 {
@@ -56,10 +56,10 @@ impl Worker {
     /// the request id or when the id may have expired. Sometimes the id is also reused with
     /// different content, and sometimes an id from the future is sent.
     pub(super) async fn send_late_duplicate(&mut self) -> bool {
-        // The request window is at least a minute, so use a request ID with an old timestamp, which
-        // expires within the run.
+        // The service remembers request IDs for at least a minute. So backdate the ID's timestamp,
+        // to make it expire within the run.
         let window_ms = self.rules.request_window_ms;
-        if self.dice.percent(10) {
+        if self.dice.percent_chance(10) {
             // Send a request ID from the future, as a client does whose clock is far ahead.
             let account = self.likely_existing_account().await;
             let ahead_ms = self.dice.between(1_000, 600_000);
@@ -72,9 +72,9 @@ impl Worker {
             0 => window_ms.saturating_sub(self.dice.between(500, 6_000)),
             _ => 0,
         };
-        let mutation = self.any_mutation(age_ms).await;
+        let mutation = self.random_mutation(age_ms).await;
         let done = self.send(&mutation).await;
-        if done && self.dice.percent(30) {
+        if done && self.dice.percent_chance(30) {
             let via = self.any_node_route();
             self.caller.reuse_request_id(&mutation, &via).await;
         }

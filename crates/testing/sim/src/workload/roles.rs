@@ -15,18 +15,18 @@ use super::{Recorder, endpoints_of};
 use crate::cluster::{Cluster, OPERATOR_CALLER};
 use crate::config::Configuration;
 
-/// The number of this module's random stream, which separates its choices from those of other
-/// clients.
+/// The id of this module's random number stream, which keeps its choices independent of other
+/// modules.
 const RNG_STREAM: u64 = 800;
-/// The name of the caller.
+/// The name of the caller whose role the test changes.
 const TESTED_CALLER: &str = "gated";
 /// An account that does not exist, so the calls change nothing.
 const ABSENT_ACCOUNT: &str = "absent";
-/// The maximum number of calls between two changes.
-const CALLS_MAX: u64 = 6;
-/// The deadline of each call for a change.
-const CHANGE_DEADLINE: Duration = Duration::from_secs(3);
-/// The pause after a change that failed.
+/// The maximum number of calls between two role changes.
+const CALLS_PER_ROLE_MAX: u64 = 6;
+/// The deadline of each call that changes the role.
+const ROLE_CHANGE_DEADLINE: Duration = Duration::from_secs(3);
+/// The pause after a failed role change.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The initial access rules, which allow all calls of the operators and the clients. `clients`: the
@@ -88,19 +88,18 @@ impl RoleWorkload {
         }
     }
 
-    /// Changes the caller's role until the given time, and tests each role with calls. Returns an
-    /// empty list, because it defers no retries to the end of the run.
+    /// Changes the caller's role until the given time, and tests each role with calls. Returns the
+    /// requests to retry at the end of the run, which here are always none.
     pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         let mut may = false;
         while Instant::now() < until {
             may = !may;
-            // The first role allows both calls that `failure_reason` makes, and the second allows
-            // neither.
+            // `Login` allows both calls that `failure_reason` makes, and `Pipeline` allows neither.
             let role = if may { v1::Role::Login } else { v1::Role::Pipeline };
             if !self.assign_role(role, until).await {
                 break;
             }
-            for _ in 0..self.dice.between(1, CALLS_MAX) {
+            for _ in 0..self.dice.between(1, CALLS_PER_ROLE_MAX) {
                 self.check_access(may).await;
                 sleep(Duration::from_millis(self.dice.between(1, 100))).await;
             }
@@ -110,10 +109,11 @@ impl RoleWorkload {
 
     /// Gives the caller this role alone. Returns false if time runs out.
     async fn assign_role(&self, role: v1::Role, until: Instant) -> bool {
-        let options = CallOptions::deadline(CHANGE_DEADLINE);
+        let options = CallOptions::deadline(ROLE_CHANGE_DEADLINE);
         let wanted = [rule(TESTED_CALLER, &[role])];
         while Instant::now() < until {
-            // If the outcome of an attempt is unknown, the next one reads the rules first.
+            // An attempt with an unknown outcome is safe to retry, because each attempt reads the
+            // rules first.
             let client = self.cluster.operators_client();
             if Box::pin(set_access_rules(&client, &wanted, &options))
                 .await
@@ -139,7 +139,7 @@ impl RoleWorkload {
             deadline: self.deadline,
             ..ClientConfig::default()
         };
-        let reads = self.dice.percent(50);
+        let reads = self.dice.percent_chance(50);
         let reason = match Client::connect(config) {
             Ok(client) => Box::pin(failure_reason(&client, reads, self.deadline)).await,
             Err(error) => error.to_string(),
@@ -151,7 +151,7 @@ impl RoleWorkload {
                 if reads { "read" } else { "change" },
                 if may { "has" } else { "has lost" },
             );
-            self.recorder.violation(format!(
+            self.recorder.record_violation(format!(
                 "node {} answered {reason} to a {call}, although the caller {has} the role for it",
                 node.node
             ));

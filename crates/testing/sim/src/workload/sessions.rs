@@ -23,16 +23,16 @@ use crate::cluster::Cluster;
 use crate::history::{EndScope, SessionEvent, SessionFact, SessionOrStamp};
 use crate::trace;
 
-/// The session collection, whose items the server ends.
+/// The name of the collection whose items are sessions that the server can end.
 pub(crate) const COLLECTION: &str = "web_sessions";
 /// The lifetime of sessions, which is longer than a run and any clock jump.
 const SESSION_TTL_MS: u64 = 1_000 * 86_400_000;
 /// Clients choose among this many of an account's newest session stamps and sessions.
-const RECENT_SESSIONS: usize = 3;
+const RECENT_SESSION_COUNT: usize = 3;
 /// The number of newest sessions that are read again after a restore, and at the end of a run.
 const REREAD_SESSIONS_MAX: usize = 100;
 /// The refusals which say that a session has ended.
-const ENDED_REASONS: [&str; 2] = ["ITEM_NOT_FOUND", "SESSION_STAMP_MISSING"];
+const SESSION_ENDED_REASONS: [&str; 2] = ["ITEM_NOT_FOUND", "SESSION_STAMP_MISSING"];
 
 /// The rules of [`COLLECTION`].
 pub(crate) fn collection_rules() -> v1::Collection {
@@ -43,7 +43,8 @@ pub(crate) fn collection_rules() -> v1::Collection {
     }
 }
 
-/// Reads the newest sessions once more, so that the judge sees what the run has left of them.
+/// Reads the newest sessions once more, so that the judge sees which of them still exist at the
+/// end.
 pub async fn read_sessions(cluster: &Cluster, recorder: &Recorder) {
     let service = SessionClient {
         client: cluster.operators_client(),
@@ -58,25 +59,27 @@ pub async fn read_sessions(cluster: &Cluster, recorder: &Recorder) {
         .spawn(async move { service.reread_newest_sessions().await })
         .await
     {
-        recorder.violation(format!("the last reads of sessions ended unexpectedly: {error}"));
+        recorder.record_violation(format!("the last reads of sessions ended unexpectedly: {error}"));
     }
 }
 
 /// The stamps and sessions that clients have received for each account, oldest first.
 pub(crate) type KnownSessions = Arc<Mutex<BTreeMap<String, AccountSessions>>>;
 
-/// The stamps of an account, and the keys of its sessions.
+/// An account's session keys, and its session stamps (values that change when all its sessions
+/// end).
 #[derive(Default)]
 pub(crate) struct AccountSessions {
     stamps: Vec<String>,
     keys: Vec<String>,
     /// The keys of the account's sessions in the collection of `devices`.
     devices: Vec<String>,
-    /// The slide requests that were built from checks of sessions, in either collection.
+    /// The requests to extend (slide) sessions, built from earlier lookups in either session
+    /// collection.
     slides: Vec<v1::SlideSessionRequest>,
 }
 
-/// One client of the service.
+/// A client that creates, checks and ends sessions.
 pub(crate) struct SessionClient {
     pub(crate) client: Client,
     pub(crate) options: CallOptions,
@@ -90,7 +93,7 @@ impl SessionClient {
     /// Takes one random action with the sessions of an account. Returns the key if that was a login
     /// with a stamp.
     pub(crate) async fn random_action(&mut self, id: &str) -> Option<String> {
-        if self.dice.percent(50) {
+        if self.dice.percent_chance(50) {
             Box::pin(self.act_on_device_sessions(id)).await;
         }
         let choice = self.dice.below(21);
@@ -102,7 +105,7 @@ impl SessionClient {
             10 | 11 => Box::pin(self.extend_session(id, key)).await,
             12 | 13 => Box::pin(self.put_without_stamp(id, key)).await,
             14 | 15 => Box::pin(self.rotate_session(id, key)).await,
-            16..=18 => Box::pin(self.check_and_slide(id, COLLECTION, &key))
+            16..=18 => Box::pin(self.check_and_slide_session(id, COLLECTION, &key))
                 .await
                 .map(drop),
             _ => Box::pin(self.log_out(id, key)).await,
@@ -113,14 +116,14 @@ impl SessionClient {
     /// Reads one of the account's sessions, or its stamp.
     pub(super) async fn check_session(&mut self, id: &str) {
         match self.recent_session(id) {
-            Some(key) if self.dice.percent(70) => drop(Box::pin(self.look_up(id, &key)).await),
+            Some(key) if self.dice.percent_chance(70) => drop(Box::pin(self.look_up(id, &key)).await),
             _ => drop(Box::pin(self.read_stamp(id)).await),
         }
     }
 
     /// Looks up the newest sessions of all accounts, except the sessions of devices, which expire.
     pub(crate) async fn reread_newest_sessions(&self) {
-        let events = self.recorder.with_sessions(|events| events.clone());
+        let events = self.recorder.with_session_events(|events| events.clone());
         let devices = events.iter().filter_map(|event| match &event.fact {
             SessionFact::Device { device, .. } => Some(device.clone()),
             _ => None,
@@ -143,9 +146,10 @@ impl SessionClient {
         pick_recent(&mut self.dice, &self.known.lock().get(id)?.keys)
     }
 
-    /// Creates a session, often with a stamp that was read earlier. Returns its key.
+    /// Creates a session, often with a previously read session stamp, which may be outdated.
+    /// Returns its key.
     async fn log_in(&mut self, id: &str) -> Option<String> {
-        let stamp = match self.dice.percent(65) {
+        let stamp = match self.dice.percent_chance(65) {
             true => self.read_stamp(id).await?,
             false => pick_recent(&mut self.dice, &self.known.lock().get(id)?.stamps)?,
         };
@@ -158,7 +162,7 @@ impl SessionClient {
         let stamp = SessionOrStamp::Stamp(stamp);
         self.record_session_or_stamp_use(id, invoked, &stamp, &answer, &["SESSION_STAMP_OUTDATED"]);
         answer.ok()?;
-        self.record_creation(id, invoked, key.clone(), stamp);
+        self.record_session_creation(id, invoked, key.clone(), stamp);
         Some(key)
     }
 
@@ -201,14 +205,14 @@ impl SessionClient {
             invoked,
             &SessionOrStamp::Session(key.into()),
             &answer,
-            &ENDED_REASONS,
+            &SESSION_ENDED_REASONS,
         );
         answer.ok().map(drop)
     }
 
     /// Extends a session. Half of the requests name only the key, not the account.
     async fn extend_session(&mut self, id: &str, key: String) -> Option<()> {
-        let account = if self.dice.percent(50) { id } else { "-" };
+        let account = if self.dice.percent_chance(50) { id } else { "-" };
         let request = v1::UpdateItemRequest {
             name: self.item(account, &key),
             ttl: Some(duration(SESSION_TTL_MS)),
@@ -222,7 +226,7 @@ impl SessionClient {
             invoked,
             &SessionOrStamp::Session(key),
             &answer,
-            &ENDED_REASONS,
+            &SESSION_ENDED_REASONS,
         );
         answer.ok().map(drop)
     }
@@ -235,7 +239,7 @@ impl SessionClient {
             invoked,
             &SessionOrStamp::Session(key),
             &answer,
-            &ENDED_REASONS,
+            &SESSION_ENDED_REASONS,
         );
         answer.ok()
     }
@@ -250,9 +254,9 @@ impl SessionClient {
         };
         let (invoked, key, old) = (trace::now(), self.request_id(), SessionOrStamp::Session(old));
         let answer = self.transact(id, vec![removal, session_write(&key, "")]).await;
-        self.record_session_or_stamp_use(id, invoked, &old, &answer, &ENDED_REASONS);
+        self.record_session_or_stamp_use(id, invoked, &old, &answer, &SESSION_ENDED_REASONS);
         self.record_session_ending(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
-        answer.ok().map(|()| self.record_creation(id, invoked, key, old))
+        answer.ok().map(|()| self.record_session_creation(id, invoked, key, old))
     }
 
     async fn log_out(&mut self, id: &str, key: String) -> Option<()> {
@@ -263,7 +267,7 @@ impl SessionClient {
         };
         let (invoked, session) = (trace::now(), SessionOrStamp::Session(key));
         let answer = self.client.delete_item(request, &self.options).await;
-        self.record_session_or_stamp_use(id, invoked, &session, &answer, &ENDED_REASONS);
+        self.record_session_or_stamp_use(id, invoked, &session, &answer, &SESSION_ENDED_REASONS);
         self.record_session_ending(id, invoked, "logout", EndScope::Only(session), &answer);
         answer.ok().map(drop)
     }
@@ -348,7 +352,7 @@ impl SessionClient {
                 invoked,
                 &SessionOrStamp::Session(kept.key),
                 answer,
-                &ENDED_REASONS,
+                &SESSION_ENDED_REASONS,
             );
         }
     }
@@ -372,13 +376,13 @@ impl SessionClient {
         }
     }
 
-    fn record_creation(&self, id: &str, invoked: u64, key: String, from: SessionOrStamp) {
+    fn record_session_creation(&self, id: &str, invoked: u64, key: String, from: SessionOrStamp) {
         let session = SessionOrStamp::Session(key.clone());
         self.record_fact(id, invoked, SessionFact::Created { session, from });
         self.known.lock().entry(id.into()).or_default().keys.push(key);
     }
 
-    /// Records what the answer to a call has just said.
+    /// Records a fact about sessions from a call that has just returned.
     pub(crate) fn record_fact(&self, id: &str, invoked: u64, fact: SessionFact) {
         self.recorder.record_session(SessionEvent {
             invoked,
@@ -403,7 +407,7 @@ impl SessionClient {
 
 /// Picks one of the newest entries. Prefers the last one, which is the most likely to be valid.
 fn pick_recent(dice: &mut Dice, all: &[String]) -> Option<String> {
-    let count = if dice.percent(50) { 1 } else { RECENT_SESSIONS };
+    let count = if dice.percent_chance(50) { 1 } else { RECENT_SESSION_COUNT };
     dice.pick(&all[all.len().saturating_sub(count)..]).cloned()
 }
 

@@ -81,17 +81,17 @@ impl Worker {
     pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         self.pause().await;
         let calls_max = self.workload.calls_max.unwrap_or(u64::MAX);
-        while Instant::now() < until && (self.caller.recorder.count() as u64) < calls_max {
+        while Instant::now() < until && (self.caller.recorder.call_count() as u64) < calls_max {
             if let Some(step) = self.pop_due_step() {
-                self.run_follow_up(step).await;
-            } else if !self.caller.was_answered() && self.dice.percent(75) {
+                self.run_postponed_action(step).await;
+            } else if !self.caller.was_answered() && self.dice.percent_chance(75) {
                 // While the cluster does not answer, users retry reads several times before they
                 // write again.
                 self.read_with_short_deadline().await;
             } else if let Some(action) = self.choose_action() {
                 self.choose_deadline();
                 let done = Box::pin(self.run_action(action)).await;
-                self.caller.pool.tally(action, done);
+                self.caller.pool.count_action(action, done);
             }
             self.pause().await;
         }
@@ -107,15 +107,15 @@ impl Worker {
     }
 
     /// Reads accounts until the given time, whenever all clients together have made fewer calls
-    /// than they should have by now. Returns an empty list, because it defers no retries to the end
-    /// of the run.
+    /// than they should have by now. Returns the requests to retry at the end of the run, which
+    /// here are always none.
     pub(super) async fn top_up_call_rate(mut self, until: Instant) -> Vec<DeferredRetry> {
-        let (began, before) = (Instant::now(), self.caller.recorder.count());
+        let (began, before) = (Instant::now(), self.caller.recorder.call_count());
         let calls_max = self.workload.calls_max.unwrap_or(u64::MAX);
         let calls_per_second_min = self.workload.calls_per_second_min.unwrap_or(0);
         loop {
             sleep(Duration::from_millis(self.dice.between(20, 100))).await;
-            let calls = self.caller.recorder.count();
+            let calls = self.caller.recorder.call_count();
             if Instant::now() >= until || calls as u64 >= calls_max {
                 return Vec::new();
             }
@@ -131,12 +131,13 @@ impl Worker {
         sleep(Duration::from_micros(self.dice.between(0, 2 * mean_us))).await;
     }
 
-    /// Usually the run's deadline, and sometimes a short one. Short deadlines are more frequent
-    /// while the cluster does not answer, so that some clients keep asking while others still wait.
+    /// Sets the deadline for the next calls: usually the configured one, and sometimes a short one.
+    /// Short deadlines are more frequent while the cluster does not answer, so that some clients
+    /// keep asking while others still wait.
     fn choose_deadline(&mut self) {
         let usual_ms = self.workload.deadline_ms;
         let short = if self.caller.was_answered() { 30 } else { 85 };
-        let ms = if self.dice.percent(short) {
+        let ms = if self.dice.percent_chance(short) {
             self.dice.between(150, 800).min(usual_ms)
         } else {
             usual_ms
@@ -179,7 +180,7 @@ impl Worker {
             Action::MergeAccounts => self.merge_accounts().await,
             Action::Delete => self.delete().await,
             Action::Undelete => self.undelete().await,
-            Action::Lifecycle => self.lifecycle().await,
+            Action::Lifecycle => self.change_lifecycle().await,
             Action::Get => self.get().await,
             Action::BatchGet => self.batch_get().await,
             Action::Lookup => self.lookup().await,
@@ -205,7 +206,7 @@ impl Worker {
         Some(self.postponed.swap_remove(at).what)
     }
 
-    async fn run_follow_up(&mut self, step: PostponedAction) {
+    async fn run_postponed_action(&mut self, step: PostponedAction) {
         match step {
             PostponedAction::Again(mutation) => {
                 // Send the retry to any node, because every node must know the outcome of the first
@@ -215,15 +216,15 @@ impl Worker {
             }
             PostponedAction::Take { identifier, account } => {
                 let done = Box::pin(self.take_identifier(&identifier, account)).await;
-                self.caller.pool.tally(Action::MoveIdentifier, done);
+                self.caller.pool.count_action(Action::MoveIdentifier, done);
             }
         }
     }
 
     /// An account that probably exists: if no client has seen it, it is usually created first.
     pub(super) async fn likely_existing_account(&mut self) -> String {
-        let account = self.any_account();
-        if self.caller.pool.last_seen(&account).is_none() && self.dice.percent(75) {
+        let account = self.random_account();
+        if self.caller.pool.last_seen(&account).is_none() && self.dice.percent_chance(75) {
             let mutation = self.create_mutation(account.clone());
             let via = self.choose_route();
             self.caller.mutate(&mutation, &via).await;
@@ -232,13 +233,14 @@ impl Worker {
     }
 
     /// Any account of the pool.
-    pub(super) fn any_account(&mut self) -> String {
-        self.caller.pool.account(&mut self.dice, self.workload.hot_share)
+    pub(super) fn random_account(&mut self) -> String {
+        self.caller.pool.random_account(&mut self.dice, self.workload.hot_share)
     }
 
-    /// Usually the production client, and sometimes a single attempt at any node.
+    /// Chooses how to send a call: usually through the production client, and sometimes as a single
+    /// attempt at any node.
     pub(super) fn choose_route(&mut self) -> Route {
-        if self.dice.percent(80) {
+        if self.dice.percent_chance(80) {
             Route::Client
         } else {
             self.any_node_route()
@@ -256,9 +258,9 @@ impl Worker {
         self.dice.pick(&nodes).cloned()
     }
 
-    /// A token that any client has received.
+    /// A random consistency token among those that clients have received.
     pub(super) fn random_token(&mut self) -> Option<Token> {
-        self.caller.pool.token(&mut self.dice)
+        self.caller.pool.random_token(&mut self.dice)
     }
 }
 

@@ -29,11 +29,11 @@ pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
 ];
 
 /// Adds regions to one in four of the runs that have no multi-step fault. In a third of those runs,
-/// a multi-step fault replaces the drawn faults. A cluster admits no read replica at feature level
-/// 1.
+/// a multi-step fault replaces the drawn faults. A cluster admits no read replica while it has only
+/// the features of release 0.1.0.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     let is_story = |one: &Scheduled| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
-    if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.begins_at_level_1() {
+    if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.starts_at_feature_level_1() {
         return;
     }
     let far = 1 + choices.below(2);

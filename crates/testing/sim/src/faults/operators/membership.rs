@@ -97,7 +97,7 @@ pub(super) async fn ensure_learner(cluster: &Cluster, id: NodeId, until: Instant
 }
 
 /// Makes a new node a learner and then a voter, with as many attempts as necessary.
-pub(super) async fn add_and_promote(cluster: &Cluster, id: NodeId, until: Instant) {
+pub(super) async fn add_and_promote_node(cluster: &Cluster, id: NodeId, until: Instant) {
     while Instant::now() < until {
         let role = fetch_members(cluster, until)
             .await

@@ -14,7 +14,8 @@ pub(crate) struct Request<'h> {
     /// Sorted by invocation.
     pub(crate) calls: Vec<&'h Operation>,
     pub(crate) invoked: u64,
-    /// When the first answer that determines its outcome came. `NEVER` if the outcome is unknown.
+    /// The time of the first answer that determines the request's outcome. `NEVER` if the outcome
+    /// is unknown.
     pub(crate) answered: u64,
     pub(crate) fate: RequestOutcome<'h>,
 }
@@ -26,7 +27,7 @@ pub(crate) enum RequestOutcome<'h> {
     Done {
         revision: u64,
         action: Option<ImportAction>,
-        /// The account at that revision.
+        /// The account at the request's revision, if an answer shows it.
         view: Option<&'h AccountView>,
         /// The lowest log index in the request's answers. The log entry of its effect has at most
         /// this index.
@@ -79,7 +80,7 @@ pub(super) fn group_requests(history: &History) -> Vec<Request<'_>> {
         };
         let key = match (&operation.input, &operation.request_id) {
             (Input::ImportItem { import, index, .. }, _) => RequestKey::Item(import, *index),
-            // The service stores a request id together with the request's account.
+            // The service deduplicates request ids per account, so the key includes the account.
             (_, Some(id)) => RequestKey::Named(account, id),
             (_, None) => RequestKey::Alone(operation.id),
         };
@@ -142,7 +143,7 @@ fn combined_outcome<'h>(calls: &[&'h Operation]) -> (RequestOutcome<'h>, u64) {
                     done = Some((fate, returned));
                 }
             }
-            Outcome::DefinitelyNot(reason) if reason.is_recorded() => {
+            Outcome::DefinitelyNot(reason) if reason.is_recorded_for_retries() => {
                 if refused.as_ref().is_none_or(|(_, answered)| returned < *answered) {
                     refused = Some((RequestOutcome::Refused(reason), returned));
                 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use super::super::evidence::{AccountHistory, Evidence, ObservedState, Request, RequestOutcome};
 use super::super::model::{self, Account};
 use super::super::search::{Model, TimedCall};
-use super::{EquivalenceClasses, timed_purge, timed_read, timed_request};
-use crate::history::{AccountView, Input, Outcome, Reason, restricts};
+use super::{EquivalenceClasses, timed_call_for_purge, timed_call_for_read, timed_call_for_request};
+use crate::history::{AccountView, Input, Outcome, Reason, fingerprint_restricts};
 
 /// A call about one account.
 #[derive(Debug, Clone)]
@@ -18,7 +18,7 @@ pub(super) enum AccountCall<'h> {
     Sees(ObservedState<'h>),
     /// The purge, which the service makes by itself after the grace period.
     Purge,
-    /// The end of a restriction, which the service also makes by itself.
+    /// The expiry of a restriction, which happens without a request.
     RestrictionEnds,
 }
 
@@ -31,11 +31,11 @@ pub(super) struct AccountModel<'h> {
     shown: BTreeSet<&'h str>,
 }
 
-/// Replaces a fingerprint that appears in no answer, so that the search treats states that differ
-/// only in such fingerprints as equal. It keeps whether the fingerprint restricts the account,
-/// because a refusal may show that.
+/// A placeholder for a fingerprint (a request's unique display name) that appears in no answer. The
+/// search then treats states that differ only in such fingerprints as equal. The placeholder
+/// preserves whether the request restricts the account, because a refusal may show that.
 fn placeholder_fingerprint(fingerprint: &str) -> &'static str {
-    if restricts(fingerprint) {
+    if fingerprint_restricts(fingerprint) {
         "(never shown)-r"
     } else {
         "(never shown)"
@@ -58,13 +58,13 @@ impl<'h> AccountModel<'h> {
 
     fn mutate(&self, state: &Account, input: &Input, fate: &RequestOutcome<'_>) -> Option<Account> {
         let next = model::state_after(state, input, fate)?;
-        self.state_if_consistent(next, *fate == RequestOutcome::Unknown)
+        self.next_state_if_consistent(next, *fate == RequestOutcome::Unknown)
     }
 
     /// Returns the state after a change, or `None` if answers contradict it: they show another
     /// state at the same revision, or attribute the revision to another request. `unclaimed`: no
     /// answer attributes the revision to this request.
-    fn state_if_consistent(&self, mut next: Account, unclaimed: bool) -> Option<Account> {
+    fn next_state_if_consistent(&self, mut next: Account, unclaimed: bool) -> Option<Account> {
         if let Account::Present(present) = &mut next {
             if unclaimed && self.claimed.contains(&present.revision) {
                 return None;
@@ -99,7 +99,7 @@ impl<'h> Model for AccountModel<'h> {
             AccountCall::Sees(seen) => state.allows_read_result(seen).then(|| state.clone()),
             AccountCall::Purge => model::after_purge(state),
             AccountCall::RestrictionEnds => {
-                self.state_if_consistent(model::after_restriction_end(state)?, true)
+                self.next_state_if_consistent(model::after_restriction_end(state)?, true)
             }
         }
     }
@@ -143,7 +143,7 @@ pub(super) fn account_calls<'h>(
                 classes.class_of(format!("{input:?}"))
             });
             let call = AccountCall::Mutation(request.input, request.fate.clone());
-            calls.push(timed_request(request, class, call));
+            calls.push(timed_call_for_request(request, class, call));
         }
         let is_restriction = request.input.restricts_temporarily();
         if is_restriction && request.may_have_effect() {
@@ -162,9 +162,9 @@ pub(super) fn account_calls<'h>(
         .iter()
         .filter(|observed| observed.is_linearizable())
     {
-        calls.push(timed_read(observed, AccountCall::Sees(observed.seen)));
+        calls.push(timed_call_for_read(observed, AccountCall::Sees(observed.seen)));
     }
-    calls.extend(timed_purge(evidence, track, |_| AccountCall::Purge));
+    calls.extend(timed_call_for_purge(evidence, track, |_| AccountCall::Purge));
     calls
 }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::super::evidence::{AccountHistory, Evidence, NEVER, ObservedState, Request, RequestOutcome};
 use super::super::search::{Model, TimedCall};
-use super::{EquivalenceClasses, timed_purge, timed_read};
+use super::{EquivalenceClasses, timed_call_for_purge, timed_call_for_read};
 use crate::history::{AccountView, Consistency, ImportAction, ImportMode, Input, Outcome, Output, Reason};
 
-/// A call about one identifier. Accounts are numbered.
+/// A call about one identifier. The number in a variant identifies an account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum IdentifierCall {
     /// The account adds the identifier, which no account may have at that moment.
@@ -83,7 +83,7 @@ pub(super) fn identifier_calls(
         for at in &track.requests {
             let request = &evidence.requests[*at];
             if let Some((call, sure)) = identifier_effect(request, identifier, number) {
-                let bounds = EffectWindow::of(*at, track, request);
+                let bounds = EffectTimeWindow::of(*at, track, request);
                 calls.push(TimedCall {
                     id: request.calls[0].id,
                     invoked: bounds.after,
@@ -105,9 +105,9 @@ pub(super) fn identifier_calls(
                 | ObservedState::Purged
                 | ObservedState::Gone => IdentifierCall::NotHeld(number),
             };
-            calls.push(timed_read(observed, call));
+            calls.push(timed_call_for_read(observed, call));
         }
-        let purge = timed_purge(evidence, track, |certain| match certain {
+        let purge = timed_call_for_purge(evidence, track, |certain| match certain {
             true => IdentifierCall::Drop(number),
             false => IdentifierCall::Leave(number),
         });
@@ -144,14 +144,14 @@ fn has_identifier(view: &AccountView, identifier: &str) -> bool {
 /// When a request can have taken effect, according to all answers about its account. Narrow bounds
 /// reduce the number of orders to try. Whether the account itself is linearizable is checked
 /// separately.
-struct EffectWindow {
+struct EffectTimeWindow {
     after: u64,
     before: Option<u64>,
     /// Whether the request created a known revision.
     made: bool,
 }
 
-impl EffectWindow {
+impl EffectTimeWindow {
     fn of(at: usize, track: &AccountHistory<'_>, request: &Request<'_>) -> Self {
         let made = track
             .makers
@@ -159,25 +159,25 @@ impl EffectWindow {
             .find(|(_, maker)| **maker == at)
             .map(|(revision, _)| *revision);
         if let Some(revision) = made {
-            let seen = track.reached_since(revision).map(|(since, _)| since);
-            return EffectWindow {
-                after: request.invoked.max(track.not_exceeded_until(revision - 1)),
+            let seen = track.revision_reached_at(revision).map(|(since, _)| since);
+            return EffectTimeWindow {
+                after: request.invoked.max(track.revision_not_exceeded_until(revision - 1)),
                 before: Some(seen.unwrap_or(NEVER).min(request.answered)),
                 made: true,
             };
         }
         let after = match request.fate {
-            // If the request had an effect, it created a revision that no other request is known to
-            // have created. So it came after all revisions below the first such revision.
+            // If the request had an effect, it created one of the revisions whose creator is
+            // unknown. So it took effect after all revisions below the lowest of those.
             RequestOutcome::Unknown => {
                 let free = (1..)
                     .find(|revision| !track.makers.contains_key(revision))
                     .unwrap_or(1);
-                request.invoked.max(track.not_exceeded_until(free - 1))
+                request.invoked.max(track.revision_not_exceeded_until(free - 1))
             }
             _ => request.invoked,
         };
-        EffectWindow {
+        EffectTimeWindow {
             after,
             before: (request.fate != RequestOutcome::Unknown).then_some(request.answered),
             made: false,
@@ -198,7 +198,7 @@ fn identifier_effect(
         .iter()
         .any(|one| one == identifier);
     let effect = match request.input {
-        // The identifier is replaced by itself.
+        // The request both removes and adds the identifier, so the account keeps it.
         Input::ChangeIdentifiers { remove, .. } if adds && remove.iter().any(|one| one == identifier) => {
             Some(Keep(account))
         }

@@ -1,6 +1,6 @@
 //! The clients of the mock service, and their random calls.
 
-use super::{Bug, Service};
+use super::{Bug, MockService};
 use crate::history::*;
 use crate::judges::testing::{Random, get, strings};
 
@@ -19,9 +19,9 @@ pub(crate) fn random_run(seed: u64, calls: usize) -> Run {
 /// account is read.
 pub(crate) fn run_with_bug(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
     let mut random = Random::new(seed);
-    let mut service = Service {
+    let mut service = MockService {
         bug,
-        ..Service::default()
+        ..MockService::default()
     };
     let mut done: Vec<Operation> = Vec::new();
     let mut end = 0;
@@ -88,7 +88,7 @@ fn plan_calls(random: &mut Random, calls: usize, with_lifecycle: bool) -> Vec<Pl
         let returned = executed + random.below(8_000_000) + 1;
         clients[client] = returned;
         let mut input = match with_lifecycle && random.chance(20) {
-            true => random_lifecycle(random),
+            true => random_lifecycle_input(random),
             false => random_input(random, id),
         };
         let is_named =
@@ -159,7 +159,7 @@ fn weaken_consistency(operation: &mut Operation, done: &[Operation], random: &mu
     };
 }
 
-fn random_lifecycle(random: &mut Random) -> Input {
+fn random_lifecycle_input(random: &mut Random) -> Input {
     use LifecycleChange::{Hold, Lift, Purge, Restrict, Unrestrict};
     let changes = [Restrict, Restrict, Unrestrict, Hold, Lift, Lift, Purge];
     Input::Lifecycle {
@@ -225,7 +225,8 @@ fn random_input(random: &mut Random, id: u64) -> Input {
                 ImportMode::Patch,
             ]);
             Input::ImportItem {
-                // These clients do not wait for each other, so their items are in no order.
+                // Each item gets its own import id, because the items of one import must be
+                // ordered, and these clients do not wait for each other.
                 import: format!("i{id}"),
                 index: 1,
                 mode,

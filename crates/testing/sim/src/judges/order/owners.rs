@@ -15,7 +15,7 @@ use crate::history::{ImportMode, Input};
 /// Consecutive revisions at which an account certainly had an identifier.
 struct Ownership<'h> {
     account: &'h str,
-    /// The highest log position at which the account can have got the identifier.
+    /// The account got the identifier at or before this log position.
     begun_by: u64,
     end: OwnershipEnd,
     calls: Vec<u64>,
@@ -83,7 +83,7 @@ pub(super) fn judge(evidence: &Evidence<'_>, verdict: &mut Verdict) {
                          {identifier} at the same time: neither can have given it up before the other got it",
                         one.account, one.begun_by, other.account, other.begun_by
                     );
-                    verdict.violation(JUDGE, message, one.calls.iter().chain(&other.calls).copied());
+                    verdict.report_violation(JUDGE, message, one.calls.iter().chain(&other.calls).copied());
                 }
             }
         }
@@ -107,7 +107,7 @@ fn find_ownerships<'h>(
         let from = *first.get_or_insert(revision);
         let end = match holds(revision + 1) {
             Some(true) => continue,
-            Some(false) => OwnershipEnd::After(last_position_before(track, revision + 1, evidence, answered)),
+            Some(false) => OwnershipEnd::After(last_position_before_revision(track, revision + 1, evidence, answered)),
             None if may_have_lost_identifier(track, revision, identifier, evidence) => OwnershipEnd::Open,
             None => OwnershipEnd::Never,
         };
@@ -117,7 +117,7 @@ fn find_ownerships<'h>(
             .filter_map(|revision| track.makers.get(&revision));
         found.push(Ownership {
             account,
-            begun_by: latest_position(track, from, evidence),
+            begun_by: revision_position_bound(track, from, evidence),
             end,
             calls: makers.map(|at| evidence.requests[*at].calls[0].id).collect(),
         });
@@ -125,8 +125,8 @@ fn find_ownerships<'h>(
     found
 }
 
-/// Whether the account may have given up the identifier after this revision, the last one that is
-/// known to have it.
+/// Whether the account may have given up the identifier after this revision, which is the last one
+/// known to contain the identifier.
 fn may_have_lost_identifier(
     track: &AccountHistory<'_>,
     revision: u64,
@@ -144,7 +144,7 @@ fn may_have_lost_identifier(
             .iter()
             .map(|at| &evidence.requests[*at])
             .any(|request| match request.input {
-                input if input.deletes() => {
+                input if input.may_lead_to_purge() => {
                     !matches!(request.fate, RequestOutcome::Refused(_) | RequestOutcome::Nothing)
                 }
                 Input::ChangeIdentifiers { remove, .. } => {
@@ -164,8 +164,8 @@ fn may_have_lost_identifier(
             })
 }
 
-/// The position by which the account had reached this revision.
-fn latest_position(track: &AccountHistory<'_>, revision: u64, evidence: &Evidence<'_>) -> u64 {
+/// The lowest log position at which the account is known to have reached this revision.
+fn revision_position_bound(track: &AccountHistory<'_>, revision: u64, evidence: &Evidence<'_>) -> u64 {
     let shown = track
         .observations
         .iter()
@@ -183,8 +183,8 @@ fn latest_position(track: &AccountHistory<'_>, revision: u64, evidence: &Evidenc
     shown.chain(told).min().unwrap_or(NEVER)
 }
 
-/// The last position at which the account had certainly not reached this revision.
-fn last_position_before(
+/// The last log position at which the account had certainly not reached this revision.
+fn last_position_before_revision(
     track: &AccountHistory<'_>,
     revision: u64,
     evidence: &Evidence<'_>,
@@ -194,8 +194,8 @@ fn last_position_before(
         .observations
         .iter()
         .filter_map(|observed| match observed.seen {
-            // The answer to a change shows the account right after it. A later change may be in the
-            // same entry.
+            // A write's answer shows the account right after that write, but a later write may be
+            // in the same log entry. So subtract 1 from a write's position.
             ObservedState::View(view) if view.revision < revision => {
                 let is_read = observed.by.input.consistency().is_some();
                 Some(log_position(observed.by)?.saturating_sub(u64::from(!is_read)))

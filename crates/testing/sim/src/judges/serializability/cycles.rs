@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Edge, Graph};
+use super::{Edge, DependencyGraph};
 
-impl Graph {
+impl DependencyGraph {
     /// The strongly connected components with more than one member (Tarjan 1972, without
     /// recursion).
     pub(super) fn strongly_connected_components(&self) -> Vec<Vec<usize>> {
@@ -95,7 +95,7 @@ impl Graph {
     }
 
     /// The shortest cycle through `start`, by breadth-first search. Only operations count for its
-    /// length, not barriers.
+    /// length, not the barrier nodes that represent real time.
     fn shortest_cycle_through(&self, start: usize, inside: &[bool]) -> Option<Vec<usize>> {
         let mut came_from: BTreeMap<usize, usize> = BTreeMap::new();
         let mut queue = VecDeque::from([start]);

@@ -1,4 +1,4 @@
-//! Sessions that expire, slide, rotate and are evicted.
+//! Checks sessions that expire, slide (are extended by use), get new keys and are evicted.
 //!
 //! *Properties.*
 //!
@@ -11,7 +11,7 @@
 //! - After an acknowledged end by its ID, no check finds it under any key.
 //!
 //! *Algorithm.* The times are those in the cluster's answers, so wrong clocks excuse nothing. A
-//! miss is early if a later check still shows a time before the promised one.
+//! session went missing too early if a later check still shows a time before its promised expiry.
 //!
 //! *What it cannot detect.* An early miss that no check follows in time, and a session that is
 //! found after the expiry that it shows. The judge of items covers the latter.
@@ -76,7 +76,7 @@ fn check_found_session<'e>(
         return Some(("a session lasts longer than any use has asked", event));
     }
     same.iter().find_map(|(other, fact)| match fact {
-        // A correction of the clocks can only move a start back.
+        // A clock correction can only make a session's start time earlier, never later.
         DeviceFact::Began(Some(began)) if start_ms > *began => Some(("a session has started anew", *other)),
         DeviceFact::Found { id: known, .. } if known != id => Some(("a session has another ID", *other)),
         DeviceFact::Ended if other.returned < event.invoked => Some(("an ended session is found", *other)),
@@ -106,8 +106,8 @@ fn check_missing_session<'e>(
             matches!(fact, DeviceFact::Began(start) if start.is_none_or(|start| start >= began));
         may_be_newer && *name != device && other.invoked <= event.returned
     };
-    // Concurrent logins count too: the login that evicts a session may have been evaluated before
-    // that session was created.
+    // A concurrent login may also explain an eviction, even if the server evaluated that login
+    // before the evicted session was created.
     let overlaps = |(other, name, fact): &(&SessionEvent, &str, &DeviceFact)| {
         let is_own_login = |(own, fact): &(&SessionEvent, &DeviceFact)| {
             matches!(fact, DeviceFact::Began(_)) && own.invoked <= other.returned

@@ -7,7 +7,7 @@ use holdfast_client::{ClientError, v1};
 
 use super::{Caller, Freshness, Route};
 use crate::history::{AccountView, Input, Outcome, Output, Reason};
-use crate::workload::convert::{self, failed_mutation, failed_read};
+use crate::workload::convert::{self, failed_mutation_outcome, failed_read_outcome};
 use crate::workload::record::CallId;
 use crate::workload::request::{Mutation, REALM, TypedIdentifier};
 
@@ -46,7 +46,7 @@ impl Caller {
             Ok(answer) => answer,
             Err(error) => {
                 for call in calls.into_iter().chain([all]) {
-                    self.finish_call(call, None, failed_read(&error));
+                    self.finish_call(call, None, failed_read_outcome(&error));
                 }
                 return false;
             }
@@ -72,7 +72,7 @@ impl Caller {
             if let Some(other) = seen.insert(&identifier.canonical, outcome.clone())
                 && other != outcome
             {
-                self.recorder.violation(format!(
+                self.recorder.record_violation(format!(
                     "one batch has two results for {}: {other:?} and {outcome:?}",
                     identifier.canonical
                 ));
@@ -107,7 +107,7 @@ impl Caller {
             Ok(answer) => answer,
             Err(error) => {
                 for (call, change) in calls.into_iter().zip(changes) {
-                    let outcome = failed_mutation(&error, &change.edits);
+                    let outcome = failed_mutation_outcome(&error, &change.edits);
                     self.finish_call(call, Some(&change.account), outcome);
                 }
                 return false;
@@ -131,7 +131,7 @@ impl Caller {
                         position: None,
                     }
                 }
-                Some(error) => failed_mutation(&ClientError::of_item(error), &change.edits),
+                Some(error) => failed_mutation_outcome(&ClientError::of_item(error), &change.edits),
             };
             self.finish_call(call, Some(&change.account), outcome);
         }
@@ -141,7 +141,7 @@ impl Caller {
     fn check_result_count(&self, results: usize, items: usize) {
         if results != items {
             self.recorder
-                .violation(format!("a batch with {items} items has {results} results"));
+                .record_violation(format!("a batch with {items} items has {results} results"));
         }
     }
 }

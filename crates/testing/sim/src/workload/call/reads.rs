@@ -3,9 +3,9 @@
 use holdfast_client::{ClientError, v1};
 
 use super::{Caller, Freshness, Route, sends_batches, stale};
-use crate::history::{AccountView, Input, Outcome, Output, has_own_judge};
+use crate::history::{AccountView, Input, Outcome, Output, has_dedicated_judge};
 use crate::workload::Endpoint;
-use crate::workload::convert::{self, failed_read};
+use crate::workload::convert::{self, failed_read_outcome};
 use crate::workload::record::CallId;
 use crate::workload::request::{REALM, TypedIdentifier, account_name};
 
@@ -14,7 +14,8 @@ use crate::workload::request::{REALM, TypedIdentifier, account_name};
 pub(in crate::workload) enum ListOrder {
     /// The order of ListAccounts.
     Any,
-    /// By creation time, which never changes: SearchAccounts. Such a scan has the same guarantees.
+    /// By creation time, using SearchAccounts. That time never changes, so the scan has the same
+    /// guarantees as ListAccounts.
     CreateTime,
 }
 
@@ -43,7 +44,7 @@ impl Caller {
     }
 
     /// Reads an account with the production client. A batching client also sends a stale read and a
-    /// duplicate, because only then does a node get several reads that it could answer together.
+    /// duplicate, so that the node receives a batch of several reads that it could answer together.
     async fn get_with_extra_reads(
         &self,
         message: v1::GetAccountRequest,
@@ -64,7 +65,8 @@ impl Caller {
         judged
     }
 
-    /// Reads an account from one node. If the answer says how stale it is, that is judged too.
+    /// Reads an account from one node. If the answer reports its staleness, the judges check that
+    /// too.
     async fn get_from_node(
         &self,
         node: &Endpoint,
@@ -76,7 +78,7 @@ impl Caller {
             let answer = service.get_account(self.request(message)).await?;
             let age = answer.metadata().get("holdfast-staleness-ms");
             if let Some(age_ms) = age.and_then(|age| age.to_str().ok()?.parse().ok()) {
-                self.recorder.tighten_staleness(call, age_ms);
+                self.recorder.tighten_staleness_bound(call, age_ms);
             }
             Ok(answer)
         };
@@ -124,7 +126,7 @@ impl Caller {
                 Some(found) => self.record_success(call, Output::Account(found), &token),
                 None => self.invalid_answer(call),
             },
-            Err(error) => failed_read(&error),
+            Err(error) => failed_read_outcome(&error),
         };
         self.finish_call(call, account, outcome)
     }
@@ -151,7 +153,7 @@ impl Caller {
             ..v1::BatchGetAccountsRequest::default()
         };
         let outcome = match send!(self, via, batch_get_accounts, message) {
-            Ok(answer) => match judged_views(&answer.accounts) {
+            Ok(answer) => match views_for_general_judges(&answer.accounts) {
                 Some(accounts) => {
                     let merged = answer.accounts.iter().filter(|one| convert::is_merged(one));
                     let merged = merged.map(|account| account.account_id.clone());
@@ -164,7 +166,7 @@ impl Caller {
                 }
                 None => self.invalid_answer(call),
             },
-            Err(error) => failed_read(&error),
+            Err(error) => failed_read_outcome(&error),
         };
         self.finish_call(call, None, outcome)
     }
@@ -215,7 +217,7 @@ impl Caller {
         };
         let mut next = String::new();
         let outcome = match answer {
-            Ok((accounts, next_page_token, consistency_token)) => match judged_views(&accounts) {
+            Ok((accounts, next_page_token, consistency_token)) => match views_for_general_judges(&accounts) {
                 Some(accounts) => {
                     next = next_page_token;
                     let last = next.is_empty();
@@ -223,7 +225,7 @@ impl Caller {
                 }
                 None => self.invalid_answer(call),
             },
-            Err(error) => failed_read(&error),
+            Err(error) => failed_read_outcome(&error),
         };
         (self.finish_call(call, None, outcome), next)
     }
@@ -262,21 +264,21 @@ impl Caller {
             Err(error) => Err(error),
         };
         let outcome = match answer {
-            Ok((accounts, token)) => match judged_views(&accounts) {
+            Ok((accounts, token)) => match views_for_general_judges(&accounts) {
                 Some(accounts) => self.record_success(call, Output::Page { accounts, last: true }, &token),
                 None => self.invalid_answer(call),
             },
-            Err(error) => failed_read(&error),
+            Err(error) => failed_read_outcome(&error),
         };
         self.finish_call(call, None, outcome)
     }
 }
 
-/// The accounts, except for merged ones and those that have a judge of their own.
-fn judged_views(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
+/// The accounts, except for merged ones and those of the login, item and privacy workloads.
+fn views_for_general_judges(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
     let there = accounts
         .iter()
-        .filter(|account| !convert::is_merged(account) && !has_own_judge(&account.account_id));
+        .filter(|account| !convert::is_merged(account) && !has_dedicated_judge(&account.account_id));
     there.map(convert::view).collect()
 }
 

@@ -4,7 +4,7 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
     AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
-    ItemCall, ItemView, NO_ACCOUNT, Precondition,
+    ItemCall, ItemView, REALM_ITEMS_INDEX, Precondition,
 };
 use crate::workload::convert::{duration, millis};
 
@@ -21,11 +21,11 @@ pub(super) const UNIQUE_COLLECTIONS: [Collection; 2] = [Collection::Reserved, Co
 /// The keys in each collection, in order. The first is a prefix of the second.
 pub(super) const KEYS: [&str; 3] = ["a", "a/../%2F é", "b"];
 /// The default lifetime in [`Collection::Brief`], in milliseconds.
-pub(super) const BRIEF_TTL_MS: u64 = 2_500;
+pub(super) const BRIEF_COLLECTION_TTL_MS: u64 = 2_500;
 /// The case reference of every legal hold.
 const LEGAL_CASE: &str = "case 1";
-/// The error reasons that a retry cannot change. The judge accepts none of the last four in an
-/// answer about items.
+/// The error reasons that a retry cannot change. The last four are never correct for a call about
+/// items, so the judge reports them.
 const FINAL_REFUSALS: [&str; 17] = [
     "REQUEST_ID_EXPIRED",
     "ITEM_VALUE_MISMATCH",
@@ -47,9 +47,9 @@ const FINAL_REFUSALS: [&str; 17] = [
 ];
 
 /// All items that one account of a pair (or the realm) can have, in order.
-pub(super) fn items_of_side(side: AccountIndex) -> impl DoubleEndedIterator<Item = ItemAddress> {
+pub(super) fn items_of_account(side: AccountIndex) -> impl DoubleEndedIterator<Item = ItemAddress> {
     let mut all = match side {
-        NO_ACCOUNT => vec![Collection::Unowned],
+        REALM_ITEMS_INDEX => vec![Collection::Unowned],
         _ => [&COLLECTIONS[..], &[Collection::Credit]].concat(),
     };
     all.sort();
@@ -60,7 +60,7 @@ pub(super) fn items_of_side(side: AccountIndex) -> impl DoubleEndedIterator<Item
 
 /// All items that a pair of accounts can have.
 pub(super) fn all_items() -> impl Iterator<Item = ItemAddress> {
-    [0, 1, NO_ACCOUNT].into_iter().flat_map(items_of_side)
+    [0, 1, REALM_ITEMS_INDEX].into_iter().flat_map(items_of_account)
 }
 
 /// How many of [`KEYS`] a collection uses.
@@ -98,7 +98,7 @@ pub(super) struct PairClient {
 impl PairClient {
     fn id(&self, side: AccountIndex) -> String {
         match side {
-            NO_ACCOUNT => "-".into(),
+            REALM_ITEMS_INDEX => "-".into(),
             _ => format!("{ITEM_ACCOUNT_PREFIX}{}-{side}", self.number),
         }
     }
@@ -292,7 +292,7 @@ impl PairClient {
         };
         let answer = |result: v1::BatchTransactResult| match result.error {
             Some(error) => definite_answer(Err(ClientError::of_item(error))),
-            None => Some(written_answer(&result.response?.item_etag, None)),
+            None => Some(write_answer(&result.response?.item_etag, None)),
         };
         match Box::pin(self.client.batch_transact(request, &self.options)).await {
             Ok(response) => response.results.into_iter().map(answer).collect(),
@@ -318,7 +318,7 @@ impl PairClient {
             }
             ItemCall::Transact(writes) => {
                 let request = self.transaction(writes, request_id);
-                written_answer(
+                write_answer(
                     &Box::pin(client.transact(request, options)).await?.item_etag,
                     None,
                 )
@@ -387,7 +387,7 @@ impl PairClient {
             ..Default::default()
         };
         let updated = self.client.update_item(request, &self.options).await?;
-        Ok(written_answer(
+        Ok(write_answer(
             &updated.etag,
             updated.expire_time.as_ref().map(millis),
         ))
@@ -501,7 +501,7 @@ impl PairClient {
             ..Default::default()
         };
         let put = self.client.put_item(request, &self.options).await?;
-        Ok(written_answer(&put.etag, put.expire_time.as_ref().map(millis)))
+        Ok(write_answer(&put.etag, put.expire_time.as_ref().map(millis)))
     }
 
     pub(super) async fn increment(
@@ -523,7 +523,7 @@ impl PairClient {
             session: None,
             name: match counter.account.as_str() {
                 "" => name,
-                found => name.replacen(&self.account(NO_ACCOUNT), found, 1),
+                found => name.replacen(&self.account(REALM_ITEMS_INDEX), found, 1),
             },
             value: Some(v1::item::Value::Json(counter.value.to_string())),
             etag: counter.etag,
@@ -602,7 +602,7 @@ impl PairClient {
 
 /// The `ttl` of a request. It is omitted if it equals the collection's default.
 fn ttl(ttl_ms: Option<u64>) -> Option<prost_types::Duration> {
-    ttl_ms.filter(|ms| *ms != BRIEF_TTL_MS).map(duration)
+    ttl_ms.filter(|ms| *ms != BRIEF_COLLECTION_TTL_MS).map(duration)
 }
 
 fn etag(conditions: &[(ItemAddress, Precondition)]) -> String {
@@ -613,6 +613,6 @@ fn etag(conditions: &[(ItemAddress, Precondition)]) -> String {
 }
 
 /// The answer to a write. An invalid etag becomes 0, which the judge rejects.
-fn written_answer(etag: &str, expire_ms: Option<u64>) -> ItemAnswer {
+fn write_answer(etag: &str, expire_ms: Option<u64>) -> ItemAnswer {
     ItemAnswer::Written(etag.parse().unwrap_or(0), expire_ms)
 }

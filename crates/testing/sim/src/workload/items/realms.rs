@@ -8,18 +8,18 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 use prost_types::FieldMask;
 use tokio::time::{Instant, sleep};
 
-use super::calls::{BRIEF_TTL_MS, collection_id, items_of_side};
+use super::calls::{BRIEF_COLLECTION_TTL_MS, collection_id, items_of_account};
 use super::{ItemClient, RETRY_DELAY};
 use crate::cluster::{Cluster, OPERATOR_CALLER};
 use crate::config::Configuration;
-use crate::history::{Collection, ItemAddress, NO_ACCOUNT};
+use crate::history::{Collection, ItemAddress, REALM_ITEMS_INDEX};
 use crate::workload::convert::duration;
 use crate::workload::request::REALM;
 
 pub(super) const SECOND_REALM: &str = "realms/second";
 pub(super) const TEMPORARY_REALM: &str = "realms/passing";
 /// The third realm's quota has room for fewer than this many values of [`VALUE_BYTES`].
-const QUOTA_IN_VALUES: usize = 5;
+const QUOTA_VALUE_COUNT: usize = 5;
 const VALUE_BYTES: usize = 200;
 
 /// Declares the collections, and creates the second realm. In some runs, that realm has a rate
@@ -31,7 +31,7 @@ pub(in crate::workload) async fn declare_collections(
     let options = CallOptions::deadline(Duration::from_secs(10));
     let collections = [
         (Collection::Aside, v1::OnMerge::SetAside, None),
-        (Collection::Brief, v1::OnMerge::Delete, Some(BRIEF_TTL_MS)),
+        (Collection::Brief, v1::OnMerge::Delete, Some(BRIEF_COLLECTION_TTL_MS)),
         (Collection::Moved, v1::OnMerge::Move, None),
         (Collection::Credit, v1::OnMerge::SetAside, None),
         (Collection::Reserved, v1::OnMerge::SetAside, None),
@@ -79,7 +79,8 @@ pub(in crate::workload) async fn declare_collections(
         };
         client.update_realm(request, &options).await?;
     }
-    // Give callers a limit, because a caller's stored bytes are counted only if it has one.
+    // Give callers a quota, because the service counts a caller's stored bytes only if it has a
+    // quota.
     let share = v1::Share {
         requests_per_second_max: if configuration.seed.is_multiple_of(5) {
             10
@@ -114,7 +115,7 @@ fn realm_with_config(
     (Some(realm), Some(FieldMask { paths }))
 }
 
-/// Creates a realm with the rules of the first one, except for these fields.
+/// Builds a request for a realm with the rules of the default realm, except for `fields`.
 fn create_realm_request(name: &str, config: v1::RealmConfig, fields: &[&str]) -> v1::CreateRealmRequest {
     let (realm, update_mask) = realm_with_config(name, config, fields);
     v1::CreateRealmRequest {
@@ -133,7 +134,7 @@ impl ItemClient {
             self.pair.client = cluster.operators_client();
             // Ignore errors, because the realm's name stays taken until the previous realm's purge
             // is complete.
-            let _ = Box::pin(self.create_and_fill()).await;
+            let _ = Box::pin(self.create_and_fill_realm()).await;
             let request = v1::DeleteRealmRequest {
                 name: TEMPORARY_REALM.into(),
                 confirm: TEMPORARY_REALM.trim_start_matches("realms/").into(),
@@ -146,17 +147,17 @@ impl ItemClient {
                     .await
                     .is_ok_and(|count| count > 0)
             {
-                self.recorder.violation("a deleted realm shows its items".into());
+                self.recorder.record_violation("a deleted realm shows its items".into());
             }
             sleep(RETRY_DELAY * 4).await;
         }
     }
 
-    async fn create_and_fill(&self) -> Result<(), ClientError> {
+    async fn create_and_fill_realm(&self) -> Result<(), ClientError> {
         let (client, options) = (&self.pair.client, &self.pair.options);
         let share = v1::Share {
             requests_per_second_max: 0,
-            stored_bytes_max: (QUOTA_IN_VALUES * VALUE_BYTES) as u64,
+            stored_bytes_max: (QUOTA_VALUE_COUNT * VALUE_BYTES) as u64,
         };
         let config = v1::RealmConfig {
             share: Some(share),
@@ -166,19 +167,19 @@ impl ItemClient {
             .create_realm(create_realm_request(TEMPORARY_REALM, config, &["share"]), options)
             .await?;
         if self.count_items_on_first_page().await? > 0 {
-            self.recorder.violation("a new realm has items of another".into());
+            self.recorder.record_violation("a new realm has items of another".into());
         }
         self.pair.create(0).await?;
-        let counter = ItemAddress(NO_ACCOUNT, Collection::Unowned, 0);
+        let counter = ItemAddress(REALM_ITEMS_INDEX, Collection::Unowned, 0);
         Box::pin(
             self.pair
                 .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
         )
         .await?;
-        for place in items_of_side(0)
+        for place in items_of_account(0)
             .rev()
             .filter(|place| place.1 != Collection::Brief)
-            .take(QUOTA_IN_VALUES)
+            .take(QUOTA_VALUE_COUNT)
         {
             let request = v1::PutItemRequest {
                 name: self.pair.item(place),
@@ -188,7 +189,7 @@ impl ItemClient {
             client.put_item(request, options).await?;
         }
         self.recorder
-            .violation("a realm stores more than its quota".into());
+            .record_violation("a realm stores more than its quota".into());
         Ok(())
     }
 

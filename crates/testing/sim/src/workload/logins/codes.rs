@@ -1,4 +1,4 @@
-//! Verification codes, and what ends them.
+//! Creates and redeems verification codes, and makes the changes that invalidate them.
 
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
@@ -8,13 +8,13 @@ use super::{AccountIndex, LoginClient};
 use crate::history::LoginFact;
 use crate::trace;
 
-const PURPOSES: [v1::CodePurpose; 3] = [
+const CODE_PURPOSES: [v1::CodePurpose; 3] = [
     v1::CodePurpose::Verify,
     v1::CodePurpose::LogIn,
     v1::CodePurpose::SetPassword,
 ];
 /// Clients choose the code to redeem among this many of the newest codes.
-const RECENT_CODES: usize = 4;
+const RECENT_CODE_COUNT: usize = 4;
 
 /// A code that was sent to the email address of an account.
 #[derive(Clone)]
@@ -25,9 +25,9 @@ pub(super) struct SentCode {
 }
 
 impl LoginClient {
-    /// Asks for a code, and often for another one, as someone does whose mail is late.
+    /// Requests a verification code, and often a second one, like a user whose email is delayed.
     pub(super) async fn create_codes(&mut self, side: AccountIndex) -> Option<()> {
-        let purpose = *self.dice.pick(&PURPOSES)?;
+        let purpose = *self.dice.pick(&CODE_PURPOSES)?;
         for _ in 0..self.dice.between(1, 2) {
             self.create_code(side, purpose).await?;
         }
@@ -61,7 +61,7 @@ impl LoginClient {
         let SentCode { side, text, purpose } = {
             let codes = self.pair.codes.lock();
             self.dice
-                .pick(&codes[codes.len().saturating_sub(RECENT_CODES)..])?
+                .pick(&codes[codes.len().saturating_sub(RECENT_CODE_COUNT)..])?
                 .clone()
         };
         let sets_password = purpose == v1::CodePurpose::SetPassword;
@@ -92,7 +92,7 @@ impl LoginClient {
     /// Replaces the account's password. `kept`: the key of a session that must not end.
     pub(super) async fn change_password(&mut self, side: AccountIndex, kept: Option<String>) -> Option<()> {
         let id = self.read_password(side).await?.credential_id;
-        let (kept_session, ends) = self.kept_session(kept);
+        let (kept_session, ends) = self.choose_kept_session(kept);
         let request = v1::ReplaceCredentialRequest {
             kept_session: kept_session.clone(),
             ..self.new_password_request(side, id)

@@ -11,7 +11,7 @@ use super::{AccountIndex, AccountPair, LoginClient};
 use crate::history::LoginFact;
 use crate::trace;
 
-/// The number of values of each kind in an account's pool.
+/// The number of different secrets of each credential kind that an account can have.
 const SECRETS_PER_KIND: u64 = 2;
 /// The number of recovery codes in a set. The next set repeats all codes except the first, at other
 /// positions.
@@ -36,7 +36,7 @@ impl AccountPair {
         format!("p{:05}s{side}", self.number)
     }
 
-    /// A value from the pool of an account, as if it had never been used.
+    /// Builds one of the account's few fixed secrets, in its unused state.
     fn pooled_secret(&self, side: AccountIndex, kind: CredentialKind, variant: u64) -> Value {
         let mark = |number: u64| format!("{}n{number}", self.secret_tag(side));
         match kind {
@@ -61,7 +61,8 @@ impl AccountPair {
         }
     }
 
-    /// The kind of a value, and the account from whose pool it is. `None` for a password.
+    /// The kind of a credential, and the account that its secret was generated for. `None` for a
+    /// password.
     fn credential_kind_and_owner(&self, value: &Value) -> Option<(CredentialKind, AccountIndex)> {
         let (kind, secret) = match value {
             Value::RecoveryCodes(set) => (CredentialKind::RecoveryCodes, set.codes.first()?.hash.clone()),
@@ -88,7 +89,7 @@ impl LoginClient {
             CredentialKind::Passkey,
             CredentialKind::Totp,
         ] {
-            if self.dice.percent(70) {
+            if self.dice.percent_chance(70) {
                 self.add_secret(side, self.pair.pooled_secret(side, kind, 0))
                     .await?;
             }
@@ -101,8 +102,8 @@ impl LoginClient {
         v1::PasswordHash { hash }
     }
 
-    /// Logs in with a credential, whether the record says that it is used up or not. Counters and
-    /// time steps rise so slowly with `step` that they often repeat.
+    /// Logs in with a credential, even one that is already used up. Passkey counters and TOTP time
+    /// steps grow more slowly than `step`, so logins often try to reuse them.
     pub(super) async fn log_in(&mut self, side: AccountIndex, step: u64) -> Option<()> {
         let credential = self.pick_credential(side).await?;
         let (credential_id, etag) = (credential.credential_id, credential.etag);
@@ -154,11 +155,12 @@ impl LoginClient {
         Some(())
     }
 
-    /// Writes a credential back as it was read, or replaces it by a value from the same pool.
+    /// Writes a credential back as it was read, or replaces it by another secret of the same kind
+    /// and owner.
     pub(super) async fn replace_credential(&mut self, side: AccountIndex) -> Option<()> {
         let credential = self.pick_credential(side).await?;
         let mut value = credential.value?;
-        if self.dice.percent(60) {
+        if self.dice.percent_chance(60) {
             let (kind, owner) = self.pair.credential_kind_and_owner(&value)?;
             value = self
                 .pair
@@ -167,8 +169,9 @@ impl LoginClient {
         self.replace_secret(side, credential.credential_id, value).await
     }
 
-    /// Revokes a credential. The account that it came from then gets one from its pool, after the
-    /// merge is undone if there is one. `kept`: the key of a session that must not end.
+    /// Revokes a credential, then gives its original owner another secret of the same kind. If a
+    /// merge had moved the credential, the merge is undone first. `kept`: the key of a session that
+    /// must not end.
     pub(super) async fn revoke_and_add_credential(
         &mut self,
         side: AccountIndex,
@@ -176,7 +179,7 @@ impl LoginClient {
     ) -> Option<()> {
         let credential = self.pick_credential(side).await?;
         let (kind, owner) = self.pair.credential_kind_and_owner(&credential.value?)?;
-        let (kept_session, ends) = self.kept_session(kept);
+        let (kept_session, ends) = self.choose_kept_session(kept);
         let request = v1::RevokeCredentialRequest {
             name: self.name(side),
             credential_id: credential.credential_id,
@@ -203,7 +206,7 @@ impl LoginClient {
 
     /// A credential of the account other than its password, often from an earlier read.
     async fn pick_credential(&mut self, side: AccountIndex) -> Option<v1::Credential> {
-        if self.read[side].is_empty() || self.dice.percent(60) {
+        if self.read[side].is_empty() || self.dice.percent_chance(60) {
             self.read_login_record(side).await?;
         }
         let is_used_up = |one: &&v1::Credential| !matches!(one.value, Some(Value::PasswordHash(_)));
@@ -243,9 +246,9 @@ impl LoginClient {
         };
         let (invoked, cause) = (trace::now(), "replacement");
         match self.client.replace_credential(request, &self.options).await {
-            // The sessions may not have ended, because the credential may have had this secret
-            // already.
-            Ok(_) => self.record_successful_ending(side, invoked, cause, false),
+            // It is uncertain whether the sessions ended: they stay if the credential already had
+            // this secret.
+            Ok(_) => self.record_sessions_ended(side, invoked, cause, false),
             failed => self.record_session_ending(side, invoked, cause, &failed)?,
         }
         Some(())

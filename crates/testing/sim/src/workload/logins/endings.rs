@@ -29,7 +29,7 @@ impl LoginClient {
     /// Chooses the session that a change of credentials does not end. Returns it as a field of the
     /// request, with the scope that the judge expects to end. In half of the cases, the request
     /// requires that session to be valid.
-    pub(super) fn kept_session(&mut self, key: Option<String>) -> (Option<v1::KeptSession>, EndScope) {
+    pub(super) fn choose_kept_session(&mut self, key: Option<String>) -> (Option<v1::KeptSession>, EndScope) {
         let ends = key
             .clone()
             .map(SessionOrStamp::Session)
@@ -37,13 +37,13 @@ impl LoginClient {
         let kept = key.map(|key| v1::KeptSession {
             collection: COLLECTION.into(),
             key,
-            required: self.dice.percent(50),
+            required: self.dice.percent_chance(50),
         });
         (kept, ends)
     }
 
     /// Uses sessions, and makes changes that end them. Only the final steps may delete accounts,
-    /// because the judge of logins expects its own sessions to stay.
+    /// because the login judge expects the sessions of the login clients to remain.
     pub(super) async fn use_sessions(&mut self, may_delete: bool, until: Instant) {
         for _ in 0..if may_delete { FINAL_STEPS } else { CONCURRENT_STEPS } {
             if Instant::now() >= until {
@@ -51,7 +51,7 @@ impl LoginClient {
             }
             let side = self.dice.below(2) as AccountIndex;
             let id = self.pair.account(side);
-            if self.dice.percent(80) {
+            if self.dice.percent_chance(80) {
                 Box::pin(self.use_session(side, &id)).await;
             } else if Box::pin(self.change_account(side, may_delete)).await.is_some() {
                 self.sessions.check_session(&id).await;
@@ -67,7 +67,7 @@ impl LoginClient {
         let Some(key) = self.sessions.random_action(id).await else {
             // Sometimes lift the restrictions, because the other clients soon cause a lockout that
             // would last for the rest of the run.
-            self.dice.percent(10).then_some(())?;
+            self.dice.percent_chance(10).then_some(())?;
             return Box::pin(self.lift_restrictions(side)).await;
         };
         self.sessions.look_up(id, &key).await?;
@@ -89,7 +89,7 @@ impl LoginClient {
             10 => Box::pin(self.revoke_and_add_credential(side, kept)).await,
             11 => Box::pin(self.end_sessions(side, kept)).await,
             12 | 13 => Box::pin(self.add_and_remove_external_id(side)).await,
-            14 if self.pair.may_end_realm && self.dice.percent(30) => {
+            14 if self.pair.may_end_realm && self.dice.percent_chance(30) => {
                 Box::pin(self.end_realm_sessions(side, kept)).await
             }
             _ => Box::pin(self.lift_restrictions(side)).await,
@@ -109,7 +109,7 @@ impl LoginClient {
         let answer = self.client.add_restriction(request, &self.options).await;
         self.record_session_ending(side, invoked, "ban", &answer)?;
         self.sessions.check_session(&self.pair.account(side)).await;
-        if self.dice.percent(80) {
+        if self.dice.percent_chance(80) {
             Box::pin(self.lift_restrictions(side)).await?;
         }
         Some(())
@@ -153,8 +153,8 @@ impl LoginClient {
     }
 
     async fn end_sessions(&mut self, side: AccountIndex, kept: Option<String>) -> Option<()> {
-        let kept = kept.filter(|_| self.dice.percent(50));
-        let (kept_session, ends) = self.kept_session(kept);
+        let kept = kept.filter(|_| self.dice.percent_chance(50));
+        let (kept_session, ends) = self.choose_kept_session(kept);
         let request = v1::EndSessionsRequest {
             name: self.name(side),
             request_id: self.request_id(),
@@ -168,8 +168,8 @@ impl LoginClient {
         answer.ok().map(drop)
     }
 
-    /// Ends all sessions of the realm. Checks a session before and after, because that call writes
-    /// none of the session's rows.
+    /// Ends all sessions of the realm. Looks up a session before and after. The call changes none
+    /// of the session's rows, so the second lookup could wrongly find it.
     async fn end_realm_sessions(&mut self, side: AccountIndex, session: Option<String>) -> Option<()> {
         let id = self.pair.account(side);
         if let Some(key) = &session {
@@ -228,7 +228,7 @@ impl LoginClient {
     /// Purges the account, or deletes and undeletes it.
     async fn delete_or_purge(&mut self, side: AccountIndex) -> Option<()> {
         let (invoked, name, request_id) = (trace::now(), self.name(side), self.request_id());
-        if self.dice.percent(30) {
+        if self.dice.percent_chance(30) {
             let request = v1::PurgeAccountRequest {
                 name,
                 request_id,
@@ -261,22 +261,24 @@ impl LoginClient {
             .map(drop)
     }
 
-    /// A merge ends the survivor's sessions only if it brings a ban. `restrictions` are those that
-    /// the survivor had right after it, if the answer shows them.
-    pub(super) fn record_survivor_ban(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
+    /// Records whether a merge has ended the surviving account's sessions, which it does only if it
+    /// transfers a ban. `restrictions` are those that the survivor had right after the merge, if
+    /// the answer shows them.
+    pub(super) fn record_ban_from_merge(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
         let has = |is_chosen: &dyn Fn(&str) -> bool| {
             restrictions.map(|all| all.iter().any(|one| is_chosen(&one.code)))
         };
-        // The survivor's own bans may have come back, because undoing a merge gives them to both
-        // accounts.
+        // Even the survivor's own bans may have been transferred by this merge, because undoing an
+        // earlier merge copies them to both accounts.
         if has(&|code| code != LOCKOUT_CODE) != Some(false) {
             let is_certain = has(&|code| code.starts_with(&ban_prefix(1))) == Some(true);
-            self.record_successful_ending(0, invoked, "merge with a ban", is_certain);
+            self.record_sessions_ended(0, invoked, "merge with a ban", is_certain);
         }
     }
 
-    /// Records a call that has succeeded, and has certainly or perhaps ended the sessions.
-    pub(super) fn record_successful_ending(
+    /// Records that a successful call has ended the account's sessions, or may have if `is_certain`
+    /// is false.
+    pub(super) fn record_sessions_ended(
         &self,
         side: AccountIndex,
         invoked: u64,
@@ -292,7 +294,7 @@ impl LoginClient {
             .record_fact(&self.pair.account(side), invoked, ended);
     }
 
-    /// Records a call that ends all sessions of an account. `None`: it has failed.
+    /// Records a call that ends all sessions of an account. Returns `None` if the call failed.
     pub(super) fn record_session_ending<T>(
         &self,
         side: AccountIndex,

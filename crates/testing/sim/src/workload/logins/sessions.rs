@@ -1,6 +1,6 @@
 //! Logins that store a session in a plain collection, where the server does not end it. The
-//! collection's keys are unique and move with a merge, so a lookup finds each one whatever has
-//! happened since.
+//! collection has unique keys, and a merge moves its items. So a lookup by key finds each session,
+//! even after a merge.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::workload::request::REALM;
 
 const SESSION_COLLECTION: &str = "sessions";
 
-/// Adds the collection of these sessions to the realm.
+/// Adds the collection in which logins store their sessions to the realm.
 pub(in crate::workload) async fn declare_collection(client: &Client) -> Result<(), ClientError> {
     let rules = v1::Collection {
         unique_keys: Some(true),
@@ -57,13 +57,14 @@ pub(super) async fn add_collection(
 }
 
 impl LoginClient {
-    /// Records a login, in half of the cases with a session. `None`: the call has failed.
+    /// Sends a login, which in half of the cases also creates a session. Returns `None` if the call
+    /// failed.
     pub(super) async fn send_login(
         &mut self,
         side: AccountIndex,
         login: v1::RecordLoginRequest,
     ) -> Option<()> {
-        if self.dice.percent(50) {
+        if self.dice.percent_chance(50) {
             return self
                 .client
                 .record_login(login, &self.options)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_client::{ClientError, Outcome, v1};
 
-use super::{ENDED_REASONS, SessionClient};
+use super::{SESSION_ENDED_REASONS, SessionClient};
 use crate::history::{DeviceFact, EndScope, SessionEvent, SessionFact, SessionOrStamp};
 use crate::judges::sessions::devices::{ABSOLUTE_TIMEOUT_MS, SESSIONS_MAX};
 use crate::trace;
@@ -20,7 +20,7 @@ pub(crate) const DEVICE_COLLECTION: &str = "devices";
 /// Separates the device's name from the rest of the key, in the keys of rotated sessions.
 const ROTATION_SEPARATOR: char = '.';
 /// The pause between two checks of a session in steady use.
-const USE_PAUSE_MS: u64 = 300;
+const SESSION_CHECK_PAUSE_MS: u64 = 300;
 
 /// The rules of [`DEVICE_COLLECTION`].
 pub(crate) fn collection_rules() -> v1::Collection {
@@ -73,7 +73,7 @@ impl SessionClient {
             return Box::pin(self.log_in_on_new_device(id)).await.map(drop);
         };
         match choice {
-            ..=11 => Box::pin(self.check_and_slide(id, DEVICE_COLLECTION, &key))
+            ..=11 => Box::pin(self.check_and_slide_session(id, DEVICE_COLLECTION, &key))
                 .await
                 .map(drop),
             12 | 13 => Box::pin(self.send_delayed_slide(id)).await,
@@ -84,8 +84,9 @@ impl SessionClient {
     }
 
     /// Creates one session more than the limit allows, and then uses each session in turn until it
-    /// ends. On an account that other clients change, hardly any session lives that long.
-    pub(crate) async fn use_devices_undisturbed(&mut self, id: &str) {
+    /// ends. This needs an account that no other client changes, because such changes end sessions
+    /// early.
+    pub(crate) async fn use_sessions_until_expiry(&mut self, id: &str) {
         let mut keys = Vec::new();
         for _ in 0..=SESSIONS_MAX {
             keys.extend(Box::pin(self.log_in_on_new_device(id)).await);
@@ -97,8 +98,8 @@ impl SessionClient {
             let Some(key) = Box::pin(self.log_in_on_new_device(id)).await else {
                 continue;
             };
-            for _ in 0..=ABSOLUTE_TIMEOUT_MS / USE_PAUSE_MS {
-                tokio::time::sleep(Duration::from_millis(USE_PAUSE_MS)).await;
+            for _ in 0..=ABSOLUTE_TIMEOUT_MS / SESSION_CHECK_PAUSE_MS {
+                tokio::time::sleep(Duration::from_millis(SESSION_CHECK_PAUSE_MS)).await;
                 let Some((_, slide)) = self.read_session(id, DEVICE_COLLECTION, &key).await else {
                     break;
                 };
@@ -133,8 +134,8 @@ impl SessionClient {
             .map(|session| millis(session.start_time));
         self.record_device_fact(id, &key, time, DeviceFact::Began(start));
         let until = start? + IDLE_TIMEOUT_MS;
-        self.record_expiry(id, &key, time, until);
-        self.record_key(id, time, key.clone(), SessionOrStamp::Stamp(stamp));
+        self.record_requested_expiry(id, &key, time, until);
+        self.record_device_session(id, time, key.clone(), SessionOrStamp::Stamp(stamp));
         Some(key)
     }
 
@@ -148,8 +149,8 @@ impl SessionClient {
         self.client.lookup_item(request, &self.options).await
     }
 
-    /// Looks up a session, and records the result. Returns the session, and a request that slides
-    /// it.
+    /// Looks up a session, and records the result. Returns the session, and a request that extends
+    /// its expiry.
     async fn read_session(
         &self,
         id: &str,
@@ -164,7 +165,7 @@ impl SessionClient {
             invoked,
             &ticket,
             &answer,
-            if is_device { &[] } else { &ENDED_REASONS },
+            if is_device { &[] } else { &SESSION_ENDED_REASONS },
         );
         if is_device
             && answer
@@ -194,8 +195,8 @@ impl SessionClient {
         Some((session, slide))
     }
 
-    /// Checks a session, and slides it now or only later.
-    pub(super) async fn check_and_slide(&mut self, id: &str, collection: &str, key: &str) -> Option<()> {
+    /// Looks up a session, and extends (slides) its expiry now or later.
+    pub(super) async fn check_and_slide_session(&mut self, id: &str, collection: &str, key: &str) -> Option<()> {
         let (_, slide) = self.read_session(id, collection, key).await?;
         self.known
             .lock()
@@ -203,7 +204,7 @@ impl SessionClient {
             .or_default()
             .slides
             .push(slide.clone());
-        self.dice.percent(80).then_some(())?;
+        self.dice.percent_chance(80).then_some(())?;
         self.slide(id, slide).await
     }
 
@@ -221,8 +222,8 @@ impl SessionClient {
         let ticket = SessionOrStamp::Session(name.rsplit('/').next()?.into());
         self.record_session_or_stamp_use(id, invoked, &ticket, &answer, &[]);
         name.contains(DEVICE_COLLECTION).then_some(())?;
-        // A slide is not recorded under its request id. So one duplicate may take effect although
-        // another one was refused.
+        // The server does not deduplicate slides (session extensions). So a duplicate may take
+        // effect later, even if this call was refused.
         self.record_device_fact(id, &name, (invoked, u64::MAX), DeviceFact::Asked(until));
         let promised = DeviceFact::Promised(millis(answer.ok()?.expire_time));
         self.record_device_fact(id, &name, (invoked, trace::now()), promised);
@@ -243,12 +244,12 @@ impl SessionClient {
         self.record_session_or_stamp_use(id, invoked, &old, &answer, &[]);
         self.record_session_ending(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         let time = (invoked, trace::now());
-        self.record_expiry(id, &key, time, millis(answer.ok()?.expire_time));
-        self.record_key(id, time, key.clone(), old);
+        self.record_requested_expiry(id, &key, time, millis(answer.ok()?.expire_time));
+        self.record_device_session(id, time, key.clone(), old);
         Some(key)
     }
 
-    /// Ends a session by its ID while its device rotates it.
+    /// Ends a session by its ID while its device concurrently replaces the session's key.
     async fn end_device_session(&mut self, id: &str, key: &str) -> Option<()> {
         let (session, _) = self.read_session(id, DEVICE_COLLECTION, key).await?;
         let request = v1::EndSessionRequest {
@@ -283,7 +284,7 @@ impl SessionClient {
         Some(())
     }
 
-    fn record_key(&self, id: &str, (invoked, returned): (u64, u64), key: String, from: SessionOrStamp) {
+    fn record_device_session(&self, id: &str, (invoked, returned): (u64, u64), key: String, from: SessionOrStamp) {
         let session = SessionOrStamp::Session(key.clone());
         self.recorder.record_session(SessionEvent {
             invoked,
@@ -294,7 +295,7 @@ impl SessionClient {
         self.known.lock().entry(id.into()).or_default().devices.push(key);
     }
 
-    fn record_expiry(&self, id: &str, key: &str, time: (u64, u64), until: u64) {
+    fn record_requested_expiry(&self, id: &str, key: &str, time: (u64, u64), until: u64) {
         self.record_device_fact(id, key, time, DeviceFact::Asked(until));
         self.record_device_fact(id, key, time, DeviceFact::Promised(until));
     }
