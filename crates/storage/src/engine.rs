@@ -40,7 +40,7 @@ pub enum EngineError {
     /// The stored data differs from what was written.
     #[error("the data directory is damaged: {message}")]
     Damaged {
-        /// What was found, and what to do.
+        /// What damage was found, and what the operator should do.
         message: String,
     },
     /// An earlier failure already stopped this engine.
@@ -261,10 +261,10 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// that it keeps alive.
     fn view(&self) -> Box<dyn View>;
 
-    /// Bulk loading.
+    /// The engine's interface for bulk loading.
     fn staging(&self) -> &dyn Staging;
 
-    /// The views that stay on disk under a name.
+    /// The engine's interface for kept views: named views that stay on disk across restarts.
     fn kept_views(&self) -> &dyn KeptViews;
 
     /// Erasure compaction, which removes deleted rows from the files.
@@ -347,8 +347,8 @@ pub trait View: Send + Sync {
     }
 
     /// Like [`get_non_blocking`](Self::get_non_blocking), for a reader that will
-    /// [fetch](Self::fetch) other rows anyway. The view may then skip a search that would probably
-    /// fail.
+    /// [fetch](Self::fetch) other rows from disk anyway. The view may then check only its row
+    /// cache, and skip a search of the engine's memory that would probably fail.
     fn get_if_cached(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         self.get_non_blocking(family, key)
     }
@@ -381,8 +381,8 @@ pub trait View: Send + Sync {
         None
     }
 
-    /// Offers the view's cache data that was derived from this row alone. The data is dropped when
-    /// the row is evicted or changes.
+    /// Lets the view cache data that was derived from this row alone. The data is dropped when the
+    /// row is evicted or changes.
     fn attach(&self, _family: Family, _key: &[u8], _made: Bytes) {}
 
     /// The values of many keys, in the order of the keys.

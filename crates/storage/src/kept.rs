@@ -13,7 +13,7 @@ use async_trait::async_trait;
 
 use crate::engine::{EngineError, Usage, View};
 
-/// A view that was not open for this long is released.
+/// A kept view that nobody has had open for this long is released.
 pub const IDLE_MAX: Duration = Duration::from_secs(86_400);
 /// Maximum length of a name.
 const NAME_LEN_MAX: usize = 100;
@@ -26,7 +26,7 @@ pub trait KeptViews: Send + Sync {
     /// replaces a view of the same name, and is durable when this returns. This costs a flush.
     async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError>;
 
-    /// The view that is kept under this name. `None`: there is none, or no longer.
+    /// Opens the view that is kept under this name. `None`: it never existed, or was released.
     async fn open(&self, name: &str) -> Result<Option<Box<dyn View>>, EngineError>;
 
     /// Releases the view of this name, if there is one. Its readers fail from now on.

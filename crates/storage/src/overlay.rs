@@ -72,7 +72,8 @@ impl<'v> Staged<'v> {
     /// Adds the net effect to `batch`.
     pub fn drain(self, batch: &mut Batch) {
         for (family, stage) in self.families {
-            // Ranges are deleted first, because every row in `rows` is newer.
+            // Delete the ranges first, because every write in `rows` is newer than a range covering
+            // it.
             for (from, to) in stage.ranges {
                 batch.delete_range(family, from, to);
             }
@@ -143,7 +144,7 @@ impl FamilyWrites {
         }
         self.rows.retain(|key, _| *key < from || *key >= to);
         // Merge with every range that overlaps or touches the new one. Ranges are disjoint, so
-        // these are consecutive below its end.
+        // these are the last ones that start at or before its end.
         let (mut from, mut to) = (from, to);
         while let Some((first, last)) = self.ranges.range(..=to.clone()).next_back() {
             if *last < from {

@@ -88,12 +88,13 @@ impl ProposedView {
         }
     }
 
-    /// The rows of the current entry. The view then no longer has them.
+    /// Removes and returns the rows that the current log entry writes.
     pub fn take(&self) -> Written {
         std::mem::take(&mut *self.current.write())
     }
 
-    /// The row as the entries in flight write it. The outer `None`: none of them writes it.
+    /// The row's value as written by the proposed entries. The outer `None`: none of them writes
+    /// it.
     pub fn proposed(&self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
         let current = self.current.read();
         let earlier = self.earlier.iter().rev().map(|entry| &**entry);

@@ -22,10 +22,10 @@ use crate::engine::{Direction, EngineError, Footprint, NonBlockingRead, Row, Vie
 pub const FETCH_BATCH: usize = 32;
 
 /// Most computations read no more rows than this.
-pub(crate) const ROWS_CAPACITY: usize = 8;
+pub(crate) const INITIAL_ROWS_CAPACITY: usize = 8;
 
-/// Whether a row that is not in memory probably exists. Until it is read from disk, the computation
-/// is told that it is absent.
+/// Whether a row that is not in memory probably exists. In both cases, the computation is told that
+/// the row is absent until it has been read from disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowExpectation {
     /// The row is probably absent, like the rows of a new account. So the computation continues,
@@ -36,14 +36,14 @@ pub enum RowExpectation {
     Present,
 }
 
-/// A computation from rows: its result, if it has one, and the rows that it has read.
+/// A computation that reads rows: its result, if it has one, and the rows that it has read.
 pub struct Reading<T> {
     likely: RowExpectation,
     /// Whether the computation serves a read request. See [`Reading::for_read_request`].
     is_read: bool,
     /// Whether the computation has needed a disk read.
     is_cold: bool,
-    /// In the order of families and keys.
+    /// The rows that the computation has read, sorted by family and key.
     rows: Vec<RowRead>,
     result: Option<T>,
 }
@@ -58,7 +58,7 @@ struct RowRead {
 }
 
 impl RowRead {
-    /// Stores the row's value in `view`. Returns whether it is unchanged.
+    /// Remembers `value`, which the row has in `view`. Returns whether it is unchanged.
     fn update_value(&mut self, view: &dyn View, value: Option<Bytes>, needs_version: bool) -> bool {
         let is_same = self.value == value;
         self.value = value;
@@ -82,9 +82,9 @@ impl<T> Reading<T> {
         }
     }
 
-    /// A computation for a read request. It stays on one view, so it needs no row versions. Once it
-    /// has needed a disk read, its later rows probably do too, because reads rarely look for absent
-    /// rows.
+    /// A computation for a read request. It stays on one view, so it needs no row versions. Once
+    /// one of its rows has needed a disk read, the later ones are expected to need one too, because
+    /// read requests rarely look for absent rows.
     pub fn for_read_request(likely: RowExpectation) -> Self {
         Reading {
             is_read: true,
@@ -92,24 +92,25 @@ impl<T> Reading<T> {
         }
     }
 
-    /// Runs the computation, unless it has a result. `view` must be the one that the reading has
-    /// used so far, or [moved to](Self::move_to). Scans are not remembered, and may wait.
+    /// Runs the computation, unless it already has a result. `view` must be the view used so far,
+    /// or the one passed to [`move_to`](Self::move_to). Scans are not tracked, and may block on
+    /// disk.
     pub fn compute(&mut self, view: &Arc<dyn View>, compute: impl FnOnce(Arc<dyn View>) -> T) {
         if self.result.is_some() {
             return;
         }
         let result = self.read(view, compute);
-        // With `RowExpectation::Present`, lookups are skipped once a row was assumed absent, so
-        // such a result cannot be kept.
+        // With `RowExpectation::Present`, the view skips further lookups after its first guess. The
+        // result then ignores rows that may exist, so it cannot be kept.
         if self.likely == RowExpectation::Absent || !self.has_guesses() {
             self.result = Some(result);
         }
     }
 
-    /// Remembers the rows that `read` asks for, so that a later computation finds them.
+    /// Runs `read`, and remembers the rows that it asks for, so that a later computation has them.
     pub fn read<R>(&mut self, view: &Arc<dyn View>, read: impl FnOnce(Arc<dyn View>) -> R) -> R {
         if self.rows.is_empty() {
-            self.rows.reserve(ROWS_CAPACITY);
+            self.rows.reserve(INITIAL_ROWS_CAPACITY);
         }
         let guessing = Arc::new(MemoryOnlyView {
             view: view.clone(),
@@ -175,7 +176,7 @@ impl<T> Reading<T> {
         self.result.take_if(|_| is_certain)
     }
 
-    /// Drops the result if it is outdated for a reason other than its rows.
+    /// Drops the result if `is_outdated` says so, even though the rows that it read are unchanged.
     pub fn drop_result_if(&mut self, is_outdated: impl FnOnce(&T) -> bool) {
         self.result.take_if(|result| is_outdated(result));
     }
@@ -185,7 +186,7 @@ impl<T> Reading<T> {
         (self.rows, self.result) = (Vec::new(), None);
     }
 
-    /// The size of the rows, bytes.
+    /// The total size of the remembered rows, in bytes.
     pub fn bytes(&self) -> usize {
         let values = self.rows.iter().filter_map(|read| read.value.as_ref());
         values.map(Bytes::len).sum()
@@ -261,8 +262,8 @@ impl View for MemoryOnlyView {
             version: None,
             is_guess: true,
         };
-        // A failed lookup in the engine's memory costs almost as much as the disk read that
-        // follows.
+        // If a disk read is likely anyway, ask only the cache. A failed search of the engine's
+        // memory costs almost as much as the disk read that follows.
         let found = match self.expects_files || rows.iter().any(|read| read.is_guess) {
             true => self.view.get_if_cached(family, key)?,
             false => self.view.get_non_blocking(family, key)?,

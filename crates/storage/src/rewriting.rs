@@ -23,7 +23,7 @@ use crate::engine::{Engine, EngineError};
 /// The result of one step of an erasure compaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
-    /// Files were rewritten. Some short steps at the beginning and at the end add no bytes.
+    /// Files were rewritten. Some short steps at the start and end do not advance `done_bytes`.
     Rewriting {
         /// An estimate that never decreases, and never exceeds `total_bytes`.
         done_bytes: u64,
@@ -49,7 +49,7 @@ pub enum Obstacle {
     /// There are [staged tables](crate::staging).
     #[error("the tables of a snapshot are still waiting to be installed or deleted")]
     StagedTables,
-    /// The data directory has the rows of a store that was damaged.
+    /// The data directory still contains the files of a damaged store that were set aside.
     #[error("the folder `damaged` in the data directory still has earlier data, and must be deleted by hand")]
     DamagedData,
     /// The engine no longer needs some files, but has not deleted them yet.
@@ -78,7 +78,7 @@ pub trait Rewrite: Send + Sync {
     /// rows.
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError>;
 
-    /// The name of a view that was kept before the rewriting ended.
+    /// The name of a [kept view](crate::kept) that was created before the rewriting ended.
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError>;
 
     /// Any other file that may contain one of the deleted rows. `None`: there is none, and no power

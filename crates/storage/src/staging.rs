@@ -24,7 +24,7 @@ pub struct StagedTable {
     pub note: Bytes,
 }
 
-/// How much of a load may be in memory. Callers hold a table's rows until it is written.
+/// How much of a bulk load may be in memory. Callers hold a table's rows until it is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StagingLimits {
     /// The memory that the rows of one table should take.
@@ -40,9 +40,9 @@ pub trait Staging: Send + Sync {
     /// The sizes that suit this engine's memory and processors.
     fn limits(&self) -> StagingLimits;
 
-    /// Writes a table with a number that no other has. There must be at least one row, and the keys
-    /// must ascend. The table is durable when this returns. A crash before that keeps all of the
-    /// table and its note, or nothing.
+    /// Writes a staged table. `number` must differ from those of all other staged tables. There
+    /// must be at least one row, and the keys must ascend. The table is durable when this returns.
+    /// A crash before that keeps either the whole table with its metadata (`note`), or nothing.
     async fn stage(
         &self,
         number: u64,
@@ -54,8 +54,9 @@ pub trait Staging: Send + Sync {
     /// All staged tables, in the order of their numbers.
     async fn staged(&self) -> Result<Vec<StagedTable>, EngineError>;
 
-    /// Deletes the tables from this number on. That is durable when this returns. A crash before
-    /// that may keep any of them. Rows that were ingested stay in the store.
+    /// Deletes the staged tables numbered `from` and higher. The deletion is durable when this
+    /// returns. A crash before that may keep any of them. Rows that were ingested stay in the
+    /// store.
     async fn discard(&self, from: u64) -> Result<(), EngineError>;
 
     /// Deletes all rows of a family, in a time that does not depend on their number. Earlier views

@@ -1,4 +1,5 @@
-//! Files with personal data, or with access to it. Only their owner can read what is written here.
+//! Helpers for files that contain personal data or give access to it. Only their owner can read the
+//! files that this module writes.
 //!
 //! Wherever users name a file, they may also name a standard stream, such as `-` or `/dev/stdout`.
 //! This module recognizes those names.
@@ -73,8 +74,8 @@ pub fn output_stream(path: &Path) -> std::io::Result<Option<File>> {
     Ok(Some(File::from(stream)))
 }
 
-/// Whether a path is `-` or the name of an open file, such as `/dev/stdin` or `/dev/fd/3`. It may
-/// lead to a regular file, but nothing can be stored beside it.
+/// Whether a path is `-` or names an open file descriptor, such as `/dev/stdin` or `/dev/fd/3`. It
+/// may lead to a regular file, but no other file can be created next to such a path.
 pub fn is_descriptor_path(path: &Path) -> bool {
     let names = ["/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
     path.as_os_str() == "-" || names.iter().any(|name| path.starts_with(name))

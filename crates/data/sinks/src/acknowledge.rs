@@ -23,7 +23,7 @@ pub struct Acknowledger {
     realm: String,
     consumer: String,
     notify: Notify,
-    /// The newest cursor that the destination has committed, until the cluster has it.
+    /// The newest cursor that the destination has committed, if not yet sent to the cluster.
     unsent: RefCell<Option<Vec<u8>>>,
     /// Whether the last attempt failed, and the user was told.
     is_failing: Cell<bool>,

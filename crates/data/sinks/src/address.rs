@@ -75,7 +75,7 @@ impl Address {
     }
 
     /// The options that were not consumed, as a query string.
-    pub(crate) fn other_options(&self) -> String {
+    pub(crate) fn remaining_options_query(&self) -> String {
         let pairs = self.options.iter().map(|(name, value)| format!("{name}={value}"));
         pairs.collect::<Vec<_>>().join("&")
     }
@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(address.name(), "postgres://db1:5433,db2/crm");
         assert_eq!(address.take_option("table").unwrap().as_deref(), Some("a b"));
         assert_eq!(address.take_option("table").unwrap(), None);
-        assert_eq!(address.other_options(), "sslmode=require");
+        assert_eq!(address.remaining_options_query(), "sslmode=require");
 
         let address = Address::parse("nats://localhost/accounts").unwrap();
         assert_eq!((address.user, address.password), (None, None));

@@ -19,7 +19,7 @@ const SNAPSHOT_PREFIX: &str = "\nsnapshot ";
 /// The content of a cursor file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The cluster's cursor.
+    /// The change feed's cursor, as the cluster sent it.
     pub cursor: Vec<u8>,
     /// The name of the snapshot that the cursor is in.
     pub snapshot: Option<String>,

@@ -32,7 +32,7 @@ pub struct Options<'a> {
     pub format: Option<ChangeFormat>,
     /// Only accounts in these states have a row in a table. Empty: all that are not purged.
     pub states: &'a [v1::AccountState],
-    /// Whether the stream has only some of the changes.
+    /// Whether the change feed is filtered, so that it has only some of the changes.
     pub is_filtered: bool,
     /// Whether an earlier run has stored a cursor. It may have written the next changes already.
     pub is_continued: bool,

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::{Error, ErrorKind};
 
 /// How the line of a change begins, in each form.
-pub(crate) const LINE_STARTS: [&[u8]; 2] = [b"{\"account_id\":", b"{\"specversion\":"];
+pub(crate) const CHANGE_LINE_PREFIXES: [&[u8]; 2] = [b"{\"account_id\":", b"{\"specversion\":"];
 
 /// Form of a change. Its number is part of the ids of NATS messages, so it must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,8 +29,9 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The suffix that makes a change's id unique: the snapshot's name, if it is part of one. Item
-    /// changes share their account's revision, so they get their request ID and first item.
+    /// The suffix that makes a change's id unique. In a snapshot, it is the snapshot's name.
+    /// Changes to items do not raise the account's revision, so they get their time, request ID and
+    /// first item.
     pub(crate) fn id_suffix(&self, change: &v1::AccountChange) -> String {
         match change.kind() {
             v1::ChangeKind::Snapshot => format!("@{}", self.snapshot),
@@ -50,7 +51,7 @@ impl Origin {
 }
 
 /// A new unique name, from a UUID.
-pub(crate) fn unique_name() -> String {
+pub(crate) fn new_unique_name() -> String {
     uuid::Uuid::now_v7().simple().to_string()
 }
 
@@ -231,7 +232,7 @@ mod tests {
     fn every_form_has_a_known_start() {
         for (format, start) in [ChangeFormat::Json, ChangeFormat::CloudEvents]
             .into_iter()
-            .zip(LINE_STARTS)
+            .zip(CHANGE_LINE_PREFIXES)
         {
             assert!(
                 format

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::sink::{Batch, Notify};
 
-/// Maximum length of the queue, and of a batch, in messages of the cluster. Each has about 256 KiB
+/// Maximum number of the cluster's messages in the queue, and in one batch. Each has about 256 KiB
 /// at most.
 const QUEUED_MESSAGES_MAX: usize = 16;
 

@@ -5,7 +5,7 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::acknowledge::Acknowledger;
 use crate::cursor::CursorFile;
-use crate::encoding::unique_name;
+use crate::encoding::new_unique_name;
 use crate::feed::Feed;
 use crate::sink::{Notify, RefusedCursor, Sink, Written};
 use crate::{Error, ErrorKind};
@@ -61,7 +61,7 @@ async fn copy_changes(
         request.start = Some(Start::Cursor(stored.cursor.into()));
         snapshot = stored.snapshot;
     }
-    let snapshot = snapshot.unwrap_or_else(unique_name);
+    let snapshot = snapshot.unwrap_or_else(new_unique_name);
     request.include_accounts |= sink.needs_accounts();
     loop {
         request.start = sink.start().or(request.start);
@@ -73,8 +73,8 @@ async fn copy_changes(
             let (cursor, is_in_snapshot) = (batch.cursor.clone(), batch.is_in_snapshot);
             match sink.write(batch).await? {
                 Written::Stored => {}
-                Written::Unwanted => return Ok(()),
-                Written::Behind => break,
+                Written::NoLongerWanted => return Ok(()),
+                Written::DestinationBehind => break,
             }
             if let Some(file) = cursor_file {
                 file.store(&cursor, is_in_snapshot.then_some(snapshot.as_str()))?;
@@ -95,7 +95,7 @@ fn with_cursor_hint(error: ClientError, sink: &dyn Sink) -> Error {
         _ => None,
     };
     let advice = |refused| {
-        sink.advice(refused)
+        sink.refused_cursor_hint(refused)
             .unwrap_or_else(|| cursor_file_hint(refused, &error))
     };
     Error {

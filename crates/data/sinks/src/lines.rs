@@ -14,7 +14,7 @@ use holdfast_formats::files;
 use serde::de::IgnoredAny;
 
 use crate::cursor::lock;
-use crate::encoding::{ChangeFormat, LINE_STARTS};
+use crate::encoding::{ChangeFormat, CHANGE_LINE_PREFIXES};
 use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
 
@@ -36,7 +36,8 @@ enum OutputKind {
     Stream,
     /// A regular file that was opened by its name.
     Named,
-    /// A regular file that another program has opened. A temporary one may never have had a name.
+    /// A regular file that was inherited as an open descriptor. `had_name` is false for an
+    /// anonymous temporary file.
     Inherited { had_name: bool },
 }
 
@@ -64,14 +65,14 @@ impl Lines {
         self.kind != OutputKind::Stream
     }
 
-    /// Writes whole lines. When this returns, they are in the pipe or on disk. Returns `Unwanted`
-    /// if the reader has closed the pipe, as `| head` does.
+    /// Writes whole lines. When this returns, they are in the pipe or on disk. Returns
+    /// `NoLongerWanted` if the reader has closed the pipe, as `| head` does.
     async fn write_lines(&mut self, lines: Vec<u8>) -> Result<Written, Error> {
         let lines = Arc::new(lines);
         self.reopen_if_gone()?;
         loop {
             match self.append(lines.clone()).await {
-                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Written::Unwanted),
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Written::NoLongerWanted),
                 other => other.map_err(|error| Error::io(self.path.display(), &error))?,
             }
             if !self.reopen_if_gone()? {
@@ -84,7 +85,7 @@ impl Lines {
     async fn append(&self, lines: Arc<Vec<u8>>) -> io::Result<()> {
         let (file, kind) = (self.file.clone(), self.kind);
         let written = tokio::task::spawn_blocking(move || {
-            // The file may have been emptied.
+            // Seek to the end, because log rotation may have truncated the file.
             if kind == OutputKind::Named {
                 (&*file).seek(SeekFrom::End(0))?;
             }
@@ -148,8 +149,8 @@ fn open(path: &Path) -> Result<(File, OutputKind), Error> {
             let mut file = files::open(path).map_err(failed)?;
             lock(&file, path)?;
             repair_last_line(&mut file).map_err(failed)?;
-            // A new file must survive a power cut, as the cursor does. Not every directory can be
-            // opened.
+            // Sync the directory, so that a new file survives a power cut, as the cursor does. Skip
+            // that if the directory cannot be opened.
             let directory = std::fs::canonicalize(path).map_err(failed)?.with_file_name("");
             if let Ok(directory) = File::open(directory) {
                 directory.sync_all().map_err(failed)?;
@@ -183,7 +184,7 @@ fn repair_last_line(file: &mut File) -> io::Result<()> {
         return Ok(());
     }
     let is_change = |start: &&[u8]| start.starts_with(&line_start) || line_start.starts_with(start);
-    if LINE_STARTS.iter().any(is_change) && !is_complete_json(file, last)? {
+    if CHANGE_LINE_PREFIXES.iter().any(is_change) && !is_complete_json(file, last)? {
         file.set_len(last)?;
         file.seek(SeekFrom::End(0))?;
         return Ok(());
@@ -192,7 +193,8 @@ fn repair_last_line(file: &mut File) -> io::Result<()> {
     file.write_all(b"\n")
 }
 
-/// Whether the text from this position on is valid JSON. Many editors remove the last line break.
+/// Whether the text from `start` on is valid JSON. A complete last line may lack its line break,
+/// because many editors remove it.
 fn is_complete_json(file: &mut File, start: u64) -> io::Result<bool> {
     file.seek(SeekFrom::Start(start))?;
     match serde_json::from_reader::<_, IgnoredAny>(BufReader::new(&*file)) {

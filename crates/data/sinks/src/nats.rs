@@ -28,10 +28,10 @@ use futures::future::join_all;
 use holdfast_client::v1;
 
 use self::connection::{check_subject, connect};
-use self::erase::Purge;
+use self::erase::PurgeMessage;
 use crate::address::Address;
 use crate::destination::Options;
-use crate::encoding::{ChangeFormat, Origin, OutgoingChange, unique_name};
+use crate::encoding::{ChangeFormat, Origin, OutgoingChange, new_unique_name};
 use crate::outage::{self, AttemptError, Outage};
 use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
@@ -64,7 +64,8 @@ pub(crate) struct Nats {
 /// A change that JetStream has not acknowledged yet.
 struct PendingChange {
     item: OutgoingChange,
-    /// The suffix of the message id. Empty unless the usual id belongs to a deleted message.
+    /// The suffix of the message id. It is set only if the server took the message for a duplicate
+    /// of one that the stream no longer has.
     id_suffix: String,
     /// Whether the message may have been stored although no acknowledgement has come.
     may_be_stored: bool,
@@ -155,7 +156,7 @@ impl Nats {
                     }
                     continue;
                 }
-                Ok(_) => change.id_suffix = format!("@{}", unique_name()),
+                Ok(_) => change.id_suffix = format!("@{}", new_unique_name()),
                 Err(error) if is_too_large(&error) => self.omit_account(&mut change.item, &error)?,
                 Err(error) if is_permanent_error(&error) => {
                     let why = format!("{}: the stream refuses changes: {error}", self.name);
@@ -181,8 +182,8 @@ impl Nats {
         change: &v1::AccountChange,
         ack: &PublishAck,
     ) -> Result<(), Error> {
-        let purge = Purge {
-            subject: self.subject_of(change),
+        let purge = PurgeMessage {
+            subject: self.account_subject(change),
             sequence: ack.sequence,
         };
         let stream = self.context.get_stream_no_info(&ack.stream).await;
@@ -192,14 +193,14 @@ impl Nats {
             match erase::erase_history(&stream, &purge).await {
                 Ok(()) => return Ok(()),
                 Err(AttemptError::Passing(why)) => self.wait_for_reconnect(&why).await?,
-                Err(AttemptError::Lasting(error)) => return Err(outage::with_destination(&self.name, error)),
+                Err(AttemptError::Lasting(error)) => return Err(outage::add_destination_name(&self.name, error)),
             }
         }
     }
 
-    fn subject_of(&self, change: &v1::AccountChange) -> String {
+    fn account_subject(&self, change: &v1::AccountChange) -> String {
         match self.erases {
-            true => erase::subject_of(&self.subject, &change.name),
+            true => erase::account_subject(&self.subject, &change.name),
             false => self.subject.clone(),
         }
     }
@@ -255,7 +256,7 @@ impl Nats {
 
     fn build_message(&self, unsent: &PendingChange, origin: &Origin) -> Result<PublishMessage, Error> {
         let change = &unsent.item.change;
-        let id = message_id(&self.subject_of(change), self.format, change, origin) + &unsent.id_suffix;
+        let id = message_id(&self.account_subject(change), self.format, change, origin) + &unsent.id_suffix;
         let kind = match self.format {
             ChangeFormat::Json => "application/json",
             ChangeFormat::CloudEvents => "application/cloudevents+json",
@@ -273,7 +274,7 @@ impl Nats {
         message: PublishMessage,
     ) -> Result<PublishAck, PublishError> {
         self.context
-            .send_publish(self.subject_of(change), message)
+            .send_publish(self.account_subject(change), message)
             .await?
             .await
     }
@@ -308,8 +309,8 @@ fn is_too_large(error: &PublishError) -> bool {
             .is_some_and(|refusal| refusal.error_code() == ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)
 }
 
-/// Whether JetStream will always refuse the message. Its codes are like those of HTTP. A full
-/// stream or account is not permanent: it gets space when messages expire or are consumed.
+/// Whether JetStream will always refuse the message. Its error codes are like those of HTTP. A full
+/// stream or NATS account is temporary: it gets space when messages expire or are consumed.
 fn is_permanent_error(error: &PublishError) -> bool {
     jetstream_error(error).is_some_and(|refusal| {
         refusal.code() == 400 && refusal.error_code() != ErrorCode::ACCOUNT_RESOURCES_EXCEEDED

@@ -50,7 +50,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// The state before the first failure.
+    /// Starts with no failure recorded.
     pub fn new(notify: Notify) -> Self {
         Outage {
             notify,
@@ -94,7 +94,7 @@ where
     loop {
         let why = match attempt().await {
             Ok(found) => return Ok(found),
-            Err(AttemptError::Lasting(failure)) => return Err(with_destination(name, failure)),
+            Err(AttemptError::Lasting(failure)) => return Err(add_destination_name(name, failure)),
             Err(AttemptError::Passing(why)) => format!("{name}: {why}"),
         };
         if Instant::now() >= end {
@@ -106,7 +106,7 @@ where
 }
 
 /// Adds the destination's name to the message of a failure.
-pub(crate) fn with_destination(name: &str, mut failure: Error) -> Error {
+pub(crate) fn add_destination_name(name: &str, mut failure: Error) -> Error {
     failure.message = format!("{name}: {}", failure.message);
     failure
 }

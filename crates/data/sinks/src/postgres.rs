@@ -92,7 +92,7 @@ impl Postgres {
         };
         let transaction = client.transaction().await?;
         let moved = self.table.move_cursor(&transaction, &self.cursor, cursor).await?;
-        if matches!(&moved, CursorUpdate::Elsewhere(Some(stored)) if self.is_earlier_cursor(stored)) {
+        if matches!(&moved, CursorUpdate::Mismatch(Some(stored)) if self.is_earlier_cursor(stored)) {
             transaction.rollback().await?;
             self.cursor = self.table.prepare(&mut client).await?;
             self.has_rows = !self.cursor.is_empty();
@@ -101,7 +101,7 @@ impl Postgres {
                 "{}: the table has lost its last changes, as when a standby takes over; writing them again",
                 self.server.name
             ));
-            return Ok(Written::Behind);
+            return Ok(Written::DestinationBehind);
         }
         // Do not write to an emptied table: new rows would make it look complete to the next run.
         if self.has_rows && !self.table.has_rows(&transaction).await? {
@@ -112,9 +112,9 @@ impl Postgres {
             ));
         }
         match moved {
-            CursorUpdate::Now => self.table.write(&transaction, rows).await?,
-            CursorUpdate::Before => {}
-            CursorUpdate::Elsewhere(_) => {
+            CursorUpdate::Replaced => self.table.write(&transaction, rows).await?,
+            CursorUpdate::AlreadyReplaced => {}
+            CursorUpdate::Mismatch(_) => {
                 let why = format!("another process has written to the table {}", self.table.name);
                 let hint = "only one `holdfast watch` at a time can follow the accounts in a table";
                 return Err(AttemptError::Lasting(
@@ -150,7 +150,7 @@ impl Postgres {
             return stored.is_empty();
         };
         // Two cursors inside one snapshot cannot be compared, because only the cluster knows the
-        // order of its accounts. So an unfinished snapshot counts as earlier.
+        // order of its accounts. So a stored cursor in an unfinished snapshot counts as earlier.
         let order = (theirs.index, theirs.sequence).cmp(&(mine.index, mine.sequence));
         order.is_lt() || order.is_eq() && !theirs.accounts.is_complete()
     }
@@ -169,7 +169,7 @@ impl Sink for Postgres {
             let why = match ended {
                 Ok(Ok(written)) => break written,
                 Ok(Err(AttemptError::Lasting(failure))) => {
-                    return Err(outage::with_destination(&self.server.name, failure));
+                    return Err(outage::add_destination_name(&self.server.name, failure));
                 }
                 Ok(Err(AttemptError::Passing(why))) => why,
                 Err(_) => format!("a transaction took more than {} s", TRANSACTION_TIMEOUT.as_secs()),
@@ -191,7 +191,7 @@ impl Sink for Postgres {
         true
     }
 
-    fn advice(&self, refused: RefusedCursor) -> Option<String> {
+    fn refused_cursor_hint(&self, refused: RefusedCursor) -> Option<String> {
         let table = &self.table.name;
         Some(match refused {
             RefusedCursor::Expired => {

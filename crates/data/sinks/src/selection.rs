@@ -42,6 +42,6 @@ impl Sink for Selection {
         });
         let is_last = self.is_past_end(batch.complete_time);
         let written = self.lines.write(batch).await?;
-        Ok(if is_last { Written::Unwanted } else { written })
+        Ok(if is_last { Written::NoLongerWanted } else { written })
     }
 }

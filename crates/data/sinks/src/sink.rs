@@ -32,7 +32,7 @@ pub trait Sink: Send {
     }
 
     /// What the user can do if the cluster refuses the sink's own [position](Self::start).
-    fn advice(&self, _refused: RefusedCursor) -> Option<String> {
+    fn refused_cursor_hint(&self, _refused: RefusedCursor) -> Option<String> {
         None
     }
 }
@@ -44,7 +44,7 @@ pub struct Batch {
     pub changes: Vec<v1::AccountChange>,
     /// The position after these changes.
     pub cursor: Vec<u8>,
-    /// Whether more accounts of a snapshot follow.
+    /// Whether the batch is part of the feed's initial snapshot, and more accounts of it follow.
     pub is_in_snapshot: bool,
     /// All changes before this time have been delivered. `None` during a snapshot.
     pub complete_time: Option<prost_types::Timestamp>,
@@ -58,13 +58,13 @@ pub enum Written {
     /// The changes are stored, so the batch's cursor can be saved.
     Stored,
     /// No more changes are wanted, for example because the reader of a pipe has ended.
-    Unwanted,
+    NoLongerWanted,
     /// The destination has lost earlier changes. The stream must begin again at its
     /// [start](Sink::start).
-    Behind,
+    DestinationBehind,
 }
 
-/// Why the cluster does not continue at a cursor.
+/// Why the cluster refuses to resume the change feed at a cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusedCursor {
     /// The changes after the cursor are no longer kept.

@@ -107,17 +107,17 @@ pub fn decode(record: Bytes) -> Result<AccessRules, Damaged> {
 pub(super) fn roles_to_stored(roles: &BTreeSet<Role>) -> Vec<i32> {
     roles
         .iter()
-        .filter_map(|role| to_stored(*role))
+        .filter_map(|role| role_to_stored(*role))
         .map(Into::into)
         .collect()
 }
 
 pub(super) fn roles_from_stored(roles: Vec<i32>) -> Result<BTreeSet<Role>, Damaged> {
-    roles.into_iter().map(from_stored).collect()
+    roles.into_iter().map(role_from_stored).collect()
 }
 
-/// [`Role::None`] is stored as a rule without roles, which release 0.3.0 enforces, too.
-fn to_stored(role: Role) -> Option<proto::Role> {
+/// [`Role::None`] is stored as a rule without roles, so that release 0.3.0 enforces it too.
+fn role_to_stored(role: Role) -> Option<proto::Role> {
     Some(match role {
         Role::Reader => proto::Role::Reader,
         Role::Support => proto::Role::Support,
@@ -130,7 +130,7 @@ fn to_stored(role: Role) -> Option<proto::Role> {
     })
 }
 
-fn from_stored(number: i32) -> Result<Role, Damaged> {
+fn role_from_stored(number: i32) -> Result<Role, Damaged> {
     match proto::Role::try_from(number) {
         Ok(proto::Role::Reader) => Ok(Role::Reader),
         Ok(proto::Role::Support) => Ok(Role::Support),

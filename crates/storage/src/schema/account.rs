@@ -24,10 +24,10 @@ use crate::proto;
 const KIND: RowKind = RowKind::Account;
 const FAMILY: Family = KIND.family();
 
-/// The parts of a key.
+/// The parts of an account's storage key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccountKey {
-    /// The slot.
+    /// The hash slot of the account's id.
     pub slot: Slot,
     /// The realm.
     pub realm: RealmNumber,
@@ -36,7 +36,7 @@ pub struct AccountKey {
 }
 
 /// The slot of an account: a keyed hash of its ID. The keys of its request records and deadlines
-/// begin with the bucket of this slot.
+/// begin with the slot's bucket (a group of 16 slots).
 pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
     thread_local! {
         /// A request needs the keys of many rows of one account, so each thread caches the last
@@ -140,7 +140,7 @@ pub fn decode(id: AccountId, record: Bytes) -> Result<Account, Damaged> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
     /// The fields that determine the account's state, without personal data.
-    Standing,
+    StateOnly,
     /// Everything but the attributes, which are most of a typical account.
     WithoutAttributes,
     /// Everything.
@@ -164,7 +164,7 @@ fn without_attributes(mut bytes: Bytes) -> Result<proto::AccountBody, DecodeErro
 /// Decodes the body of an account, whose header is decoded already.
 fn decode_body(id: AccountId, header: proto::Account, detail: Detail) -> Result<Account, Damaged> {
     let body = match detail {
-        Detail::Standing => Ok(proto::AccountBody::default()),
+        Detail::StateOnly => Ok(proto::AccountBody::default()),
         Detail::WithoutAttributes => without_attributes(header.body),
         Detail::Whole => proto::AccountBody::decode(header.body),
     };
@@ -217,7 +217,7 @@ pub(super) fn read_header(key: &[u8], value: &Bytes) -> Result<Header, Damaged> 
     row::open(KIND, key, value, |record| message(FAMILY, record))
 }
 
-/// Decodes the rest of a stored value.
+/// Decodes the body of an account whose header was read with [`read_header`].
 pub(super) fn read_body(
     id: AccountId,
     header: Header,
@@ -383,7 +383,7 @@ mod tests {
             let part = |detail| decode_body(whole.id.clone(), header.clone(), detail).unwrap();
             let expected = Account { attributes: BTreeMap::new(), ..whole.clone() };
             prop_assert_eq!(part(Detail::WithoutAttributes), expected);
-            prop_assert_eq!(part(Detail::Standing).state(), whole.state());
+            prop_assert_eq!(part(Detail::StateOnly).state(), whole.state());
         }
 
         #[test]

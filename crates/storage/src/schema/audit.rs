@@ -28,7 +28,7 @@ const KEY_LEN: usize = 22;
 /// time than others, because node clocks differ, and some rows are stored late.
 const LOOKBACK_ROWS: usize = 16;
 
-/// The key of a row.
+/// The key of an audit log row.
 pub fn key(place: AuditPosition) -> Bytes {
     let mut key = BytesMut::with_capacity(KEY_LEN);
     key.put_slice(&PREFIX);
@@ -55,7 +55,7 @@ fn decode_key(key: &[u8]) -> Option<AuditPosition> {
 /// If a stored row cannot be read.
 pub fn append(view: &dyn View, place: AuditPosition, records: &Bytes) -> Result<Write, EngineError> {
     let size = bytes(&proto::AuditRecords {
-        bytes_before: bytes_stored(view, place.kind)?,
+        bytes_before: total_bytes_written(view, place.kind)?,
         ..proto::AuditRecords::default()
     });
     // Two protobuf messages that are encoded one after the other are one message with the fields of
@@ -78,7 +78,7 @@ pub fn expired(
     bytes_max: u64,
     limit: usize,
 ) -> Result<Vec<Write>, EngineError> {
-    let end = bytes_stored(view, kind)?;
+    let end = total_bytes_written(view, kind)?;
     let mut deletes = Vec::new();
     for row in rows(view, kind, Direction::Forward).take(limit) {
         let row = row?;
@@ -91,7 +91,7 @@ pub fn expired(
     Ok(deletes)
 }
 
-/// The rows of a kind from this position on, newest first.
+/// The audit log's rows of the kind `from.kind`, from this position backwards.
 pub fn newest_first(
     view: &dyn View,
     from: AuditPosition,
@@ -136,7 +136,7 @@ fn first_key(kind: AuditKind) -> Vec<u8> {
 }
 
 /// The size of all rows of a kind, including those that were deleted.
-fn bytes_stored(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
+fn total_bytes_written(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
     let mut stored: u64 = 0;
     for row in rows(view, kind, Direction::Backward).take(LOOKBACK_ROWS) {
         let row = row?;
@@ -146,8 +146,8 @@ fn bytes_stored(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
     Ok(stored)
 }
 
-/// [`proto::AuditRecords`] without the records. Each append reads this from many rows, and decoding
-/// their records would cost more than the audited calls.
+/// [`proto::AuditRecords`] with only its running size. Each append reads that from several rows,
+/// and decoding their records too would cost more than the audited calls.
 #[derive(prost::Message)]
 struct Position {
     #[prost(uint64, tag = "2")]
@@ -164,7 +164,7 @@ fn read<M: prost::Message + Default>((key, value): &Row) -> Result<(AuditPositio
 pub fn encode(time: Millis, kind: AuditKind, groups: &[AuditGroup]) -> Bytes {
     let entry = |entry: &AuditEntry| {
         let (subject, account) = match kind {
-            // The previous release expects the account in the `subject` field.
+            // For credential reads, older releases expect the account in the `subject` field.
             AuditKind::CredentialRead => (entry.account.clone(), String::new()),
             _ => (entry.request.clone(), entry.account.clone()),
         };
@@ -373,7 +373,7 @@ mod tests {
         let view = engine.view();
         let rows = rows(&*view, AuditKind::Act, Direction::Forward).map(Result::unwrap);
         let size: usize = rows.map(|(key, value)| key.len() + value.len()).sum();
-        assert_eq!(bytes_stored(&*view, AuditKind::Act).unwrap(), size as u64);
+        assert_eq!(total_bytes_written(&*view, AuditKind::Act).unwrap(), size as u64);
     }
 
     #[test]

@@ -22,7 +22,7 @@ const KEY: [u8; 5] = KIND.prefix(SHARD);
 pub struct Backup {
     /// The backup's name in the folder or bucket.
     pub name: String,
-    /// The log clock of the state in the backup.
+    /// The time of the state in the backup, by the log clock (the replicated time).
     pub state_time: Millis,
     /// The backup's size, bytes.
     pub size_bytes: u64,

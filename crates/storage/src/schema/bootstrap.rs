@@ -24,8 +24,8 @@ const KEY: [u8; 5] = KIND.prefix(SHARD);
 /// The number of the realm that exists from the start.
 pub const DEFAULT: RealmNumber = RealmNumber(1);
 
-/// The log index that bulk-loaded rows are attributed to. In a cluster that was not loaded, it
-/// precedes all changes.
+/// The Raft log index that bulk-loaded rows are attributed to. In a cluster without a bulk load,
+/// all changes have higher indexes.
 pub const LOADED_INDEX: u64 = 1;
 
 /// The proposal that creates the default realm, with new keys, and records with which feature level
@@ -38,8 +38,8 @@ pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutat
     };
     let mut mutation = realm::mutation(&realm, Expect::Absent);
     mutation.writes.push(write(feature_level));
-    // If the oldest normalizer is the current one, all members run this release. Usage is then
-    // tracked from the first account on, so its initial value is zero.
+    // A realm starts with the current identifier normalizer only if all members run this release.
+    // Storage usage is then tracked from the first account on, so its initial value is zero.
     if oldest_normalizer == NORMALIZER_VERSION {
         mutation
             .writes
@@ -71,7 +71,7 @@ pub fn fresh_realm(id: RealmId) -> Result<Realm, getrandom::Error> {
     })
 }
 
-/// The write that records the level.
+/// The write that records the feature level that the cluster was created with.
 pub fn write(feature_level: u32) -> Write {
     let body = bytes(&proto::Founding { feature_level });
     row::put(KIND, Bytes::from_static(&KEY), body)

@@ -31,10 +31,10 @@ pub fn newest(realm: &Realm) -> &ClaimKey {
         .expect("a realm is created with a claim key, and decoding one checks it")
 }
 
-/// The storage key of an identifier's claim under one generation of the claim key.
+/// The storage key of an identifier's claim under one version of the realm's HMAC key.
 pub fn key(realm: &Realm, generation: &ClaimKey, identifier: &CanonicalIdentifier) -> Bytes {
     let claimed = identifier.claim_bytes();
-    let mut hmac = hmac_with(&generation.key);
+    let mut hmac = cached_hmac(&generation.key);
     hmac.update(&claimed);
     let mut key = BytesMut::with_capacity(42);
     key.put_u16(PLACEMENT.0);
@@ -46,15 +46,15 @@ pub fn key(realm: &Realm, generation: &ClaimKey, identifier: &CanonicalIdentifie
     key.freeze()
 }
 
-/// Whether this may be the key of an item's claim, rather than that of an email, a user name or a
-/// phone number.
+/// Whether this may be the claim (uniqueness index row) of an item's key, rather than that of an
+/// email, a user name or a phone number.
 pub fn may_be_of_item(key: &[u8]) -> bool {
     key.get(8) == Some(&(IdentifierKind::External.namespace() as u8))
 }
 
-/// An HMAC that is initialised with its key. For a short text, that is half of the work, and nearly
-/// all calls use the same key. So each thread caches the last one.
-fn hmac_with(secret: &[u8; 32]) -> Hmac<Sha256> {
+/// An HMAC that is initialised with `secret`. Initialising is half the work of hashing a short
+/// text, and nearly all calls use the same secret. So each thread caches the last initialised HMAC.
+fn cached_hmac(secret: &[u8; 32]) -> Hmac<Sha256> {
     thread_local! {
         static LAST_HMAC: RefCell<Option<([u8; 32], Hmac<Sha256>)>> = const { RefCell::new(None) };
     }
@@ -68,12 +68,12 @@ fn hmac_with(secret: &[u8; 32]) -> Hmac<Sha256> {
     })
 }
 
-/// All storage keys that the claim may have, newest generation first.
+/// All storage keys that an identifier's claim may have: one per HMAC key, newest first.
 pub fn keys(realm: &Realm, identifier: &CanonicalIdentifier) -> impl Iterator<Item = Bytes> {
     std::iter::once_with(|| key(realm, newest(realm), identifier)).chain(older_keys(realm, identifier))
 }
 
-/// The storage keys that the claim may have under older generations of the claim key.
+/// The storage keys that an identifier's claim may have under the realm's older HMAC keys.
 pub fn older_keys(realm: &Realm, identifier: &CanonicalIdentifier) -> impl Iterator<Item = Bytes> {
     let older = realm.claim_keys.iter().rev().skip(1);
     older.map(move |generation| key(realm, generation, identifier))

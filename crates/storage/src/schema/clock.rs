@@ -1,5 +1,5 @@
-//! The part of the log clock that is not confirmed, and the corrections of that clock. Key: shard 0
-//! (4 bytes), `z`, in the meta family.
+//! Unconfirmed forward jumps of the log clock (the replicated time), and the corrections that have
+//! set it back. Key: shard 0 (4 bytes), `z`, in the meta family.
 
 use holdfast_accounts::{ItemKey, Row, RowKey, Versioned};
 use holdfast_machine::{Body, Mutation, Write};
@@ -12,7 +12,7 @@ pub use crate::proto::Clock;
 
 const KIND: RowKind = RowKind::Clock;
 
-/// Reads the row.
+/// Reads the row with the log clock's unconfirmed jumps and its corrections.
 pub fn read(view: &dyn View) -> Result<Record<Clock>, EngineError> {
     Record::single(view, KIND)
 }
@@ -47,15 +47,15 @@ impl Clock {
         Corrections(self.corrections.iter().map(read).collect())
     }
 
-    /// Marks the whole log clock as confirmed.
+    /// Confirms the log clock's forward jumps, so that its time is trusted again.
     pub fn confirm(&mut self) {
         (self.unconfirmed_ms, self.since_stamp, self.confirm_time_ms) = (0, 0, 0);
     }
 }
 
 impl Record<Clock> {
-    /// The mutation that stores the value unconditionally. A log entry advances the log clock even
-    /// if a guard fails, so the write that records the advance must have no guard.
+    /// The mutation that stores the clock's row unconditionally. A log entry advances the log clock
+    /// even if its guards (preconditions) fail, so the write that records the jump must have none.
     pub fn overwrite(&self) -> Mutation {
         Mutation {
             guards: Vec::new(),
@@ -87,7 +87,7 @@ pub(super) fn correct_expiries(
     row: &mut Versioned<Row>,
 ) -> Result<(), EngineError> {
     match (name, &mut row.value) {
-        (RowKey::Item(key), Row::Item(item)) => correct_item(view, realm, key, row.stamp, item)?,
+        (RowKey::Item(key), Row::Item(item)) => correct_item_expiry(view, realm, key, row.stamp, item)?,
         (_, Row::Inventory(inventory)) => {
             let corrections = corrections(view)?;
             inventory.soonest = inventory
@@ -107,7 +107,7 @@ pub(super) fn correct_expiries(
 
 /// Corrects the expiry of an item whose row has `stamp`, if it was computed from a wrong clock. If
 /// the item is a session, also fills in its session data.
-pub(super) fn correct_item(
+pub(super) fn correct_item_expiry(
     view: &dyn View,
     realm: &Realm,
     key: &ItemKey,

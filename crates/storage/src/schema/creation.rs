@@ -31,7 +31,8 @@ pub(super) struct CreationRecords {
 }
 
 impl CreationRecords {
-    /// Creates the context for one view. `state` may be slightly older than the view's rows.
+    /// Prepares for reading and writing creation records in one view. `state` may be slightly older
+    /// than the view's rows.
     pub(super) fn at(state: &State, realm: &Realm, unconfirmed_ms: u64) -> Self {
         let window_ms = realm.config.request_window_ms;
         CreationRecords {
@@ -45,7 +46,7 @@ impl CreationRecords {
         }
     }
 
-    /// An account that was read before; the outer `None` if it was not.
+    /// The cached result of reading this account. The outer `None`: it was not read yet.
     pub(super) fn account(&self, id: &AccountId) -> Option<Option<Header>> {
         let read = self.read.lock();
         let found = read.iter().find(|(known, _)| known == id);
@@ -86,7 +87,7 @@ impl CreationRecords {
 
     /// The creation record to embed, if the plan creates an account and embedding is allowed. The
     /// separate request record is then not written.
-    pub(super) fn record_for_plan(&self, view: &RowView, plan: &Plan) -> Option<proto::Creation> {
+    pub(super) fn creation_to_embed(&self, view: &RowView, plan: &Plan) -> Option<proto::Creation> {
         let creates = |id: &AccountId| {
             let mut rows = plan.writes.iter().filter_map(|(_, row)| row.as_ref());
             rows.any(|row| matches!(row, Row::Account(new) if new.revision == 1 && new.id == *id))

@@ -83,8 +83,8 @@ fn from_proto(credential: proto::Credential) -> Result<Credential, Damaged> {
         create_time: Millis(credential.create_time_ms),
         update_time: Millis(credential.update_time_ms),
         last_use_time: credential.last_use_time_ms.map(Millis),
-        // Release 0.2.0 did not record this. Treating only revision 1 as imported lets its imports
-        // continue without undoing a replacement.
+        // Release 0.2.0 did not record this flag. Assume that revision 1 was imported, so that an
+        // import can continue. A later revision was replaced, which an import must not undo.
         imported: credential.imported.unwrap_or(credential.revision == 1),
         password_set: credential.password_set.map(|set| PasswordSet {
             revision: set.revision,

@@ -23,9 +23,9 @@ const FAMILY: Family = KIND.family();
 /// A stored deadline.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DueRow {
-    /// The realm of the subject.
+    /// The realm of the account that the deadline is for.
     pub realm: RealmNumber,
-    /// The bucket of the subject.
+    /// The key bucket (a group of hash slots) of the account that the deadline is for.
     pub bucket: Bucket,
     /// Identifies the row within the realm.
     pub key: DueKey,
@@ -54,7 +54,7 @@ pub fn key(realm: &Realm, due: &DueKey) -> Bytes {
 /// The end of the key of a deadline with this action.
 fn suffix(action: DueAction) -> &'static str {
     match action {
-        // The only action of release 0.1.0, whose keys have no suffix.
+        // No suffix, as in release 0.1.0, where this was the only action.
         DueAction::PurgeAccount => "",
         DueAction::EndRestrictions => "/r",
         DueAction::EndMerge => "/m",
@@ -63,7 +63,7 @@ fn suffix(action: DueAction) -> &'static str {
     }
 }
 
-/// The start of a bucket's rows with this deadline or a later one.
+/// The lowest key of a bucket's rows with this deadline or a later one.
 fn start_key(bucket: Bucket, deadline: Millis) -> Bytes {
     let mut key = BytesMut::with_capacity(10);
     key.put_u16(bucket.0);

@@ -1,5 +1,6 @@
-//! The expiry index of the realm's items, stored next to them. Key: the key of the account `-`,
-//! `/e`, the stamp (8 bytes), the collection, `/` and the item's key.
+//! The expiry index of the items that belong to a realm itself, stored next to them. Key: the key
+//! of the pseudo-account `-` (the realm), `/e`, the expiry stamp (8 bytes), the collection, `/` and
+//! the item's key.
 
 use std::ops::Bound;
 
@@ -17,7 +18,7 @@ use crate::proto;
 const KIND: RowKind = RowKind::Expiry;
 const FAMILY: Family = KIND.family();
 
-/// The key of an entry.
+/// The key of an entry of the expiry index.
 pub(super) fn key(realm: &Realm, entry: &ExpiryKey) -> Bytes {
     let ItemPlace { collection, key } = &entry.place;
     [
@@ -30,7 +31,7 @@ pub(super) fn key(realm: &Realm, entry: &ExpiryKey) -> Bytes {
     .into()
 }
 
-/// The start of the entries with this stamp or a later one.
+/// The lowest key of the expiry index entries with this stamp or a later one.
 fn start_key(realm: &Realm, end: Stamp) -> Bytes {
     let rest = [&KIND.suffix()[..], &end.0.to_be_bytes()].concat();
     credential::auxiliary_key(realm, &AccountId::realm(), &rest)
@@ -70,8 +71,8 @@ pub fn entries<'v>(
     })
 }
 
-/// Up to `count` independent steps that remove the items that have expired by `now`. There is at
-/// least one, unless the realm has no inventory.
+/// Up to `count` independent batches that remove the realm's own items that have expired by `now`.
+/// There is at least one, unless the realm has no inventory (the summary row of its items).
 pub fn steps(view: &dyn View, realm: &Realm, now: Stamp, count: usize) -> Result<Vec<Expire>, EngineError> {
     let Some(inventory) = item::inventory(view, realm, &AccountId::realm())? else {
         return Ok(Vec::new());

@@ -23,9 +23,10 @@ use super::cursor::Cursor;
 use super::{Damaged, RowView, account, claim, encode_plan, item, keys, realm, row, usage};
 use crate::engine::{EngineError, Row, View};
 
-/// The row kinds, in the order in which they are processed. The undo data of merges goes first, so
-/// that no undo restores only some of an account's authentication factors. An account has only one
-/// row of each kind that changes it, so it changes at most once per step.
+/// The row kinds, in the order in which their secrets are discarded. The undo data of merges goes
+/// first, so that no undo restores only some of an account's authentication factors. A step handles
+/// one kind, and at most one row of a kind alters a given account. So no step alters an account
+/// twice.
 const KINDS: [RowKind; 11] = [
     RowKind::Remains,
     RowKind::VerificationCodes,
@@ -51,8 +52,8 @@ pub struct Progress {
     after: Option<Bytes>,
 }
 
-/// The next step, and the progress once it has taken effect. `state` is that of the view. `None`:
-/// no secrets are being discarded.
+/// The next step of discarding the secrets, and the progress after it. `state` must be read from
+/// `view`. `None`: no secrets are being discarded.
 pub fn step(
     view: &Arc<dyn View>,
     state: &State,
@@ -69,7 +70,8 @@ pub fn step(
     let mut step = DiscardStep {
         view,
         state,
-        // A delayed step must not delete secrets that were written after the discarding finished.
+        // Guard on the keys' row, so that a delayed step cannot delete secrets that were written
+        // after the discarding finished.
         mutation: Mutation {
             guards: keys.mutation().guards,
             ..Mutation::default()
@@ -129,7 +131,7 @@ impl DiscardStep<'_> {
                     self.discard_secret(kind, key, Lost::Items)?;
                 }
             }
-            RowKind::Claim => self.free_claim(key, value)?,
+            RowKind::Claim => self.delete_non_identifier_claim(key, value)?,
             RowKind::Usage => self.mutation.extend(usage::reset_item_usage(&**self.view, key)?),
             _ => self.mutation.writes.push(row::delete(kind, key.clone())),
         }
@@ -194,7 +196,7 @@ impl DiscardStep<'_> {
     /// Deletes a claim (a uniqueness index row) if it belongs to a passkey or an item's unique key.
     /// Such claims look like those of external identifiers, but are not among their owner's
     /// identifiers.
-    fn free_claim(&mut self, key: &Bytes, value: &Bytes) -> Result<(), EngineError> {
+    fn delete_non_identifier_claim(&mut self, key: &Bytes, value: &Bytes) -> Result<(), EngineError> {
         const KIND: RowKind = RowKind::Claim;
         let Some(&[_, _, _, _, a, b, c, d, namespace]) = key.first_chunk::<9>() else {
             return Err(Damaged::new(Family::Claim, "its key has the wrong format").into());

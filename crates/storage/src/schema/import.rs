@@ -28,7 +28,7 @@ pub struct ImportProgress {
     /// Every item up to this index has its final result.
     pub resume_after_index: u64,
     /// Items above this index have not been tried. Those between `resume_after_index` and this
-    /// index may have run.
+    /// index may have been imported.
     pub reserved_through_index: u64,
     /// The creation times of the items' request ids. Sorted by `from_index`, at least one.
     pub segments: Vec<ImportSegment>,
@@ -40,7 +40,7 @@ pub struct ImportProgress {
     pub restore: Option<bool>,
 }
 
-/// Consecutive items whose request ids have the same creation time.
+/// Consecutive items of an import whose request ids have the same creation time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImportSegment {
     /// The first item of the segment; it ends where the next one begins.

@@ -31,22 +31,22 @@ const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 const TYPE_TEXT: u8 = 1;
 const TYPE_TIME: u8 = 2;
 /// Sorts after every value.
-const AFTER_VALUES: u8 = 3;
+const VALUE_UPPER_BOUND: u8 = 3;
 /// The byte after a text: the text is complete, or was cut.
 const TEXT_COMPLETE: u8 = 0;
 const TEXT_TRUNCATED: u8 = 1;
 /// Sorts after every account id.
-const AFTER_IDS: u8 = 0xff;
+const ID_UPPER_BOUND: u8 = 0xff;
 
 /// The key of an index row. [`indexed`] lists the entries of each account.
 pub fn key(realm: RealmNumber, entry: &[u8], account: &AccountId) -> Bytes {
-    let mut key = start_key(realm, entry);
+    let mut key = key_prefix(realm, entry);
     key.put_slice(account.as_str().as_bytes());
     key.freeze()
 }
 
-/// The start of a realm's keys whose entry is `entry` or begins with it.
-fn start_key(realm: RealmNumber, entry: &[u8]) -> BytesMut {
+/// The common key prefix of a realm's index rows whose entry begins with `entry`.
+fn key_prefix(realm: RealmNumber, entry: &[u8]) -> BytesMut {
     let mut key = BytesMut::with_capacity(PREFIX.len() + 4 + entry.len() + AccountId::MAX_LEN);
     key.put_slice(&PREFIX);
     key.put_u32(realm.0);
@@ -54,9 +54,9 @@ fn start_key(realm: RealmNumber, entry: &[u8]) -> BytesMut {
     key
 }
 
-/// The entry of an account in this state with this value.
+/// The index entry (field, state and value) of an account in this state with this value.
 pub(super) fn entry(field: &SearchField, state: AccountState, value: &IndexedValue) -> Bytes {
-    let mut entry = entry_start(field, state);
+    let mut entry = entry_prefix(field, state);
     match value {
         IndexedValue::Text(text) => {
             let end = text.floor_char_boundary(INDEXED_TEXT_BYTES_MAX);
@@ -76,7 +76,7 @@ pub(super) fn entry(field: &SearchField, state: AccountState, value: &IndexedVal
     entry.freeze()
 }
 
-fn entry_start(field: &SearchField, state: AccountState) -> BytesMut {
+fn entry_prefix(field: &SearchField, state: AccountState) -> BytesMut {
     let mut start = BytesMut::from(field.to_string().as_bytes());
     start.put_u8(0);
     start.put_u8(match state {
@@ -91,16 +91,16 @@ fn entry_start(field: &SearchField, state: AccountState) -> BytesMut {
 
 /// Encodes a time so that later times sort first.
 fn newest_first(ms: i64) -> [u8; 8] {
-    const SIGN: u64 = 1 << 63;
-    (!(ms.cast_unsigned() ^ SIGN)).to_be_bytes()
+    const SIGN_BIT: u64 = 1 << 63;
+    (!(ms.cast_unsigned() ^ SIGN_BIT)).to_be_bytes()
 }
 
-/// The values that a search finds: from the first bytes (inclusive) to the second (exclusive).
+/// The range of encoded values that a search matches: start (inclusive) and end (exclusive).
 fn value_range(wanted: &Wanted) -> (Vec<u8>, Vec<u8>) {
     let text = |text: &str, end: &[u8]| [&[TYPE_TEXT][..], text.as_bytes(), end].concat();
-    let time = |ms: i64| [&[TYPE_TIME][..], &newest_first(ms), &[AFTER_IDS]].concat();
+    let time = |ms: i64| [&[TYPE_TIME][..], &newest_first(ms), &[ID_UPPER_BOUND]].concat();
     match wanted {
-        Wanted::All => (vec![TYPE_TEXT], vec![AFTER_VALUES]),
+        Wanted::All => (vec![TYPE_TEXT], vec![VALUE_UPPER_BOUND]),
         Wanted::Prefix(prefix) => {
             let first = text(prefix, &[]);
             let mut end = first.clone();
@@ -114,7 +114,7 @@ fn value_range(wanted: &Wanted) -> (Vec<u8>, Vec<u8>) {
         Wanted::Text(whole) => (text(whole, &[TEXT_COMPLETE]), text(whole, &[TEXT_TRUNCATED])),
         Wanted::Times { from, until } => (
             until.map_or_else(|| vec![TYPE_TIME], time),
-            from.map_or_else(|| vec![AFTER_VALUES], time),
+            from.map_or_else(|| vec![VALUE_UPPER_BOUND], time),
         ),
     }
 }
@@ -130,11 +130,11 @@ pub struct Found {
     pub is_repeated: bool,
 }
 
-/// The scan of the index rows for one account state and one form of the searched value.
+/// The scan of the index rows for one account state and one spelling of the searched value.
 struct IndexScan<'v> {
     /// The length of the key before the value.
     value_at: usize,
-    /// The entries that the search can find in this state, in any of its forms.
+    /// The index entries that match any spelling of the searched value, for this account state.
     wanted: Vec<Range<Bytes>>,
     rows: Peekable<Cursor<'v>>,
 }
@@ -155,15 +155,15 @@ pub fn find<'v>(
             continue;
         }
         for state in &search.states {
-            let entries = entry_start(&search.field, *state);
+            let entries = entry_prefix(&search.field, *state);
             let entry = |value: &[u8]| Bytes::from([&entries[..], value].concat());
-            let key = |value: &[u8]| start_key(realm, &entry(value)).freeze();
+            let key = |value: &[u8]| key_prefix(realm, &entry(value)).freeze();
             let from = match after {
                 Some(after) if *after == *from => Bound::Excluded(key(from)),
                 _ => Bound::Included(key(from)),
             };
             sources.push(IndexScan {
-                value_at: start_key(realm, &entries).len(),
+                value_at: key_prefix(realm, &entries).len(),
                 wanted: ranges
                     .iter()
                     .map(|(first, end)| entry(first)..entry(end))
@@ -190,7 +190,7 @@ fn next_match(
     let first = sources.iter_mut().enumerate().filter_map(|(at, source)| {
         let position = match source.rows.peek()? {
             Ok((key, _)) => key.slice(source.value_at..),
-            // An empty key sorts first, so the error is returned at once.
+            // Give an error the empty key, which sorts first, so that it is returned at once.
             Err(_) => Bytes::new(),
         };
         Some((position, at))
@@ -358,7 +358,7 @@ mod tests {
             let rest = search(&*view, prefix("ann"), &both, Some(&found[at].position));
             assert_eq!(rest, found[at + 1..]);
         }
-        for outside in [&[][..], &[0], &[AFTER_VALUES]] {
+        for outside in [&[][..], &[0], &[VALUE_UPPER_BOUND]] {
             let rest = search(&*view, prefix("ann"), &both, Some(outside));
             assert!(rest.len() == 5 || rest.is_empty());
         }
@@ -391,10 +391,10 @@ mod tests {
     fn a_search_ends_at_damage() {
         let engine = MemoryStore::default();
         let mut batch = Batch::default();
-        let bad = start_key(
+        let bad = key_prefix(
             REALM,
             &[
-                &entry_start(&SearchField::Email, AccountState::Active)[..],
+                &entry_prefix(&SearchField::Email, AccountState::Active)[..],
                 &[TYPE_TEXT, b'a'],
             ]
             .concat(),

@@ -63,8 +63,8 @@ pub struct Changes {
     pub writes: Vec<Write>,
 }
 
-/// The changes after which the account `id` has the index rows that it should have. `account` is
-/// its record, which the same mutation writes or guards. `None`: the account does not exist.
+/// The changes that bring the search index rows of the account `id` up to date. `account` is its
+/// record, which the same mutation must write or guard, or `None` if it does not exist.
 pub fn changes(
     view: &dyn View,
     realm: &Realm,

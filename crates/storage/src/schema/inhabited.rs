@@ -19,7 +19,7 @@ use crate::engine::{EngineError, View};
 const KIND: RowKind = RowKind::Inhabited;
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
-/// The key of a realm's row.
+/// The key of the row that records that a realm has had an account.
 pub fn key(realm: RealmNumber) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
     key.put_slice(&PREFIX);
@@ -32,8 +32,8 @@ pub fn read(view: &dyn View, realm: RealmNumber) -> Result<bool, EngineError> {
     Ok(view.get(KIND.family(), &key(realm))?.is_some())
 }
 
-/// The write that the first create adds. It needs no guard: if several accounts are created at
-/// once, they all write the same row.
+/// The write that records a realm's first account. It needs no guard: if several accounts are
+/// created at once, they all write the same row.
 pub fn write(realm: RealmNumber) -> Write {
     row::put(KIND, key(realm), Bytes::new())
 }

@@ -14,7 +14,8 @@ use super::row::PLAIN;
 use crate::engine::{Direction, EngineError, View};
 pub use crate::proto::{Keys, WrappedKey};
 
-/// The id of the key that signs receipts. In an envelope it means that the record is not sealed.
+/// The key ID of the key that signs erasure receipts. In a stored value's envelope, the same ID
+/// means that the record is not encrypted.
 pub const RECEIPT_KEY: u8 = PLAIN;
 
 /// Reads the cluster's wrapped keys. If it has none, their generation is 0.
@@ -30,37 +31,38 @@ impl Keys {
 
     /// The name of the root key that the secrets depend on. Empty: they are not sealed.
     pub fn root_key(&self) -> String {
-        // The names may differ, because a transit key can be rotated between two wrap calls.
+        // Keys may name different root keys, because a root key in a transit (key management)
+        // service can be rotated between wrapping one key and the next.
         let mut names: Vec<&str> = self.keys.iter().map(|key| key.root_key.as_str()).collect();
         names.dedup();
         names.join(" and ")
     }
 
-    /// The key ID, from 1 to 255, for a data key that is created in this generation. A key whose
-    /// proposal failed may still be in some keyrings, so its id is not reused soon.
+    /// The key ID, from 1 to 255, for a new data key. It follows from `generation`, so an ID is not
+    /// reused soon: a key whose Raft proposal failed may still be in some nodes' keyrings.
     pub fn id_of_generation(&self) -> u32 {
         ((self.generation - 1) % 255 + 1) as u32
     }
 
-    /// Replaces the public part of the receipt key, and remembers the earlier one.
+    /// Replaces the public key that verifies erasure receipts, and remembers the earlier one.
     pub fn replace_verifier_key(&mut self, new: String) {
         let earlier = std::mem::replace(&mut self.verifier_key, new);
         self.earlier_verifier_keys.push(earlier);
     }
 
-    /// The keys of a cluster whose rows are sealed from the start. `wrapped` has the seed of
-    /// `receipt_key`, and then the data key.
+    /// The initial keys of a cluster that encrypts secrets from the start. `wrapped` has the seed
+    /// of `receipt_key` and then the data key, both encrypted under the root key.
     pub fn first(receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) -> Self {
         let mut keys = Keys {
             verifier_key: receipt_key.verifier_key(),
             resealed: true,
             ..Keys::default()
         };
-        keys.replace_all(wrapped, now);
+        keys.replace_all_keys(wrapped, now);
         keys
     }
 
-    fn replace_all(&mut self, wrapped: Vec<Wrapped>, now: Millis) {
+    fn replace_all_keys(&mut self, wrapped: Vec<Wrapped>, now: Millis) {
         self.generation += 1;
         if self.current().map(u32::from) == Some(self.id_of_generation()) {
             self.generation += 1;
@@ -78,7 +80,7 @@ impl Keys {
     /// Replaces keys that are lost, and begins to [discard](super::give_up) the secrets. `wrapped`
     /// has the seed of `receipt_key`, and then a new data key.
     pub fn give_up(&mut self, receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) {
-        self.replace_all(wrapped, now);
+        self.replace_all_keys(wrapped, now);
         self.replace_verifier_key(receipt_key.verifier_key());
         self.proposed.clear();
         self.proposed_verifier_key.clear();
@@ -92,7 +94,7 @@ impl WrappedKey {
         self.id as u8
     }
 
-    /// The wrapped key, which the root key can decrypt.
+    /// This key in encrypted form, with the name of the root key that can decrypt it.
     pub fn to_wrapped(&self) -> Wrapped {
         Wrapped {
             root_key: self.root_key.clone(),

@@ -43,8 +43,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Whether the entry is about this realm. The number alone does not tell, because a restored
-    /// cluster may give it to another one.
+    /// Whether the entry is about this realm. The realm number alone does not tell, because a
+    /// restored cluster may give the same number to another realm.
     pub fn is_of(&self, realm: &Realm) -> bool {
         self.realm == realm.number && self.fingerprint == fingerprint(realm)
     }
@@ -162,7 +162,7 @@ pub fn last(view: &dyn View) -> Result<u64, EngineError> {
         .number)
 }
 
-/// The mutation that adds entries, unless another one is added first.
+/// The mutation that appends entries. It has no effect if another entry is appended first.
 pub fn append<'e>(
     view: &dyn View,
     erasures: impl IntoIterator<Item = (Option<&'e Realm>, &'e Erasure)>,
@@ -205,7 +205,7 @@ pub fn entry(view: &dyn View, number: u64) -> Result<Option<Entry>, EngineError>
         .transpose()?)
 }
 
-/// The entries with a later stamp than this one, in order. Stamps rise with the numbers.
+/// The entries after this stamp, in order. Entries with higher numbers have later stamps.
 pub fn later_than(
     view: &dyn View,
     stamp: Stamp,
@@ -237,7 +237,7 @@ pub fn purge_of(
     )
 }
 
-/// The progress of erasures through their stages.
+/// Reads the row that records how far erasures have advanced through each stage of their cleanup.
 pub fn stages(view: &dyn View) -> Result<Record<Stages>, EngineError> {
     Record::single(view, RowKind::Stages)
 }

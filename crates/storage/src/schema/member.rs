@@ -26,7 +26,7 @@ pub struct Member {
     pub joined: bool,
     /// The node was removed. This is permanent.
     pub retired: bool,
-    /// The node's location, as its configuration last reported it.
+    /// The node's location, as last reported from its configuration file.
     pub location: Location,
 }
 

@@ -77,9 +77,9 @@ pub use plan::{encode_changes, encode_plan};
 pub use row::Record;
 pub use row_view::RowView;
 
-/// The placement of all data, until there are regions.
+/// The placement (region number) in keys. It is always 0, because regions are not supported yet.
 const PLACEMENT: Placement = Placement(0);
-/// The shard of all rows that have no slot.
+/// The shard of all rows whose keys have no hash slot.
 const SHARD: ShardId = ShardId(0);
 
 /// A stored row cannot be read: it is damaged, or a newer release wrote it.
@@ -162,12 +162,12 @@ type Decode<Key, Value> = fn(&Key, Bytes) -> Result<Value, Damaged>;
 /// compile if a kind is missing.
 macro_rules! codecs {
     ($($kind:ident: $key:expr, $encode:expr, $decode:expr;)*) => {
-        $(impl Stored for kind::$kind {
+        $(impl HasCodec for kind::$kind {
             const CODEC: Codec<Self> = Codec { key: $key, encode: $encode, decode: $decode };
         })*
 
-        /// The family and the storage key of a row. For a claim it is the key under the newest
-        /// claim key; [`claim::keys`] returns all.
+        /// The family and the storage key of a row. An identifier claim has one possible key per
+        /// HMAC key of the realm. This returns the newest, and [`claim::keys`] returns all.
         pub fn key(realm: &Realm, row: &RowKey) -> (Family, Bytes) {
             let key = match row {
                 $(RowKey::$kind(key) => (kind::$kind::CODEC.key)(realm, key),)*
@@ -192,11 +192,11 @@ macro_rules! codecs {
 }
 
 /// A kind of row that has an entry in the table below.
-trait Stored: Kind + Sized {
+trait HasCodec: Kind + Sized {
     const CODEC: Codec<Self>;
 }
 
-// Kind: its key, how it is encoded, how it is decoded.
+// Each line: a row kind, and the functions that build its key, encode it and decode it.
 codecs! {
     Account: account::key, account::encode, |id, record| account::decode(id.clone(), record);
     Claim: |realm, identifier| claim::key(realm, claim::newest(realm), identifier),

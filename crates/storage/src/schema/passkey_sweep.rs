@@ -64,7 +64,8 @@ pub fn step(view: &dyn View, keys: &Keyring) -> Result<Option<Mutation>, EngineE
     Ok(Some(step))
 }
 
-/// Adds the missing claims of one account. `claimed` has the keys of those that the step writes.
+/// Adds the missing passkey claims (uniqueness index rows) of one account to `step`. `claimed` has
+/// the keys of the claims that `step` already writes.
 fn claim_passkeys(
     view: &dyn View,
     key: Bytes,
@@ -99,7 +100,8 @@ fn claim_passkeys(
             );
         }
     }
-    // Logins change these rows all the time, so a guard that is not needed would make steps fail.
+    // Guard the credentials only if a claim is added. Logins change them all the time, so a
+    // needless guard would make steps fail.
     if step.writes.len() > writes_before {
         step.guards.push(row::guard(
             RowKind::Credentials,

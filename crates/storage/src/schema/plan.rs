@@ -29,13 +29,13 @@ pub fn encode_plan(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError>
             name => guards.push(row::guard(name.kind(), view.key(name).1, *expect)),
         }
     }
-    guards.push(realm::guard(view.realm_as_read()));
+    guards.push(realm::guard(view.versioned_realm()));
     let changes = build_mutation(view, plan, &mut guards)?;
     Ok(Mutation { guards, ..changes })
 }
 
-/// The mutation of a plan, without guards. The leader's sequencer needs none, because each of its
-/// commands takes effect only on the state that it was evaluated on.
+/// The writes of a plan, without guards (preconditions). The leader's sequencer needs none, because
+/// each of its commands takes effect only on the state that it was evaluated on.
 pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError> {
     build_mutation(view, plan, &mut Vec::new())
 }
@@ -44,7 +44,7 @@ pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineErr
 fn build_mutation(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutation, EngineError> {
     let realm = view.realm();
     let creations = view.creations();
-    let creation = creations.and_then(|creations| creations.record_for_plan(view, plan));
+    let creation = creations.and_then(|creations| creations.creation_to_embed(view, plan));
     let mut writes = Vec::with_capacity(plan.writes.len() + 1);
     for (row, value) in &plan.writes {
         if creation.is_some() && matches!(row, RowKey::Request(_)) {
@@ -60,7 +60,7 @@ fn build_mutation(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Resul
             writes.extend(older.map(|key| row::delete(RowKind::Claim, key)));
         }
     }
-    if creates_account(plan) && !view.is_inhabited()? {
+    if creates_account(plan) && !view.realm_has_had_account()? {
         writes.push(inhabited::write(realm.number));
     }
     if !realm.config.search.is_unused() {
@@ -102,7 +102,8 @@ fn creates_account(plan: &Plan) -> bool {
         .any(|(_, row)| matches!(row, Some(Row::Account(account)) if account.revision == 1))
 }
 
-/// Guards a claim. `newest` is the key under which the claim would be written.
+/// Adds the guards (preconditions) for an identifier's claim. `newest` is the key under which the
+/// claim would be written.
 fn guard_claim(
     view: &RowView,
     identifier: &CanonicalIdentifier,
@@ -120,8 +121,8 @@ fn guard_claim(
     }
 }
 
-/// Encodes a row, and asserts that it is of the same kind as its key. `creation`: the request that
-/// creates the account, if it becomes a part of its row.
+/// Encodes a row, and asserts that it is of the same kind as its key. `creation` is the record of
+/// the request that created the account, if it is to be embedded in the account's row.
 fn encode_row(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto::Creation>) -> Bytes {
     let fits = match (name, row) {
         (RowKey::Account(id), Row::Account(account)) => *id == account.id,
@@ -405,7 +406,7 @@ mod tests {
             &identifier(),
         );
 
-        let before = under_the_old.realm_as_read();
+        let before = under_the_old.versioned_realm();
         let mut rotated = before.value.clone();
         rotated.claim_keys.push(ClaimKey { id: 2, key: [8; 32] });
         let changed = apply_mutation(&engine, &mut state, realm::change(before, &rotated));
@@ -451,7 +452,7 @@ mod tests {
     fn what_was_evaluated_under_other_rules_has_no_effect() {
         let (engine, mut state) = bootstrapped_store();
         let evaluated = view(&engine);
-        let before = evaluated.realm_as_read();
+        let before = evaluated.versioned_realm();
         let changed = apply_mutation(
             &engine,
             &mut state,
@@ -470,7 +471,7 @@ mod tests {
     fn claims_are_not_renamed_once_there_was_an_account() {
         let (engine, mut state) = bootstrapped_store();
         let evaluated = view(&engine);
-        let before = evaluated.realm_as_read();
+        let before = evaluated.versioned_realm();
         // Two concurrent first creates do not conflict.
         for id in ["ann", "bob"] {
             let created = apply_plan(&engine, &mut state, &evaluated, &create(id));
@@ -485,7 +486,7 @@ mod tests {
         let rows = view(&engine);
         let mut longer = rows.realm().clone();
         longer.config.quarantine_ms += 1;
-        let changed = apply_mutation(&engine, &mut state, realm::change(rows.realm_as_read(), &longer));
+        let changed = apply_mutation(&engine, &mut state, realm::change(rows.versioned_realm(), &longer));
         assert!(matches!(changed, Reply::Applied { .. }), "{changed:?}");
         assert_eq!(
             encode_plan(&view(&engine), &create("cid")).unwrap().writes.len(),

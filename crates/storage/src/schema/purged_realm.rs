@@ -19,9 +19,9 @@ use crate::engine::{EngineError, View};
 use crate::proto;
 pub use crate::proto::FormerAccount;
 
-const REALM: RowKind = RowKind::PurgedRealm;
-const ACCOUNT: RowKind = RowKind::FormerAccount;
-const FAMILY: Family = REALM.family();
+const REALM_KIND: RowKind = RowKind::PurgedRealm;
+const ACCOUNT_KIND: RowKind = RowKind::FormerAccount;
+const FAMILY: Family = REALM_KIND.family();
 
 /// A realm whose purge has begun.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,13 +34,13 @@ pub struct PurgedRealm {
     pub entry: u64,
     /// The stamp of the ledger entry for the realm's purge.
     pub stamp: Stamp,
-    /// The callers that had the right to follow the realm's changes until the purge.
+    /// The callers that were allowed to read the realm's change feed until the purge.
     pub pipelines: Vec<String>,
 }
 
 fn key(name: &RealmId, realm: u32) -> Bytes {
     [
-        &REALM.prefix(SHARD)[..],
+        &REALM_KIND.prefix(SHARD)[..],
         name.as_str().as_bytes(),
         b"/",
         &realm.to_be_bytes(),
@@ -51,7 +51,7 @@ fn key(name: &RealmId, realm: u32) -> Bytes {
 
 /// The write that records a purge. It must be in the mutation that adds the ledger entry.
 pub(super) fn write(name: &RealmId, record: &proto::PurgedRealm) -> Write {
-    row::put(REALM, key(name, record.realm), bytes(record))
+    row::put(REALM_KIND, key(name, record.realm), bytes(record))
 }
 
 /// The purged realms that had this name, oldest first.
@@ -64,7 +64,7 @@ pub fn named(view: &dyn View, name: &RealmId) -> Result<Vec<PurgedRealm>, Engine
     );
     let read = rows.map(|found| {
         let (key, value) = found?;
-        let Versioned { value, stamp } = row::open(REALM, &key, &value, |record| {
+        let Versioned { value, stamp } = row::open(REALM_KIND, &key, &value, |record| {
             message::<proto::PurgedRealm>(FAMILY, record)
         })?;
         Ok(PurgedRealm {
@@ -80,7 +80,7 @@ pub fn named(view: &dyn View, name: &RealmId) -> Result<Vec<PurgedRealm>, Engine
 
 impl PurgedRealm {
     /// The write that keeps the id of an account whose row the purge deletes.
-    pub(super) fn keep_account_id(&self, view: &dyn View, account: &Account) -> Result<Write, EngineError> {
+    pub(super) fn write_former_account(&self, view: &dyn View, account: &Account) -> Result<Write, EngineError> {
         let earlier = account.deletion.filter(|deletion| deletion.purged);
         let own_entry = match earlier {
             Some(_) => ledger::purge_of(view, self.number, &account.id)?,
@@ -95,14 +95,14 @@ impl PurgedRealm {
                 .0,
         };
         Ok(row::put(
-            ACCOUNT,
-            self.key_of(account.id.as_str()),
+            ACCOUNT_KIND,
+            self.account_key(account.id.as_str()),
             bytes(&former),
         ))
     }
 
-    fn key_of(&self, account: &str) -> Bytes {
-        realm_key(ACCOUNT, self.number, account)
+    fn account_key(&self, account: &str) -> Bytes {
+        realm_key(ACCOUNT_KIND, self.number, account)
     }
 
     /// Whether all rows of the realm are gone. Until then, some of its accounts are not listed.
@@ -110,11 +110,11 @@ impl PurgedRealm {
         Ok(super::realm::read(view, self.number)?.is_none())
     }
 
-    /// The account with this id, in any spelling.
+    /// What remains of the account with this id, or with another spelling of it.
     pub fn account(&self, view: &dyn View, id: &AccountId) -> Result<Option<FormerAccount>, EngineError> {
         for id in std::iter::once(id.clone()).chain(id.other_spellings()) {
-            let key = self.key_of(id.as_str());
-            if let Some(found) = row::get(view, ACCOUNT, &key, |record| message(FAMILY, record))? {
+            let key = self.account_key(id.as_str());
+            if let Some(found) = row::get(view, ACCOUNT_KIND, &key, |record| message(FAMILY, record))? {
                 return Ok(Some(found.value));
             }
         }
@@ -128,8 +128,8 @@ impl PurgedRealm {
         after: Option<&AccountId>,
         count: usize,
     ) -> Result<Vec<(AccountId, FormerAccount)>, EngineError> {
-        let from = self.key_of(after.map_or("", AccountId::as_str));
-        let end = realm_key(ACCOUNT, RealmNumber(self.number.0 + 1), "");
+        let from = self.account_key(after.map_or("", AccountId::as_str));
+        let end = realm_key(ACCOUNT_KIND, RealmNumber(self.number.0 + 1), "");
         let id_at = end.len();
         let rows = Cursor::new(view, FAMILY, Bound::Excluded(from), Bound::Excluded(end));
         let read = rows.take(count).map(|found| {
@@ -138,7 +138,7 @@ impl PurgedRealm {
             let id = id.map_err(|error| Damaged::new(FAMILY, error.reason))?;
             Ok((
                 id,
-                row::open(ACCOUNT, &key, &value, |record| message(FAMILY, record))?.value,
+                row::open(ACCOUNT_KIND, &key, &value, |record| message(FAMILY, record))?.value,
             ))
         });
         read.collect()

@@ -66,20 +66,20 @@ pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineErro
 
 const LAST_REALM_KEY: [u8; 5] = RowKind::LastRealm.prefix(SHARD);
 
-/// The number of the newest realm that there has been, and the state of the row that says so.
+/// The highest realm number assigned so far, and the expected state of the row that stores it.
 pub fn last_number(view: &dyn View) -> Result<(RealmNumber, Expect), EngineError> {
     let last = row::get(view, RowKind::LastRealm, &LAST_REALM_KEY, |record| {
         message::<proto::LastRealm>(FAMILY, record)
     })?;
-    // The default realm has the number 1, and no such row.
+    // Without the row, only the default realm has been created. It has the number 1.
     Ok(last.map_or((RealmNumber(1), Expect::Absent), |row| {
         (RealmNumber(row.value.number), Expect::Stamp(row.stamp))
     }))
 }
 
-/// The mutation that changes a realm from what was read. If the change would alter the keys of
-/// claims, it takes effect only while the realm has had no account. If it alters the search
-/// indexes, the sweep that builds them begins again.
+/// The mutation that changes a realm from `before` to `after`. If the change would alter the keys
+/// of identifier claims, it takes effect only if the realm never had an account. If it alters the
+/// search indexes, their build starts over.
 pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
     let mut mutation = mutation(after, Expect::Stamp(before.stamp));
     if before.value.config.search != after.config.search {
@@ -108,9 +108,9 @@ pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (
     (after, mutation)
 }
 
-/// The mutation that ends all sessions of a realm, and invalidates its verification codes from
-/// before `code_generation`. The seed is random, because another generation of the cluster must not
-/// arrive at the same seed.
+/// The mutation that ends all sessions of a realm by replacing its session seed, and invalidates
+/// its verification codes from before `code_generation`. The seed is random, so that two restores
+/// of the same cluster cannot produce the same seed.
 pub fn end_sessions(before: &Versioned<Realm>, code_generation: u64) -> Result<Mutation, getrandom::Error> {
     let mut after = Realm {
         code_generation,
@@ -120,8 +120,8 @@ pub fn end_sessions(before: &Versioned<Realm>, code_generation: u64) -> Result<M
     Ok(change(before, &after))
 }
 
-/// A guard that holds while the realm is as it was read. Everything evaluated under its rules and
-/// keys relies on that.
+/// A guard (a write precondition) that the realm's row is unchanged since it was read. Every write
+/// that was evaluated with the realm's rules and keys needs it.
 pub fn guard(realm: &Versioned<Realm>) -> Guard {
     row::guard(KIND, key(realm.value.number), Expect::Stamp(realm.stamp))
 }
@@ -213,7 +213,7 @@ pub fn encode(realm: &Realm) -> Bytes {
         },
         code_generation: realm.code_generation,
         revision: realm.revision,
-        // The first version is stored as 0, like a record of release 0.1.0.
+        // Normalizer version 1 is stored as 0, as in records of release 0.1.0, which lack it.
         oldest_normalizer: match realm.oldest_normalizer {
             1 => 0,
             later => later,
@@ -230,7 +230,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
     if realm.claim_keys.is_empty() {
         return Err(Damaged::new(FAMILY, "a realm has no claim key"));
     }
-    // Release 0.1.0 did not write all rules.
+    // Records of release 0.1.0 lack some rules, which then get their defaults.
     let unset = RealmConfig::default();
     Ok(Realm {
         id: RealmId::new(realm.id).map_err(|error| Damaged::new(FAMILY, error.reason))?,

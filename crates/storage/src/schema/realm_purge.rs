@@ -27,9 +27,9 @@ use crate::proto;
 /// A key range in which a realm has rows.
 #[derive(Clone, Copy)]
 enum KeyRange {
-    /// A family whose keys begin with slot and realm.
+    /// A column family whose keys begin with a hash slot, followed by the realm.
     Slotted(Family),
-    /// A kind whose keys begin with its prefix and the realm.
+    /// A row kind whose keys begin with the kind's prefix, followed by the realm.
     Prefixed(RowKind),
 }
 
@@ -60,7 +60,7 @@ pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> R
     };
     let (_, mut begin) = realm::with_deletion(realm, Some(deletion));
     let (name, mut pipelines) = (&realm.value.id, BTreeSet::new());
-    // The roles must not apply to a later realm with this name.
+    // Remove the realm's access rules, so that they do not apply to a later realm with this name.
     if let Some(rules) = access::read_again(view, None)?
         && let Some(after) = rules.value.without_realm(name)
     {
@@ -100,7 +100,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The fraction of slots that is purged, from 0 to 1. The other key ranges are small.
+    /// The fraction of the purge that is done, from 0 to 1. It counts only hash slots, because the
+    /// realm's other key ranges are small.
     pub fn ratio(&self) -> f64 {
         let slotted = |regions: &[KeyRange]| {
             regions
@@ -123,7 +124,7 @@ pub fn step(
     progress: &mut Progress,
 ) -> Result<Option<Mutation>, EngineError> {
     let after = progress.after.take();
-    let remains = purged_realm_of(view, realm)?;
+    let remains = running_purge_record(view, realm)?;
     let (family, rows): (_, Result<Vec<ScannedRow>, _>) = match KEY_RANGES.get(progress.region) {
         None => return Ok(None),
         Some(KeyRange::Prefixed(RowKind::Consumer)) if remains.is_some() => (Family::Meta, Ok(Vec::new())),
@@ -157,15 +158,16 @@ pub fn step(
         };
         if let Some(remains) = remains.as_ref().filter(|_| family == Family::Account) {
             let account = account::read(account::decode_key(&key)?.id, &key, &value)?;
-            step.writes.push(remains.keep_account_id(view, &account.value)?);
+            step.writes.push(remains.write_former_account(view, &account.value)?);
         }
         step.writes.push(Write::Delete { family, key });
     }
     Ok(Some(step))
 }
 
-/// `None`: the purge began below feature level 4, or has ended.
-fn purged_realm_of(view: &dyn View, number: RealmNumber) -> Result<Option<PurgedRealm>, EngineError> {
+/// The record of this realm's running purge. `None`: the purge began below feature level 4, or has
+/// ended.
+fn running_purge_record(view: &dyn View, number: RealmNumber) -> Result<Option<PurgedRealm>, EngineError> {
     let Some(realm) = realm::read(view, number)? else {
         return Ok(None);
     };

@@ -22,13 +22,13 @@ use super::{RowView, SHARD, bytes, due, ledger, message, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
-/// A step ends early once it has read this much.
+/// A step of the redaction scan ends early once it has read this many bytes.
 const BYTES_MAX: usize = 256 * 1024;
 
 /// The progress of the redaction scan.
 #[derive(Clone)]
 pub struct Progress {
-    /// The kinds and ranges that are left, the next one last.
+    /// The key ranges that remain to be scanned, each with its row kind. The last one is next.
     ranges: Vec<(RowKind, Bound<Bytes>, Bytes)>,
 }
 
@@ -49,7 +49,7 @@ impl Progress {
     }
 }
 
-/// The next step, which may have no writes. `None`: the scan is complete.
+/// The next batch of redactions, which may be empty. `None`: the scan is complete.
 pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Mutation>, EngineError> {
     let Some((kind, from, end)) = progress.ranges.pop() else {
         return Ok(None);
@@ -75,8 +75,8 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
 }
 
 /// Redacts text about erased people from new audit records. A node may store its records long after
-/// the calls, when the scan has already passed. The returned guards fail if the processing of later
-/// erasures begins before the records are stored.
+/// the audited calls, when the redaction scan has already passed their position. The returned
+/// guards reject the write if a scan for later erasures has begun in the meantime.
 pub fn redact_new_records(
     view: &Arc<dyn View>,
     kind: AuditKind,
@@ -90,16 +90,18 @@ pub fn redact_new_records(
     Ok((if changes { bytes(&decoded) } else { records.clone() }, guards))
 }
 
-/// Whether any realm rows or items remain that the erasures up to this number must delete.
+/// Whether rows of purged realms, or items of purged accounts, still await deletion. Only the
+/// erasures up to the ledger entry `number` count.
 pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
     let people = Redactor::of(view, None)?;
-    // A purged realm's row has the stamp of its ledger entry. Only realm purges up to this erasure
-    // count, so that later ones do not delay its completion.
+    // Ignore realm purges after the ledger entry `number`, so that they do not delay earlier
+    // erasures. A purged realm's row has the stamp of its ledger entry, so the stamps give the
+    // order.
     let stamp = ledger::entry(&**view, number)?.map(|entry| entry.stamp);
     if people.oldest_purge.is_some_and(|oldest| Some(oldest) <= stamp) {
         return Ok(true);
     }
-    // The cleanup of a purged account's items is due at once, and stays due until they are gone.
+    // A purged account has an overdue `TidyItems` deadline until all its items are deleted.
     for row in due::dues_until(&**view, log_clock, Bucket(0)) {
         let row = row?;
         if let Some(rows) = people
@@ -230,8 +232,8 @@ impl Redactor {
             .realms
             .values()
             .find(|rows| rows.realm().id.as_str() == realm);
-        // An absent account may have been in a purged realm of the same name. The default realm is
-        // never purged.
+        // An account that is not found counts as erased, because it may have been in a purged realm
+        // of the same name. The exception is the default realm (1), which is never purged.
         self.is_erased(rows, account, rows.is_some_and(|rows| rows.realm().number.0 > 1))
     }
 }

@@ -29,8 +29,8 @@ pub fn key(realm: &Realm, request: &RequestKey) -> Bytes {
     key.freeze()
 }
 
-/// 64 bits are enough: a collision also requires the same request id, which callers choose at
-/// random.
+/// A keyed hash of the caller's name. 64 bits are enough: two request keys collide only if their
+/// request ids are equal too, and callers choose those at random.
 pub(super) fn caller_hash(realm: &Realm, caller: &Caller) -> [u8; 8] {
     let mut hasher = blake3::Hasher::new_keyed(&realm.slot_key);
     hasher.update(b"caller");

@@ -8,7 +8,7 @@ use crate::engine::{EngineError, View};
 use crate::proto;
 pub use crate::proto::Retaining;
 
-/// The row of a realm.
+/// Reads how far a realm's retention rules have been applied.
 pub fn read(view: &dyn View, realm: RealmNumber) -> Result<Record<Retaining>, EngineError> {
     Record::read(view, RowKind::Retaining, realm_key(RowKind::Retaining, realm, ""))
 }

@@ -1,4 +1,5 @@
-//! The secrets that an account no longer has. Key: that of its credentials, followed by `/r`.
+//! Retired secrets: those that an account had before. Key: that of its credentials, followed by
+//! `/r`.
 
 use bytes::Bytes;
 use holdfast_types::{AccountId, Family, Realm, RetiredSecret, RowKind};

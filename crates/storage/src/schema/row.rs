@@ -154,7 +154,7 @@ pub(super) fn delete(kind: RowKind, key: Bytes) -> Write {
     Write::Delete { family, key }
 }
 
-/// The guard that holds while a row matches `expect`.
+/// The guard (write precondition) that holds while a row matches `expect`.
 pub(super) fn guard(kind: RowKind, key: Bytes, expect: Expect) -> Guard {
     let family = kind.family();
     Guard { family, key, expect }

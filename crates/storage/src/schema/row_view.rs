@@ -15,15 +15,15 @@ use super::account::{Detail, Header};
 use super::creation::CreationRecords;
 use super::{account, claim, clock, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
-use crate::reading::ROWS_CAPACITY;
+use crate::reading::INITIAL_ROWS_CAPACITY;
 
-/// One realm's rows in a snapshot. A request is evaluated on this view, and then its plan is
-/// encoded with it.
+/// One realm's rows in a frozen view of the store. A request is evaluated on these rows, and the
+/// resulting writes (its plan) are then encoded with the same view.
 pub struct RowView {
     view: Arc<dyn View>,
     realm: Arc<Versioned<Realm>>,
-    /// Claims that were found under an older claim key, and that key. A plan refers to a claim by
-    /// its identifier, but its guard must name the row that was read.
+    /// The storage keys of identifier claims that were found under an older HMAC key. A plan refers
+    /// to a claim by its identifier, but its guard must name the row that was read.
     older_claims: Mutex<BTreeMap<Vec<u8>, Bytes>>,
     /// Whether the realm is known to have had an account.
     inhabited: Arc<AtomicBool>,
@@ -59,7 +59,7 @@ impl RowView {
         }
     }
 
-    /// Makes the view leave out a part of each account.
+    /// Sets how much of each account the view decodes.
     pub fn with_detail(self, detail: Detail) -> Self {
         RowView { detail, ..self }
     }
@@ -70,15 +70,15 @@ impl RowView {
         RowView { keyring, ..self }
     }
 
-    /// Prepares this view for evaluating a write, whose result is a *plan*. `state` determines
-    /// where request records are stored. They are valid for `unconfirmed_ms` longer than its clock
-    /// indicates.
+    /// Prepares this view for evaluating a write request, whose result is a *plan*. `state`
+    /// determines where request (idempotency) records are stored. They stay valid `unconfirmed_ms`
+    /// longer, which is how far the log clock may be ahead.
     ///
     /// The view caches the storage keys of the rows that are read. A plan guards and writes most of
     /// them, and computing a key needs hashing.
     pub fn for_write_evaluation(self, state: &State, unconfirmed_ms: u64) -> Self {
         RowView {
-            keys: Some(Mutex::new(Vec::with_capacity(ROWS_CAPACITY))),
+            keys: Some(Mutex::new(Vec::with_capacity(INITIAL_ROWS_CAPACITY))),
             creations: Some(CreationRecords::at(state, self.realm(), unconfirmed_ms)),
             feature_level: state.feature_level,
             detail: Detail::Whole,
@@ -86,8 +86,8 @@ impl RowView {
         }
     }
 
-    /// Tells a view that evaluates a write that this ID is only a placeholder that locates the
-    /// request record, so that the view does not look for such an account.
+    /// Declares that no account has this ID, so that a view that evaluates a write does not look it
+    /// up. The ID is a placeholder that only determines where the request record is stored.
     pub fn with_placeholder_id(self, id: &AccountId) -> Self {
         self.creations
             .iter()
@@ -103,7 +103,7 @@ impl RowView {
 
     /// Whether the realm has had an account, according to this view or to one that
     /// [shares](Self::sharing) the answer with it.
-    pub(super) fn is_inhabited(&self) -> Result<bool, EngineError> {
+    pub(super) fn realm_has_had_account(&self) -> Result<bool, EngineError> {
         let known =
             self.inhabited.load(Ordering::Relaxed) || inhabited::read(&*self.view, self.realm().number)?;
         self.inhabited.fetch_or(known, Ordering::Relaxed);
@@ -115,8 +115,8 @@ impl RowView {
         &self.realm.value
     }
 
-    /// The storage key of a row; for a claim, the one under the newest claim key. If this view
-    /// caches keys, each is computed once.
+    /// The storage key of a row. For an identifier claim, it is derived from the newest HMAC key.
+    /// If this view caches keys, each is computed once.
     pub(super) fn key(&self, row: &RowKey) -> (Family, Bytes) {
         let Some(keys) = &self.keys else {
             return key(self.realm(), row);
@@ -145,7 +145,7 @@ impl RowView {
         Ok(row)
     }
 
-    /// Reads a claim under the newest claim key that has it.
+    /// Reads an identifier's claim, trying the realm's HMAC keys from newest to oldest.
     fn read_claim(
         &self,
         name: &RowKey,
@@ -171,8 +171,8 @@ impl RowView {
         request: &RequestKey,
     ) -> Result<Option<Versioned<Row>>, EngineError> {
         let (_, key) = self.key(name);
-        // Check the embedded record first: if the request ID was reused for another account of the
-        // same bucket, the separate row belongs to that use.
+        // Check the record in the account's row first. If the request ID was reused for another
+        // account in the same key bucket, the separate row is the record of that other request.
         if let Some(creations) = &self.creations
             && let Some(account) = self.account_header(&request.home)?
             && let Some(record) = creations.record(request, &key, account)?
@@ -213,7 +213,7 @@ impl RowView {
         Ok(account)
     }
 
-    fn account_with(
+    fn account_with_detail(
         &self,
         id: &AccountId,
         detail: Detail,
@@ -223,7 +223,7 @@ impl RowView {
     }
 
     /// The realm, with the stamp that its row had when it was read.
-    pub(super) fn realm_as_read(&self) -> &Versioned<Realm> {
+    pub(super) fn versioned_realm(&self) -> &Versioned<Realm> {
         &self.realm
     }
 
@@ -252,7 +252,8 @@ impl RowView {
         ids.iter().zip(keys).zip(values).map(read).collect()
     }
 
-    /// The key under which the claim was read, if that was an older claim key.
+    /// The storage key at which this identifier's claim was found, if that key was derived from an
+    /// older version of the realm's HMAC key.
     pub(super) fn older_claim_storage_key(&self, identifier: &CanonicalIdentifier) -> Option<Bytes> {
         let older = self.older_claims.lock();
         older.get(&identifier.claim_bytes()).cloned()
@@ -272,11 +273,11 @@ impl accounts::View for RowView {
     }
 
     fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
-        self.account_with(id, self.detail)
+        self.account_with_detail(id, self.detail)
     }
 
     fn account_header(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
-        self.account_with(id, Detail::Standing)
+        self.account_with_detail(id, Detail::StateOnly)
     }
 
     fn has_account(&self, id: &AccountId) -> Result<bool, EngineError> {

@@ -52,8 +52,8 @@ pub(super) fn from_proto(stored: proto::Session) -> Result<Session, Damaged> {
     })
 }
 
-/// Fills in the session data of an item that was read from a row with the stamp `row`, and caps its
-/// expiry at the absolute timeout. Every read goes through this, so no write can bypass the cap.
+/// Fills in the session data of an item whose row has the stamp `row`, and caps its expiry at the
+/// session's absolute timeout. Every read calls this, so no write can bypass the cap.
 pub(super) fn fill_session_data(
     realm: &Realm,
     corrections: &Corrections,
@@ -73,8 +73,9 @@ pub(super) fn fill_session_data(
         id: SessionId::derive(realm, &key.account, &key.place, 0),
         start: written,
         idle: match expiry.minus(item.update_time.0).0 {
-            // A write of only the value advances the update time but not the expiry. So a span
-            // below the collection's default `ttl` also counts as that default.
+            // Writing only the item's value advances the update time but not the expiry, which
+            // shortens this span. So a span below the collection's default `ttl` is taken to be
+            // that default.
             ms if Some(ms) <= rules.default_ttl_ms => IdleTimeout::OfCollection,
             ms => IdleTimeout::Own(ms),
         },
@@ -93,7 +94,7 @@ pub(super) fn fill_session_data(
     }
 }
 
-/// The key of a deadline.
+/// The key of the row that schedules a session's expiry.
 pub fn due_key(realm: &Realm, due: &SessionDueKey) -> Bytes {
     let ItemKey { account, place } = &due.item;
     let parts: [&[u8]; 8] = [
@@ -134,12 +135,12 @@ pub fn decode_due(record: Bytes) -> Result<(), Damaged> {
     message::<proto::SessionDue>(FAMILY, record).map(drop)
 }
 
-/// A stored deadline.
+/// A stored deadline of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DueSession {
     /// The realm of the session.
     pub realm: RealmNumber,
-    /// The session, and the time.
+    /// Identifies the session and the time of its deadline.
     pub key: SessionDueKey,
     /// A later scan can continue after this key.
     pub position: Bytes,

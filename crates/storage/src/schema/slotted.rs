@@ -49,7 +49,8 @@ pub(super) fn scan<'v>(
     })
 }
 
-/// If the row belongs to another realm, seeks to the next position where this realm can have a row.
+/// Tells whether a row belongs to this realm. If not, seeks to the next position where this realm
+/// can have a row.
 fn classify_row(
     family: Family,
     realm: RealmNumber,

@@ -30,10 +30,10 @@ const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 /// The maximum number of account batches in one round of index building.
 const ROUND_BATCHES_MAX: usize = 64;
 /// A batch of accounts ends once it has this many accounts, or their rows have this size, in bytes.
-const ACCOUNTS_MAX: usize = 256;
-const ACCOUNTS_BYTES: usize = 512 * 1024;
+const BATCH_ACCOUNTS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// A step ends once its writes have this size, in bytes.
-const WRITES_BYTES: usize = 256 * 1024;
+const STEP_WRITE_BYTES_MAX: usize = 256 * 1024;
 
 /// The key of the row with the progress of a realm's index build.
 pub fn key(realm: RealmNumber) -> Bytes {
@@ -56,7 +56,7 @@ pub fn decode(record: Bytes) -> Result<AccountId, Damaged> {
     AccountId::new(sweep.last_account).map_err(|error| Damaged::new(FAMILY, error.reason))
 }
 
-/// The last account visited. `None`: no account was visited yet, or no sweep is due.
+/// The last account that the index build visited. `None`: none yet, or no build is running.
 fn read(view: &dyn View, realm: RealmNumber) -> Result<Option<Versioned<AccountId>>, EngineError> {
     row::get(view, KIND, &key(realm), decode)
 }
@@ -83,17 +83,17 @@ pub struct Round {
     /// The accounts, in batches. Accounts that are created later get their index rows when they are
     /// written.
     pub portions: Vec<Vec<AccountId>>,
-    /// Stores the position, or ends the sweep. Propose it only after all these accounts have been
-    /// visited.
+    /// The mutation that stores the index build's position, or completes the build. Propose it only
+    /// after all accounts in `portions` have been visited.
     pub end: Mutation,
 }
 
 /// The next accounts for a realm's index build. `None`: no index needs to be built or dropped.
 pub fn round(view: &dyn View, number: RealmNumber) -> Result<Option<Round>, EngineError> {
-    round_of(view, number, ROUND_BATCHES_MAX)
+    round_with_limit(view, number, ROUND_BATCHES_MAX)
 }
 
-fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result<Option<Round>, EngineError> {
+fn round_with_limit(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result<Option<Round>, EngineError> {
     let Some(realm) = realm::read(view, number)?.filter(|realm| realm.value.config.search.sweeping) else {
         return Ok(None);
     };
@@ -102,8 +102,8 @@ fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result
     let mut portions = Vec::new();
     while portions.len() < portions_max && rows.peek().is_some() {
         let (mut portion, mut bytes) = (Vec::new(), 0);
-        while portion.len() < ACCOUNTS_MAX
-            && bytes < ACCOUNTS_BYTES
+        while portion.len() < BATCH_ACCOUNTS_MAX
+            && bytes < BATCH_BYTES_MAX
             && let Some(row) = rows.next()
         {
             let (id, (_, value)) = row?;
@@ -127,8 +127,9 @@ fn round_of(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result
     Ok(Some(Round { realm, portions, end }))
 }
 
-/// The keys of these accounts' index lists that are not in memory, for prefetching. The lists are
-/// sorted differently from the accounts, so a step would otherwise wait for the disk once for each.
+/// The keys of the rows that list these accounts' index entries, if they are not in memory. The
+/// caller prefetches them: they are in another order than the accounts, so a step would otherwise
+/// wait for the disk once per account.
 pub fn uncached_index_list_keys(
     view: &dyn View,
     realm: RealmNumber,
@@ -152,7 +153,8 @@ pub struct SweepStep {
     pub visited: usize,
 }
 
-/// The step for the first of these accounts. `None`: the realm has changed, which ends the round.
+/// Updates the index rows of as many of these accounts as fit into one step, from the first on.
+/// `None`: the realm has changed, so the caller must list the accounts again.
 pub fn step(
     view: &dyn View,
     realm: &Versioned<Realm>,
@@ -166,7 +168,7 @@ pub fn step(
         ..Mutation::default()
     };
     let (mut visited, mut size) = (0, 0);
-    while size < WRITES_BYTES
+    while size < STEP_WRITE_BYTES_MAX
         && let Some(id) = accounts.get(visited)
     {
         visited += 1;

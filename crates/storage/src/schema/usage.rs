@@ -20,9 +20,9 @@ use crate::proto;
 const KIND: RowKind = RowKind::Usage;
 const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
-const BASE: &[u8] = b"b";
+const BASE_PART: &[u8] = b"b";
 
-fn key_of_part(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
+fn part_key(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
     [&PREFIX[..], &realm.0.to_be_bytes(), part, name.as_bytes()]
         .concat()
         .into()
@@ -31,8 +31,8 @@ fn key_of_part(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
 /// The key of the row that sums the storage usage added by a realm or a caller.
 pub fn key(realm: RealmNumber, payer: &Payer) -> Bytes {
     match payer {
-        Payer::Realm => key_of_part(realm, b"r", ""),
-        Payer::Caller(name) => key_of_part(realm, b"c", name),
+        Payer::Realm => part_key(realm, b"r", ""),
+        Payer::Caller(name) => part_key(realm, b"c", name),
     }
 }
 
@@ -55,15 +55,15 @@ pub fn write(realm: RealmNumber, payer: &Payer, sum: Usage) -> Write {
     }
 }
 
-/// The realm's usage before growth was tracked. `None`: not known yet.
+/// The base: what the realm stored before usage tracking began. `None`: not known yet.
 pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, EngineError> {
-    read(view, &key_of_part(realm, BASE, ""))
+    read(view, &part_key(realm, BASE_PART, ""))
 }
 
 /// The mutation that stores the realm's usage from before tracking began, unless it is stored
 /// already.
 pub fn set_base(realm: RealmNumber, base: Usage) -> Mutation {
-    row::put_if(KIND, key_of_part(realm, BASE, ""), Expect::Absent, encode(base))
+    row::put_if(KIND, part_key(realm, BASE_PART, ""), Expect::Absent, encode(base))
 }
 
 /// The realm's total usage. `None`: not known yet.
@@ -74,7 +74,7 @@ pub fn of_realm(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, En
 
 /// The usage of a realm's callers, by name.
 pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String, Usage>, EngineError> {
-    let (from, end) = (key_of_part(realm, b"c", ""), key_of_part(realm, b"d", ""));
+    let (from, end) = (part_key(realm, b"c", ""), part_key(realm, b"d", ""));
     let name_at = from.len();
     let rows = Cursor::new(view, FAMILY, Bound::Included(from), Bound::Excluded(end));
     let read = rows.map(|found| {
@@ -85,11 +85,12 @@ pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String
     read.collect()
 }
 
-/// The mutation that adjusts a realm's usage outside the sequencer. It changes the base if there is
-/// one, because a guard on the growth row would rarely hold in a busy realm.
+/// The mutation that adds `by` to a realm's usage, for writes that the leader's sequencer does not
+/// count. It changes the base row if there is one: the growth row changes with every write, so a
+/// conditional write to it would rarely succeed in a busy realm.
 pub(super) fn adjust_usage(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<Mutation, EngineError> {
     let key = match base(view, realm)? {
-        Some(_) => key_of_part(realm, BASE, ""),
+        Some(_) => part_key(realm, BASE_PART, ""),
         None => key(realm, &Payer::Realm),
     };
     let stored = row::get(view, KIND, &key, decode)?;

@@ -37,7 +37,7 @@ const FAMILIES: [Family; 4] = [
 ];
 /// The time from the end of one scan of all rows to the start of the next.
 const INTERVAL_MS: u64 = 7 * 86_400_000;
-/// A step ends early once it has read this much.
+/// A step of the scan ends early once it has read this many bytes.
 const BYTES_MAX: usize = 1024 * 1024;
 
 /// Reads the stored progress of the weekly scan of all account rows.
@@ -46,7 +46,7 @@ pub fn read(view: &dyn View) -> Result<Record<Visit>, EngineError> {
 }
 
 impl Visit {
-    /// The progress of a cluster that has no account yet.
+    /// The state of a completed scan, for a cluster that has no account yet.
     pub fn without_accounts(key_id: Option<u8>) -> Self {
         Visit {
             key_id: key_id.map_or(0, u32::from),
@@ -59,7 +59,7 @@ impl Visit {
 
     /// The fraction of the secrets that has been visited, from 0 to 1.
     pub fn ratio(&self) -> f64 {
-        // Secrets are in the first half of the families.
+        // Secrets are in the first half of `FAMILIES`, so they are done when the scan is half done.
         (self.ratio_of_all() * 2.0).min(1.0)
     }
 
@@ -69,8 +69,8 @@ impl Visit {
     }
 }
 
-/// The next step, and the key of the last row that it visits. `after` is the previous step's last
-/// key, if that step is known to have been applied. `None`: there is nothing to do.
+/// The next step of the scan, and the key of the last row that it reads. `after` is the previous
+/// step's last key, if that step is known to have been applied. `None`: there is nothing to do.
 pub fn step(
     view: &dyn View,
     ring: &Keyring,
@@ -147,7 +147,7 @@ struct VisitStep<'s> {
 }
 
 impl VisitStep<'_> {
-    /// Returns the last key, unless the family has no more rows.
+    /// Scans the next rows of a family. Returns the last key read, or `None` at the family's end.
     fn visit_rows(&mut self, family: Family, after: Option<Bytes>) -> Result<Option<Bytes>, EngineError> {
         let first = || Bound::Included(slotted::key(Slot(self.visit.slot as u16), RealmNumber(0), b""));
         let rows = Cursor::new(
@@ -183,7 +183,8 @@ impl VisitStep<'_> {
         Ok(None)
     }
 
-    /// Rewrites a secret that needs the newest key. The sequencer seals the record.
+    /// Rewrites a secret that is not encrypted with the newest data key. The write carries the
+    /// plain record, which the leader encrypts before it enters the log.
     fn reseal_secret(&mut self, family: Family, (key, value): &Row) -> Result<(), EngineError> {
         let sealed_with = envelope::decode(value)
             .map_err(|error| Damaged::new(family, error.to_string()))?
@@ -230,8 +231,8 @@ impl VisitStep<'_> {
         else {
             return Ok(());
         };
-        // Once the request window has passed, no retry of the request that created the account is
-        // accepted.
+        // The digest of the creating request only serves to recognize retries, and none is accepted
+        // once the request window has passed.
         let is_unneeded = stamp
             .millis()
             .plus(2 * rules.config.request_window_ms + CLOCK_SKEW_MS_MAX)
@@ -269,8 +270,8 @@ impl VisitStep<'_> {
         Ok(())
     }
 
-    /// Adds the pending deletion and the holds of an account to the erasure ledger, if this scan is
-    /// the one that backfills them.
+    /// Adds an account's pending deletion and legal holds to the erasure ledger, unless an earlier
+    /// scan has already backfilled them.
     fn backfill_deletion_and_holds(
         &mut self,
         key: &Bytes,

@@ -114,7 +114,7 @@ impl<S: Session> Actor<S> {
             Operation::GatheredCreate => self.create(true).await.map(|()| 1),
             Operation::Update => self.update(&mut tally.conflicts).await.map(|()| 1),
             Operation::Overwrite => self.overwrite().await.map(|()| 1),
-            Operation::Get | Operation::GatheredGet | Operation::UsualGet => {
+            Operation::Get | Operation::GatheredGet | Operation::GetLikeSessionCheck => {
                 self.get(operation).await.map(|()| 1)
             }
             Operation::Check => self.check_session().await.map(|()| 1),
@@ -196,7 +196,7 @@ impl<S: Session> Actor<S> {
         let id = self.world.plan.population.id(number);
         let found = match how {
             Operation::GatheredGet => self.session.gathered_get(&id).await?,
-            Operation::UsualGet => self.session.usual_get(&id).await?,
+            Operation::GetLikeSessionCheck => self.session.get_like_session_check(&id).await?,
             _ => self.session.get(&id).await?,
         };
         let version = verify_account(found, &id, self.world.plan.population.payload_bytes)?;
@@ -349,7 +349,7 @@ pub(crate) fn new_login(population: Population, number: u64, key: u128, random: 
     random.fill(session_value.as_mut_slice());
     Login {
         email: population.email(number),
-        session_key: session_pool::key_text(key),
+        session_key: session_pool::session_key_text(key),
         session_value,
         is_gathered: true,
     }

@@ -15,7 +15,7 @@ pub use self::logins::Sessions;
 use crate::messages::{self, failure, found};
 use crate::record::Record;
 use crate::target::{
-    Change, Class, Existing, Extension, Failure, Found, LoggedIn, Login, Matches, Session, Store, Updated,
+    Change, Class, Existing, Extension, Failure, Found, LoggedIn, Login, SearchPage, Session, Store, Updated,
 };
 
 /// A cluster under load.
@@ -76,7 +76,7 @@ impl Store for Holdfast {
             parent: self.parent.clone(),
             options: self.options.clone(),
             sessions: self.sessions,
-            can_slide: tokio::sync::OnceCell::new(),
+            supports_sliding_expiry: tokio::sync::OnceCell::new(),
         };
         // This read opens the connection and finds the leader.
         session.get("bench-nobody").await?;
@@ -98,7 +98,7 @@ pub struct HoldfastSession {
     parent: String,
     options: CallOptions,
     sessions: Sessions,
-    can_slide: tokio::sync::OnceCell<bool>,
+    supports_sliding_expiry: tokio::sync::OnceCell<bool>,
 }
 
 impl Session for HoldfastSession {
@@ -143,7 +143,7 @@ impl Session for HoldfastSession {
 
     async fn login_record(&mut self, email: &str) -> Result<Option<String>, Failure> {
         let request = messages::login_record(&self.parent, email);
-        messages::login_found(self.client.get_login_record(request, &self.options).await)
+        messages::login_record_account_id(self.client.get_login_record(request, &self.options).await)
     }
 
     async fn login(&mut self, login: Login) -> Result<Option<LoggedIn>, Failure> {
@@ -155,24 +155,24 @@ impl Session for HoldfastSession {
 
     async fn check_session(&mut self, key: &str) -> Result<Option<String>, Failure> {
         let request = self.sessions.check(&self.parent, key);
-        let session = logins::none_if_ended(self.client.lookup_item(request, &self.options).await);
+        let session = logins::none_if_session_ended(self.client.lookup_item(request, &self.options).await);
         Ok(session.map_err(failure)?.map(|session| session.account_id))
     }
 
     async fn extend_session(&mut self, extension: Extension<'_>) -> Result<bool, Failure> {
         let (client, options) = (&self.client, &self.options);
-        let ask = || Box::pin(self.sessions.can_slide(client, &self.parent, options));
-        let done = if *self.can_slide.get_or_try_init(ask).await.map_err(failure)? {
+        let ask = || Box::pin(self.sessions.supports_sliding_expiry(client, &self.parent, options));
+        let done = if *self.supports_sliding_expiry.get_or_try_init(ask).await.map_err(failure)? {
             let request = self.sessions.slide(&self.parent, extension);
             client.slide_session(request, options).await.map(drop)
         } else {
             let request = self.sessions.update(&self.parent, extension);
             client.update_item(request, options).await.map(drop)
         };
-        Ok(logins::none_if_ended(done).map_err(failure)?.is_some())
+        Ok(logins::none_if_session_ended(done).map_err(failure)?.is_some())
     }
 
-    async fn usual_get(&mut self, id: &str) -> Result<Option<Found>, Failure> {
+    async fn get_like_session_check(&mut self, id: &str) -> Result<Option<Found>, Failure> {
         self.get(id).await
     }
 
@@ -182,7 +182,7 @@ impl Session for HoldfastSession {
             .map_err(failure)
     }
 
-    async fn search(&mut self, prefix: &str) -> Result<Matches, Failure> {
+    async fn search(&mut self, prefix: &str) -> Result<SearchPage, Failure> {
         let request = messages::search(&self.parent, prefix);
         let response = self.client.search_accounts(request, &self.options).await;
         Ok(messages::matches(response.map_err(failure)?))

@@ -11,7 +11,8 @@ impl Record {
     pub fn json_line(&self) -> Option<String> {
         let profile = self.profile.as_ref()?;
         let identifier = |phone: &String| format!(r#",{{"kind":"phone","value":"{phone}"}}"#);
-        // No generated text needs escaping, and a tree of JSON values would take much longer.
+        // Format the JSON by hand: no generated text needs escaping, and building a tree of JSON
+        // values would take much longer.
         Some(format!(
             concat!(
                 r#"{{"account_id":"{id}","display_name":"{name}","locale":"{locale}","time_zone":"{zone}","#,

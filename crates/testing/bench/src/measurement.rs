@@ -48,7 +48,7 @@ pub struct Measurement {
     /// The 99th percentile latency of each full minute, in microseconds, accurate to 3 %.
     #[serde(default)]
     pub minutes_p99_us: Vec<u64>,
-    /// Latencies of whole operations, including failed ones.
+    /// Latencies of all operations, including failed ones. A sign-up counts as one operation.
     pub all: Latency,
     /// Latencies by operation. The parts of a sign-up are listed separately too.
     pub operations: BTreeMap<String, Latency>,
@@ -82,7 +82,7 @@ pub struct Window {
     pub errors: u64,
     /// The highest latency of the operations that ended in this second, in microseconds.
     pub slowest_us: u64,
-    /// The 99th percentile of these latencies, in microseconds, accurate to 3 %.
+    /// The 99th percentile latency in this second, in microseconds, accurate to 3 %.
     #[serde(default)]
     pub p99_us: u64,
 }

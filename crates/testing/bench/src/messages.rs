@@ -8,7 +8,7 @@ use holdfast_client::{ClientError, Outcome, v1};
 use tonic::Code;
 
 use crate::record::Record;
-use crate::target::{Change, Class, Failure, Found, Matches, Updated};
+use crate::target::{Change, Class, Failure, Found, SearchPage, Updated};
 
 /// The attribute that holds the payload.
 const PAYLOAD_ATTRIBUTE: &str = "payload";
@@ -125,7 +125,7 @@ pub fn found(response: Result<Option<v1::Account>, ClientError>) -> Result<Optio
 }
 
 /// The account ID in a login record. `None` if no account was found.
-pub fn login_found(
+pub fn login_record_account_id(
     response: Result<v1::GetLoginRecordResponse, ClientError>,
 ) -> Result<Option<String>, Failure> {
     match response {
@@ -136,9 +136,9 @@ pub fn login_found(
 }
 
 /// The accounts that a search has found.
-pub fn matches(response: v1::SearchAccountsResponse) -> Matches {
+pub fn matches(response: v1::SearchAccountsResponse) -> SearchPage {
     let accounts = response.accounts.into_iter();
-    Matches {
+    SearchPage {
         ids: accounts.map(|account| account.account_id).collect(),
         has_more: !response.next_page_token.is_empty(),
     }

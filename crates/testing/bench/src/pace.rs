@@ -68,7 +68,7 @@ pub(crate) struct OperationStart {
     /// When the operation was due. Its latency counts from here.
     pub(crate) due: Instant,
     /// How late the generator started the operation although the client was free and waiting.
-    /// `None` if the client did not wait for the start.
+    /// `None` if the operation was already due when the client became free.
     pub(crate) late: Option<Duration>,
 }
 

@@ -85,7 +85,7 @@ pub enum Load {
     },
 }
 
-/// What a run does.
+/// The parameters of one benchmark run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
     /// The workload that the clients run.

@@ -65,7 +65,8 @@ impl Person {
         }
     }
 
-    /// The account's number backwards, so that new identifiers are scattered among the old ones.
+    /// The digits of the account's number in reverse, so that the identifiers of new accounts do
+    /// not sort next to each other.
     fn reversed_digits(&self) -> String {
         self.number.to_string().chars().rev().collect()
     }
@@ -91,8 +92,8 @@ impl Person {
 
     pub(crate) fn profile(mut self) -> Profile {
         let random = &mut self.random;
-        // Only the first accounts of seed 1 get a phone number, because there are too few for all
-        // seeds and for the accounts that runs create.
+        // Only the first accounts of seed 1 get a phone number. There are too few valid numbers for
+        // all seeds, and for the accounts that runs create.
         let place = self.number / COUNTRIES.len() as u64;
         let has_phone = random.below(10) < 7 && self.seed == 1 && place < self.country.phone_count();
         let [salt, digest] = [2, 4].map(|words| {

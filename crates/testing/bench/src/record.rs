@@ -32,7 +32,7 @@ impl Shape {
     }
 }
 
-/// The accounts of one seed.
+/// Generates the accounts that belong to one seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Population {
     /// Accounts of different seeds share no ids or identifiers.
@@ -108,8 +108,8 @@ impl Population {
         if let Some(person) = self.person(number) {
             return person.email_local_part();
         }
-        // The email starts with a letter. After it, each hexadecimal digit excludes 15 of 16
-        // accounts.
+        // The email starts with a letter and hexadecimal digits. Each digit in the prefix divides
+        // the number of matching accounts by 16.
         let digits = accounts.max(1).ilog2() as usize / 4;
         self.email(number)[..=digits].to_owned()
     }

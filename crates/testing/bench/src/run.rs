@@ -17,7 +17,7 @@ use crate::pace::{Pacer, RunWindow, Schedule};
 use crate::plan::{Load, Options, Plan};
 use crate::record::Population;
 use crate::seconds::LatencyTimeline;
-use crate::session_pool::dormant_key;
+use crate::session_pool::dormant_session_key;
 use crate::stats::ClientStats;
 use crate::target::{Class, Existing, Failure, Session, Store};
 use crate::workload::Workload;
@@ -61,7 +61,7 @@ pub struct Ended {
     pub failed: bool,
 }
 
-/// The stages of a command.
+/// The stages of a benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// Accounts are being created.
@@ -144,7 +144,7 @@ impl Preparation {
             Preparation::Sessions => {
                 let mut random = StdRng::seed_from_u64(numbers.start);
                 for number in numbers {
-                    let login = new_login(population, number, dormant_key(number), &mut random);
+                    let login = new_login(population, number, dormant_session_key(number), &mut random);
                     log_in(session, population.id(number), login).await?;
                 }
                 Ok(())
@@ -262,7 +262,7 @@ pub async fn run_traced<S: Store>(
         let actor = Actor::new(session, world.clone(), client);
         let pace = match &schedule {
             None => Pacer::closed(span.clone()),
-            Some(schedule) => Pacer::open(schedule.clone()).map_err(timer_failed)?,
+            Some(schedule) => Pacer::open(schedule.clone()).map_err(timer_failure)?,
         };
         let (counters, seconds, trace) = (counters.clone(), seconds.clone(), trace.clone());
         clients.spawn(async move {
@@ -277,7 +277,7 @@ pub async fn run_traced<S: Store>(
     }
     let mut never_begun = 0;
     for due in schedule.iter().flat_map(|schedule| schedule.never_begun()) {
-        total.record_never_begun(due);
+        total.record_never_started(due);
         never_begun += u64::from(due >= span.measured);
     }
     let plan = &Plan {
@@ -307,7 +307,7 @@ async fn run_client<S: Session>(
     let give_up = span.wait_past_end(END_GRACE_PERIOD);
     tokio::pin!(give_up);
     let mut now = Instant::now();
-    while let Some(beginning) = pace.next(now).await.map_err(timer_failed)? {
+    while let Some(beginning) = pace.next(now).await.map_err(timer_failure)? {
         if let Some(late) = beginning.late {
             tally.record_start_delay(late);
         }
@@ -337,8 +337,8 @@ async fn run_client<S: Session>(
             break;
         }
         if failed {
-            // If the store refuses at once, the client must not spin, because that would take CPU
-            // time from the store.
+            // Yield, so that a client whose requests fail at once does not spin and take CPU time
+            // from the store.
             tokio::task::yield_now().await;
         }
     }
@@ -467,7 +467,7 @@ fn cpu_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-fn timer_failed(error: std::io::Error) -> Failure {
+fn timer_failure(error: std::io::Error) -> Failure {
     Failure::new(Class::Other, format!("cannot create a timer: {error}"))
 }
 

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// The fraction of checks that present a dormant session, whose rows are rarely in a cache.
+/// The fraction of session checks that use a dormant session: one that was created before the run,
+/// and whose rows are rarely in a cache.
 const DORMANT_CHECK_RATIO: f64 = 0.1;
-/// A session is used only in this fraction of its first lifetime, so that none expires during a
-/// request.
+/// A session is used only during this fraction of its initial lifetime, so that none expires during
+/// a request.
 const USABLE_LIFETIME_RATIO: f64 = 0.75;
 
 /// The session that one request presents.
@@ -21,10 +22,10 @@ pub(crate) struct PickedSession {
     /// The number of the session's account.
     pub(crate) account: u64,
     pub(crate) key: String,
-    /// The version that the session's login returned. 0 for a dormant session.
+    /// The version that the session's login returned. 0 for a session from before the run.
     pub(crate) version: u64,
-    /// The position of the session's login among all logins of the run. `None` for a dormant
-    /// session.
+    /// The position of the session's login among all logins of the run. `None` for a session from
+    /// before the run.
     login: Option<usize>,
 }
 
@@ -76,7 +77,7 @@ impl SessionPool {
         });
     }
 
-    /// Picks a dormant or a recent session for a check.
+    /// Picks the session to check: one from before the run (dormant), or one from a recent login.
     pub(crate) fn pick_any(&self, random: &mut StdRng, now: Instant) -> PickedSession {
         let is_dormant = random.random_bool(DORMANT_CHECK_RATIO);
         let recent = (!is_dormant).then(|| self.pick_recent(random, now)).flatten();
@@ -84,7 +85,7 @@ impl SessionPool {
             let account = random.random_range(0..self.accounts);
             PickedSession {
                 account,
-                key: key_text(dormant_key(account)),
+                key: session_key_text(dormant_session_key(account)),
                 version: 0,
                 login: None,
             }
@@ -102,7 +103,7 @@ impl SessionPool {
         let at = too_old + young.checked_sub(back + 1)?;
         Some(PickedSession {
             account: recent.made[at].account,
-            key: key_text(recent.made[at].key),
+            key: session_key_text(recent.made[at].key),
             version: recent.made[at].version,
             login: Some(recent.forgotten + at),
         })
@@ -129,13 +130,13 @@ impl SessionPool {
     }
 }
 
-/// The key of an account's dormant session.
-pub(crate) fn dormant_key(account: u64) -> u128 {
+/// The key of an account's dormant session, which is created before the run and outlasts it.
+pub(crate) fn dormant_session_key(account: u64) -> u128 {
     StdRng::seed_from_u64(account).random()
 }
 
 /// A session key as long as the hash of a token, and just as incompressible.
-pub(crate) fn key_text(key: u128) -> String {
+pub(crate) fn session_key_text(key: u128) -> String {
     const ODD_MULTIPLIER: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
     let bytes = [key, key.wrapping_mul(ODD_MULTIPLIER).rotate_left(61)].map(u128::to_be_bytes);
     let digits = bytes

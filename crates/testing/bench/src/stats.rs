@@ -66,7 +66,8 @@ impl ClientStats {
         self.span = span;
     }
 
-    /// Records a whole operation: `result` has its units of work or its failure.
+    /// Records an operation's latency and result. A success has its units of work: the number of
+    /// accounts for an import, otherwise 1.
     pub(crate) fn record_operation(
         &mut self,
         operation: Operation,
@@ -105,7 +106,7 @@ impl ClientStats {
     }
 
     /// Records an operation that was due but never started.
-    pub(crate) fn record_never_begun(&mut self, due: Instant) {
+    pub(crate) fn record_never_started(&mut self, due: Instant) {
         if due >= self.span.measured {
             record_value(&mut self.all, micros(self.span.end() - due));
         }
@@ -153,7 +154,7 @@ impl ClientStats {
         self.writes.add(&other.writes);
     }
 
-    /// Latencies of all whole operations.
+    /// The latencies of all operations together. A sign-up counts as one, not as its parts.
     pub(crate) fn overall_latency(&self) -> Latency {
         summarize_latency(&self.all)
     }

@@ -114,12 +114,12 @@ pub trait Session: Send + 'static {
 
     /// Like [`Session::get`], but batched or unbatched in the same way as the driver's session
     /// checks.
-    fn usual_get(&mut self, id: &str) -> impl Future<Output = Result<Option<Found>, Failure>> + Send {
+    fn get_like_session_check(&mut self, id: &str) -> impl Future<Output = Result<Option<Found>, Failure>> + Send {
         self.gathered_get(id)
     }
 
-    /// Records a login long ago for each of these accounts, in the fastest way. By default, the
-    /// store cannot do this.
+    /// Records a first login, dated long ago, for each of these accounts, as fast as the store can.
+    /// By default, the store cannot do this.
     fn first_logins(&mut self, ids: Vec<String>) -> impl Future<Output = Result<(), Failure>> + Send {
         let what = format!("this store cannot record logins of {} accounts", ids.len());
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
@@ -127,7 +127,7 @@ pub trait Session: Send + 'static {
 
     /// Returns the first page of accounts whose email has this prefix. By default, the store cannot
     /// do this.
-    fn search(&mut self, prefix: &str) -> impl Future<Output = Result<Matches, Failure>> + Send {
+    fn search(&mut self, prefix: &str) -> impl Future<Output = Result<SearchPage, Failure>> + Send {
         let what = format!("this store cannot search for emails that begin with {prefix}");
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
@@ -159,11 +159,11 @@ pub struct Login {
 pub struct LoggedIn {
     /// The id of the account.
     pub account: String,
-    /// The version of the new session, or 0 if the store needs none to extend it.
+    /// The version of the new session, or 0 if the store can extend sessions without a version.
     pub version: u64,
 }
 
-/// A request to extend a session, with the data that a service has after checking it.
+/// A request to extend a session, with what an application knows from checking that session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extension<'a> {
     /// The id of the session's account.
@@ -213,7 +213,7 @@ pub struct Found {
 
 /// The first page of a search.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Matches {
+pub struct SearchPage {
     /// Ids of the accounts, taken from the stored records.
     pub ids: Vec<String>,
     /// Whether further pages may have more accounts.

@@ -53,7 +53,7 @@ pub enum Workload {
 const DAILY_MIX: [(Operation, u32); 6] = [
     (Operation::Check, 3_000),
     (Operation::Extend, 300),
-    (Operation::UsualGet, 300),
+    (Operation::GetLikeSessionCheck, 300),
     (Operation::GatheredLogin, 100),
     (Operation::Overwrite, 10),
     (Operation::SignUp, 2),
@@ -95,7 +95,7 @@ pub(crate) enum Operation {
     GatheredLoginRecord,
     Check,
     Extend,
-    UsualGet,
+    GetLikeSessionCheck,
 }
 
 impl Operation {
@@ -117,7 +117,7 @@ impl Operation {
         Operation::GatheredLoginRecord,
         Operation::Check,
         Operation::Extend,
-        Operation::UsualGet,
+        Operation::GetLikeSessionCheck,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -139,7 +139,7 @@ impl Operation {
             Operation::GatheredLoginRecord => "gathered_login_record",
             Operation::Check => "check",
             Operation::Extend => "extend",
-            Operation::UsualGet => "usual_get",
+            Operation::GetLikeSessionCheck => "usual_get",
         }
     }
 
@@ -222,8 +222,9 @@ impl Workload {
             Workload::Login => &[Operation::Login],
             Workload::GatheredLogin => &[Operation::GatheredLogin],
             Workload::GatheredLoginRecord => &[Operation::GatheredLoginRecord],
-            // The rare operations are omitted, so their histograms are allocated on demand.
-            Workload::Day => &[Operation::Check, Operation::Extend, Operation::UsualGet],
+            // The operations that are rare in this mix are omitted, so their histograms are
+            // allocated on demand.
+            Workload::Day => &[Operation::Check, Operation::Extend, Operation::GetLikeSessionCheck],
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use holdfast_bench::{
-    Change, Class, Existing, Failure, Found, Login, Matches, Measurement, Options, Record, Session, Store,
+    Change, Class, Existing, Failure, Found, Login, SearchPage, Measurement, Options, Record, Session, Store,
     Updated, Workload, prepare, run, run_traced,
 };
 
@@ -163,12 +163,12 @@ impl Session for MemoryStore {
         Ok(())
     }
 
-    async fn search(&mut self, prefix: &str) -> Result<Matches, Failure> {
+    async fn search(&mut self, prefix: &str) -> Result<SearchPage, Failure> {
         self.inject_delay().await;
         let state = self.state.lock().unwrap();
         let owners = state.owners.iter();
         let found = owners.filter(|(name, _)| name.contains('@') && name.starts_with(prefix));
-        Ok(Matches {
+        Ok(SearchPage {
             ids: found.map(|(_, id)| id.clone()).collect(),
             has_more: false,
         })

@@ -42,7 +42,7 @@ pub use self::time::{time, time_text};
 /// Which of the fields that the server sets (state and timestamps) an import takes from its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerFields {
-    /// The state, but no times. The state of a deleted account keeps it from being created again.
+    /// The state, but no times. The state is needed so that a deleted account is not created again.
     State,
     /// The state and all times, to restore the account exactly.
     All,

@@ -110,7 +110,7 @@ fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>, hides_v
         Some((found, expected)) => format!(
             "field `{path}`: expected {}, found {}",
             describe_expected(expected),
-            describe_found(found)
+            describe_actual_value(found)
         ),
         None => field_error(&format!("{path}: {message}")),
     }
@@ -157,7 +157,7 @@ fn describe_expected(expected: &str) -> &str {
     }
 }
 
-fn describe_found(found: &str) -> String {
+fn describe_actual_value(found: &str) -> String {
     let (kind, value) = found.split_once(' ').unwrap_or((found, ""));
     match kind {
         "sequence" => "an array".to_owned(),

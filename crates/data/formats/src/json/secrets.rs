@@ -108,7 +108,7 @@ text!(
     "must be SHA1, SHA256 or SHA512"
 );
 
-/// PostgreSQL writes bytes as `\x00ff`, and breaks the lines of Base64.
+/// Decodes bytes. Also accepts PostgreSQL's forms: `\x00ff`, and Base64 with line breaks.
 fn decode_bytes(text: &str) -> Option<Vec<u8>> {
     match text.strip_prefix("\\x") {
         Some(digits) => hex::decode(digits).ok(),
@@ -286,7 +286,7 @@ impl AccountJson {
         self.consent_keys = JsonForm::from_api(secrets.consent_keys);
     }
 
-    /// Sets the last login, of which another program knows only the time.
+    /// Sets the last login from its time alone, which is all that other programs export.
     pub(crate) fn set_last_login(&mut self, time: Timestamp) {
         let (method, time) = ("import".to_owned(), Some(time));
         self.activity = Some(JsonForm::from_api(v1::LoginActivity {

@@ -53,7 +53,7 @@ const DEFAULT_HASH_SETTINGS: [(&str, &str); 6] = [
 
 pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
     fields.strip_apostrophes();
-    draft.take_mapped(&mut fields)?;
+    draft.take_mapped_fields(&mut fields)?;
     let id = user_id(&mut fields)?;
     if let Some(id) = &id {
         draft.set_id(Service::Auth0, id);
@@ -74,7 +74,8 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
     if fields.take_bool("blocked")? == Some(true) {
         draft.restrict("blocked", "blocked");
     }
-    // Auth0 has blocked some IP addresses after failed logins. A restriction blocks all of them.
+    // Auth0 blocks this user only from some IP addresses, after failed logins. Holdfast cannot do
+    // that, so its restriction applies to all addresses.
     if fields.take("blocked_for").is_some_and(|list| list != "[]") {
         draft.restrict("blocked_for", "brute_force");
     }
@@ -146,7 +147,7 @@ fn add_external_identity(draft: &mut AccountDraft, provider: &str, connection: O
     }
     match (names::known_issuer(provider), subject.split_once('|')) {
         (Some(issuer), _) => draft.add_external(issuer, subject),
-        // The provider is only a protocol such as `samlp`. The connection names the company.
+        // The provider is only a protocol such as `samlp`, so use the connection as the issuer.
         (None, Some((connection, subject))) => draft.add_external(connection, subject),
         (None, None) => draft.add_external(connection.unwrap_or(provider), subject),
     }
@@ -159,7 +160,7 @@ fn take_credentials(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(),
     for custom in fields.take_objects("custom_password_hash")? {
         match parse_custom_hash(custom) {
             Ok(parts) => draft.add_password("custom_password_hash", parts),
-            Err(why) => draft.lose_credential("custom_password_hash", &why),
+            Err(why) => draft.report_lost_credential("custom_password_hash", &why),
         }
     }
     for factor in fields.take_objects("mfa_factors")? {
@@ -167,7 +168,7 @@ fn take_credentials(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(),
             let field = format!("mfa_factors.{kind}");
             match factor.get("secret").and_then(fields::scalar_text) {
                 Some(secret) if kind == "totp" => draft.add_totp(&field, &secret),
-                _ => draft.lose_factor(&field, "is a kind of second factor that Holdfast does not store"),
+                _ => draft.report_lost_factor(&field, "is a kind of second factor that Holdfast does not store"),
             }
         }
     }

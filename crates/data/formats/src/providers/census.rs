@@ -62,7 +62,7 @@ struct FieldStats {
     ambiguity: Option<String>,
 }
 
-/// Classifies a value as empty, true, false or other. The statistics see nothing else of it.
+/// Classifies a value as empty, true, false or other. The statistics record only this class.
 pub(super) fn classify_value(value: &Value) -> &'static str {
     match fields::scalar_text(value).map(|text| cell::parse_bool(&text)) {
         _ if fields::is_empty(value) => "empty",
@@ -134,7 +134,7 @@ impl MappingStats {
             Ok(rest) => rest,
             Err(why) => {
                 let column = why.split_once(": ").map_or("", |(column, _)| column);
-                return self.counts_of(column).add("the row is rejected");
+                return self.counts_for_field(column).add("the row is rejected");
             }
         };
         for (entry, shape) in self.entries.iter_mut().zip(&rest.shapes) {
@@ -160,10 +160,10 @@ impl MappingStats {
             }
         }
         for remark in &rest.remarks {
-            self.counts_of(&remark.field).add(&remark.why);
+            self.counts_for_field(&remark.field).add(&remark.why);
         }
         for lost in &rest.lost {
-            self.counts_of(&lost.field).add("a credential is lost");
+            self.counts_for_field(&lost.field).add("a credential is lost");
         }
         if !rest.shapes.is_empty() {
             rest.credentials
@@ -172,7 +172,7 @@ impl MappingStats {
         }
     }
 
-    /// The position of a field's entry, or else that of its column's entry.
+    /// The position in `entries` of this field, or else of the column that contains it.
     fn entry_index(&self, field: &str) -> Option<usize> {
         let own = self.entries.iter().position(|entry| entry.name == field);
         own.or_else(|| {
@@ -182,7 +182,7 @@ impl MappingStats {
         })
     }
 
-    fn counts_of(&mut self, field: &str) -> &mut OutcomeCounts {
+    fn counts_for_field(&mut self, field: &str) -> &mut OutcomeCounts {
         match self.entry_index(field) {
             Some(at) => &mut self.entries[at].facts,
             None => &mut self.facts,
@@ -229,7 +229,7 @@ impl MappingStats {
         })
     }
 
-    /// The columns whose guessed meaning would restrict most users.
+    /// The columns that the user must confirm, because their guessed meaning would ban most users.
     pub fn ambiguous_fields(&self) -> impl Iterator<Item = AmbiguousField> {
         self.entries
             .iter()
@@ -242,7 +242,7 @@ impl MappingStats {
         let hidden_in = |entry: &FieldStats| {
             entry.found_in.filter(|at| {
                 self.keys
-                    .hidden_prefix(&entry.name, self.entries[*at].name.len())
+                    .path_before_hidden_key(&entry.name, self.entries[*at].name.len())
                     .is_some()
             })
         };

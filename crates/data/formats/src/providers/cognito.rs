@@ -19,7 +19,7 @@ const MFA_FIELDS: [&str; 4] = [
 
 pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
     flatten_attributes(&mut fields)?;
-    draft.take_mapped(&mut fields)?;
+    draft.take_mapped_fields(&mut fields)?;
     let username = match fields.take_text("cognito:username")? {
         Some(name) => Some(name),
         None => fields.take_text("username")?,

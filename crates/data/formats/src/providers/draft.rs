@@ -39,7 +39,7 @@ pub(super) struct AccountDraft {
     pub(super) rest: ExtraData,
     /// The first identifier that became an attribute because it is not valid.
     demoted: Option<IdentifierJson>,
-    /// The hash and settings of a password, collected from separate fields, and the hash's field.
+    /// A password's hash and settings, collected from separate fields, and the hash field's name.
     password: (HashParts, String),
     factors: SecondFactors,
     /// Suspicious fields of unknown meaning. Each is reported as ambiguous, unless a known field
@@ -47,7 +47,7 @@ pub(super) struct AccountDraft {
     suspects: Vec<(String, Suspicion)>,
     /// The fields that restrict the account.
     restriction_fields: Vec<restrictions::RestrictionField>,
-    /// A field which says that the user logs in at another provider.
+    /// The name of a field that shows that the user logs in at an external identity provider.
     provider: Option<String>,
     /// True while the current value has a mapped meaning, so its content is not treated as suspect.
     is_value_mapped: bool,
@@ -62,9 +62,9 @@ impl AccountDraft {
     }
 
     /// Adds the fields that `--map` or the mapping file names.
-    pub(super) fn take_mapped(&mut self, fields: &mut Fields) -> Result<(), String> {
+    pub(super) fn take_mapped_fields(&mut self, fields: &mut Fields) -> Result<(), String> {
         let mapping = self.mapping.clone();
-        let mapped = fields.take_named(|name| mapping.assigned_meaning(name).is_some());
+        let mapped = fields.take_matching(|name| mapping.assigned_meaning(name).is_some());
         mapped
             .into_iter()
             .try_for_each(|(name, value)| self.add_field(&name, value))
@@ -79,10 +79,10 @@ impl AccountDraft {
             Meaning::Field(Column::Attribute(attribute, of_type))
                 if self.mapping.is_confirmed && of_type == "string" =>
             {
-                let value = self.extract_mapped(name, value)?;
+                let value = self.extract_mapped_fields(name, value)?;
                 self.add_attribute(attribute, value);
             }
-            Meaning::Field(Column::Identifier("external", issuer)) => self.add_table_external(issuer, &text),
+            Meaning::Field(Column::Identifier("external", issuer)) => self.add_table_external_id(issuer, &text),
             Meaning::Field(Column::Identifier(kind, _)) => self.add_table_identifier(kind, &text, false),
             Meaning::Field(Column::Verified(_) | Column::Identifiers(_) | Column::RestrictionEnds)
             | Meaning::VerifiedList(_) => {
@@ -91,7 +91,8 @@ impl AccountDraft {
                     meaning.name()
                 ));
             }
-            // The usual error message would contain the value, which a move must not store or log.
+            // The usual error message would contain the value, which a live migration must not
+            // store or log.
             Meaning::Field(column @ Column::Attribute(_, of_type)) if self.mapping.is_view => {
                 let form = if of_type == "string_list" {
                     "JSON array of texts"
@@ -105,7 +106,7 @@ impl AccountDraft {
             Meaning::Field(column) => column.set(&mut self.account, text)?,
             Meaning::Unknown(attribute) => self.add_unknown_field(name, attribute, value)?,
             Meaning::Ignore => {
-                let value = self.extract_mapped(name, value)?;
+                let value = self.extract_mapped_fields(name, value)?;
                 self.rest.ignore(name, &value);
             }
             Meaning::LastLogin => match fields::parse_time(&value) {
@@ -164,7 +165,7 @@ impl AccountDraft {
 
     /// Keeps a value as an attribute, because the account's own field does not allow it.
     fn demote_to_attribute(&mut self, name: &str, value: &str, why: &'static str) {
-        self.rest.note_loss(name, why);
+        self.rest.note_data_loss(name, why);
         self.add_attribute(name, Value::from(value));
     }
 
@@ -248,7 +249,7 @@ impl AccountDraft {
         if end < name.len() {
             name.truncate(end);
             self.rest
-                .note_loss("display_name", "it was too long, and has lost its end");
+                .note_data_loss("display_name", "it was too long, and has lost its end");
         }
     }
 }

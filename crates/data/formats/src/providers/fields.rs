@@ -42,13 +42,13 @@ impl Fields {
     }
 
     /// Removes and returns the fields whose original names match, including empty fields.
-    pub(super) fn take_named(&mut self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Value)> {
+    pub(super) fn take_matching(&mut self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Value)> {
         let taken = self.0.extract_if(.., |_, (name, _)| is_wanted(name));
         taken.map(|(_, field)| field).collect()
     }
 
     /// Removes a field that may have either of two names, and returns its text.
-    pub(super) fn take_either_text(&mut self, names: [&str; 2]) -> Result<Option<String>, String> {
+    pub(super) fn take_text_with_alias(&mut self, names: [&str; 2]) -> Result<Option<String>, String> {
         self.take_text(names[0])?
             .map_or_else(|| self.take_text(names[1]), |text| Ok(Some(text)))
     }
@@ -183,9 +183,11 @@ fn parse_time_text(text: &str) -> Option<Timestamp> {
 }
 
 fn parse_epoch_time(number: f64) -> Option<String> {
-    /// A larger number counts milliseconds. In seconds, it would be a time after the year 5000.
+    /// The limit for numbers that are read as seconds since 1970 (after the year 5000). A larger
+    /// one counts milliseconds.
     const EPOCH_SECONDS_MAX: f64 = 1e11;
-    /// A time in 1973. A smaller number is a spreadsheet's date: 45352 means 2024-03-01.
+    /// The smallest number that is read as seconds since 1970 (a time in 1973). A smaller one is a
+    /// spreadsheet's date: 45352 means 2024-03-01.
     const EPOCH_SECONDS_MIN: f64 = 1e8;
     /// Windows counts tenths of microseconds since 1601. These are the years 1981 to 2234.
     const WINDOWS_FILETIMES: std::ops::Range<f64> = 1.2e17..2e17;

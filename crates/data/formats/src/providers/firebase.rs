@@ -45,7 +45,7 @@ const PROVIDERS: [(&str, usize); 10] = [
     ("yahoo.com", 48),
 ];
 const PROVIDER_COLUMNS: [&str; 4] = ["rawId", "email", "displayName", "photoUrl"];
-/// The number of columns with all providers.
+/// The number of CSV columns if those of all identity providers are present.
 const COLUMN_COUNT: usize = 52;
 /// The length of a hash of Firebase's own scrypt, in bytes.
 const HASH_BYTES: usize = 64;
@@ -115,18 +115,18 @@ pub(crate) fn split_claims(row: &str) -> Option<(String, &str)> {
 }
 
 pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
-    draft.take_mapped(&mut fields)?;
-    if let Some(id) = fields.take_either_text(["localId", "uid"])? {
+    draft.take_mapped_fields(&mut fields)?;
+    if let Some(id) = fields.take_text_with_alias(["localId", "uid"])? {
         draft.set_id(Service::Firebase, &id);
     }
     draft.take_email(&mut fields)?;
     if let Some(phone) = fields.take_text("phoneNumber")? {
-        // A user must enter a code that was sent to the number, so it is verified.
+        // Firebase accepts a number only after an SMS code was entered, so it is verified.
         draft.add_phone(&restore_plus_prefix(phone), true, true);
     }
     for mut provider in take_providers(&mut fields)? {
         let name = provider.take_text("providerId")?.unwrap_or_default();
-        let subject = provider.take_either_text(["rawId", "uid"])?;
+        let subject = provider.take_text_with_alias(["rawId", "uid"])?;
         // `password` and `phone` are Firebase's own logins. The account already has the same
         // address and number.
         if let Some(subject) = subject.filter(|_| !matches!(name.as_str(), "password" | "phone")) {
@@ -155,7 +155,7 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
             draft.add_field("custom_claims", parse_claims(claims))?;
         }
     }
-    let salt = fields.take_either_text(["salt", "passwordSalt"])?;
+    let salt = fields.take_text_with_alias(["salt", "passwordSalt"])?;
     if let Some(hash) = fields.take_text("passwordHash")? {
         take_password(draft, hash, salt);
     }
@@ -176,7 +176,7 @@ fn take_password(draft: &mut AccountDraft, hash: String, salt: Option<String>) {
     let hash = password::decode_byte_string(hash);
     let bytes = binary::base64(&hash).unwrap_or_default();
     if bytes == b"REDACTED" {
-        return draft.lose_credential(
+        return draft.report_lost_credential(
             HASH_FIELD,
             "was withheld; export with the permission firebaseauth.configs.getHashConfig",
         );
@@ -187,7 +187,7 @@ fn take_password(draft: &mut AccountDraft, hash: String, salt: Option<String>) {
                 HASH_FIELD,
                 password::format_phc("firebase-scrypt", &[], &salt, &bytes),
             ),
-            None => draft.lose_credential(HASH_FIELD, "has no salt in Base64 beside it"),
+            None => draft.report_lost_credential(HASH_FIELD, "has no salt in Base64 beside it"),
         };
     }
     let mut parts = HashParts::default();

@@ -9,15 +9,15 @@ use super::names::{self, normalize};
 use crate::table::Column;
 
 /// A regex for the prefixes of a column name that blocks logins: `is_blocked`, `account_status`.
-const BLOCK_NAME_PREFIX: &str = "(?:is|has|user|account|login|signin|access|member|customer|konto)*";
-/// A regex for the suffixes of such a name: `blocked_at`, `deleted_flag`.
-const BLOCK_NAME_SUFFIX: &str = "(?:at|on|date|time|since|utc|flag|user|account|yn|am)*";
+const LOGIN_BLOCK_NAME_PREFIX: &str = "(?:is|has|user|account|login|signin|access|member|customer|konto)*";
+/// A regex for the suffixes of a column name that blocks logins: `blocked_at`, `deleted_flag`.
+const LOGIN_BLOCK_NAME_SUFFIX: &str = "(?:at|on|date|time|since|utc|flag|user|account|yn|am)*";
 /// A regex for the names of second factors.
 const FACTOR_NAME_PATTERN: &str = "(?:t?otp|mfa|2fa|tfa|twofa|twofactor|multifactor|google2fa|googleauth|gauth|authenticator)\
                       (?:auth|authentication|authenticator)?";
 
-/// Fields of `--map`, each with a pattern for the [`normalize`] names that other programs give it.
-/// `$1` is the group of the pattern. The first match counts.
+/// Fields of `--map`, each with a regex for its column names in other programs, after
+/// [`normalize`]. `$1` in a field stands for the regex's capture group. The first match counts.
 #[rustfmt::skip]
 const NAME_PATTERNS: &[(&str, &str)] = &[
     ("account_id", "userid|uid|uuid|customerid|customernumber|kundennummer"),
@@ -63,8 +63,8 @@ const NAME_PATTERNS: &[(&str, &str)] = &[
 static COMPILED_PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
     let compiled = |(field, pattern): &(&'static str, &str)| {
         let pattern = pattern
-            .replace("<WHOSE>", BLOCK_NAME_PREFIX)
-            .replace("<SINCE>", BLOCK_NAME_SUFFIX)
+            .replace("<WHOSE>", LOGIN_BLOCK_NAME_PREFIX)
+            .replace("<SINCE>", LOGIN_BLOCK_NAME_SUFFIX)
             .replace("<FACTOR>", FACTOR_NAME_PATTERN);
         (*field, names::compile_regex(&format!("^(?:{pattern})$")))
     };
@@ -72,7 +72,7 @@ static COMPILED_PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
 });
 
 /// What a column with this name means, if the name is known.
-pub(super) fn from_name(name: &str) -> Option<Meaning> {
+pub(super) fn meaning_from_name(name: &str) -> Option<Meaning> {
     match Column::parse(name) {
         // `delete_time` is a plain timestamp only in Holdfast's exports, which also have a state.
         // In other tables it marks a deleted user.
@@ -97,7 +97,7 @@ pub(super) fn is_known_name(name: &str) -> bool {
 
 /// Guesses a column of a database view. A view is written for Holdfast, so its columns may be named
 /// like the fields of `--map`.
-pub(super) fn from_view_column(name: &str) -> Option<Meaning> {
+pub(super) fn meaning_from_view_column(name: &str) -> Option<Meaning> {
     match normalize(name).as_str() {
         "lastlogin" | "lastloginat" | "lastsigninat" => Some(Meaning::LastLogin),
         "passkeys" => Some(Meaning::Credentials),
@@ -115,8 +115,8 @@ pub(super) fn refine_by_context(
     is_guessed: impl Fn(&str) -> bool,
 ) {
     let is_secret = |meaning: &Meaning| matches!(meaning, Meaning::Totp("secret" | "secret_hex"));
-    // A column with the factor's type marks where a joined table of factors begins. A flag such as
-    // `mfa_enabled` does not, because it belongs to the users' table.
+    // In a join of users with their second factors, the factor's columns begin at its type. A flag
+    // such as `mfa_enabled` does not count, because it belongs to the users' table.
     let joined_at = names.iter().position(|name| is_factor_type(name));
     for (at, name) in names.iter().enumerate().filter(|(_, name)| is_guessed(name)) {
         let is_joined = joined_at.is_some_and(|joined_at| joined_at < at);
@@ -139,7 +139,8 @@ pub(super) fn refine_by_context(
     }
 }
 
-/// Whether the column says of which type a factor is, in a table that was joined with the users.
+/// Whether a column holds the type of a second factor, from a table of factors that was joined with
+/// the users.
 pub(super) fn is_factor_type(name: &str) -> bool {
     normalize(name) == "factortype"
 }
@@ -189,7 +190,7 @@ mod tests {
         ] {
             for name in names {
                 assert_eq!(
-                    from_name(name).map(|one| one.name()).as_deref(),
+                    meaning_from_name(name).map(|one| one.name()).as_deref(),
                     Some(field),
                     "{name}"
                 );
@@ -201,7 +202,7 @@ mod tests {
             "password_changed_at",
             "last_active",
         ] {
-            assert_eq!(from_name(name), None, "{name}");
+            assert_eq!(meaning_from_name(name), None, "{name}");
         }
     }
 }

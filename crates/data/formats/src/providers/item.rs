@@ -6,8 +6,8 @@ use super::{Credential, ExtraData};
 use crate::json::{AccountJson, ServerFields};
 
 impl ExtraData {
-    /// Builds the import item, with the index 0, and moves the credentials into it. `mirrors` says
-    /// whether it is for the modes MIRROR and COMPARE.
+    /// Builds the import item, and moves the credentials into it. Its `index` is left at 0.
+    /// `mirrors` says whether it is for the import modes MIRROR and COMPARE.
     ///
     /// # Errors
     /// `field: why`.
@@ -29,9 +29,9 @@ impl ExtraData {
         }
         self.store_create_time(&mut account, take);
         item.secrets = account.take_secrets()?;
-        // Use `item.secrets` only where needed, because it requires an additional role. Unlike
-        // `item.credentials`, it keeps the ids and timestamps of credentials, and which recovery
-        // codes were used.
+        // Use `item.secrets` only where needed, because the caller needs an additional role to send
+        // it. Unlike `item.credentials`, it keeps the ids and timestamps of credentials, and which
+        // recovery codes were used.
         let place = match mirrors
             || item.secrets.is_some()
             || self.credentials.iter().any(|one| one.past.is_some())

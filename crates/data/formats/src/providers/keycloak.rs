@@ -22,7 +22,7 @@ const ROLE_FIELDS: [(&str, &str); 5] = [
 ];
 
 pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
-    draft.take_mapped(&mut fields)?;
+    draft.take_mapped_fields(&mut fields)?;
     let id = fields.take_text("id")?;
     if let Some(id) = &id {
         if id.starts_with("f:") {
@@ -83,7 +83,7 @@ fn take_attributes(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(), 
     {
         attributes.add(name, single(value));
     }
-    draft.take_mapped(&mut attributes)?;
+    draft.take_mapped_fields(&mut attributes)?;
     let verified =
         matches!(attributes.take("phone_number_verified"), Some(Value::String(text)) if text == "true");
     match attributes.take("phone_number") {
@@ -93,7 +93,8 @@ fn take_attributes(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(), 
     }
     draft.take_profile(&mut attributes);
     for (name, value) in attributes.into_remaining() {
-        // Users may edit these attributes, so none of them may get the name of a role attribute.
+        // Users may edit these attributes. None may take the name of an attribute that holds roles,
+        // or users could grant themselves roles.
         let attribute = names::to_attribute_name(&name);
         let first = attribute.split('.').next();
         if ROLE_FIELDS.iter().any(|(_, role)| first == Some(*role)) {

@@ -11,11 +11,11 @@ use super::{guess, names, suspect};
 /// The path suffix of the catch-all column, for an object's keys without a column of their own.
 pub(super) const CATCH_ALL_SUFFIX: &str = ".*";
 
-/// The number of rows in which a key must occur to count as common. One user may have several rows
-/// after a join.
+/// The number of rows in which a key must occur to count as common. It is well above 2, because a
+/// join may repeat one user's secret key in several rows.
 const COMMON_KEY_ROWS_MIN: u64 = 10;
 
-/// Usual words in the names of fields, besides the names whose meaning can be guessed.
+/// Words that are usual in field names. They are known in addition to the names in `guess`.
 const COMMON_NAME_WORDS: &str = "access account address admin age api app assigned at auth avatar ban bio birth birthday city code codes \
     company count country created data date email end expires first gender group groups has hash id identity in is \
     issuer key keys label language last locale login metadata middle name nickname note number password phone picture plan \
@@ -42,8 +42,9 @@ impl KeyCounts {
         }
     }
 
-    /// The path of the first object after `start` bytes whose key must not be shown.
-    pub(super) fn hidden_prefix<'p>(&self, path: &'p str, start: usize) -> Option<&'p str> {
+    /// The part of `path` before the first key that must not be shown, because it may be a secret.
+    /// The first `start` bytes are not examined.
+    pub(super) fn path_before_hidden_key<'p>(&self, path: &'p str, start: usize) -> Option<&'p str> {
         let is_common = |key: &str| {
             self.0
                 .get(&key.to_lowercase())
@@ -61,7 +62,8 @@ fn is_known_key(key: &str) -> bool {
     guess::is_known_name(key) || names::to_snake_case(key).split('_').all(is_listed)
 }
 
-/// A path up to its first key that looks like a token. This is for messages about a single row.
+/// The part of a path before its first key that looks like a secret token. This is for messages
+/// about a single row, where keys cannot be judged by their frequency.
 pub(super) fn truncate_at_token(path: &str) -> &str {
     nested_keys(path, 0)
         .find(|(_, key)| suspect::looks_like_token(key))

@@ -15,8 +15,8 @@ use crate::json::AccountJson;
 use crate::table::cell::{self, Content};
 use crate::table::{Column, column, restriction_ends};
 
-/// What programs other than databases write for a missing value. In a text attribute, such a word
-/// is kept, because it may be the real value.
+/// The words that programs other than databases write for a missing value. In a text attribute,
+/// such a word is kept, because it may be the real value.
 const NULL_PLACEHOLDERS: [&str; 7] = ["None", "NaN", "nan", "NaT", "nil", "undefined", "N/A"];
 
 /// The columns of a table, with their meanings.
@@ -37,7 +37,7 @@ pub(crate) struct Layout {
 pub struct ColumnMeanings {
     /// The name of the [`Program`] whose table this is, if it is known.
     pub program: Option<&'static str>,
-    /// The name of each column, and what it becomes.
+    /// The name of each column, and a description of its meaning.
     pub columns: Vec<(String, String)>,
     /// The columns that become attributes only because their meaning is not known.
     pub plain: Vec<String>,
@@ -102,7 +102,7 @@ impl Layout {
         MappingStats::new(self.mapping.clone(), &self.names, &self.meanings)
     }
 
-    /// What each column becomes.
+    /// The account field or other meaning of each column, to show to the user.
     pub(crate) fn column_meanings(&self) -> ColumnMeanings {
         let row = |(name, meaning): (&String, &Meaning)| {
             let becomes = match meaning {
@@ -147,7 +147,7 @@ impl Layout {
         (has_identifier || self.primaries.is_empty()) && !doubtful.any(matters)
     }
 
-    /// The account in a row, and the data that is not part of it.
+    /// Converts a row to an account, and the extra data such as credentials.
     pub(crate) fn convert_cells(&self, cells: Vec<String>) -> Result<(AccountJson, ExtraData), String> {
         let mut draft = AccountDraft::new(self.mapping.clone());
         let mut cells = cells.into_iter();
@@ -273,7 +273,7 @@ fn clean_cell(
         draft.rest.note(name, "a word such as NULL was read as no value");
         return Ok(String::new());
     }
-    let Err(why) = cell::check_damage(&text, content) else {
+    let Err(why) = cell::check_spreadsheet_damage(&text, content) else {
         return Ok(text);
     };
     match meaning {
@@ -286,7 +286,7 @@ fn clean_cell(
             Ok(text)
         }
         // This is not a valid phone number, so it becomes an attribute later.
-        Meaning::Field(Column::Identifier("phone", _)) if cell::is_error(&text) => Ok(text),
+        Meaning::Field(Column::Identifier("phone", _)) if cell::is_spreadsheet_error(&text) => Ok(text),
         Meaning::Field(
             Column::Attribute(..)
             | Column::Label(_)
@@ -296,7 +296,7 @@ fn clean_cell(
         ) => {
             draft
                 .rest
-                .note_loss(name, "an error of a spreadsheet was read as no value");
+                .note_data_loss(name, "an error of a spreadsheet was read as no value");
             Ok(String::new())
         }
         _ => Err(why),

@@ -1,5 +1,5 @@
-//! The data of a user of another program that is not part of the Holdfast account: credentials,
-//! which are stored separately, and what the summary has to say about the other data.
+//! The imported data that is not part of the account itself: credentials, which are stored
+//! separately, and remarks for the import's summary on values that were left out or changed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub struct Remark {
     /// `None` if the value was changed.
     pub(super) example: Option<String>,
     pub(super) why: Cow<'static, str>,
-    /// Whether the account lacks something that the mapping has asked for.
+    /// Whether data was lost that the mapping says to import.
     pub(super) is_loss: bool,
 }
 
@@ -50,7 +50,7 @@ pub struct ExtraData {
     pub credentials: Vec<Credential>,
     /// The column that the password hash came from.
     pub(super) password_field: Option<String>,
-    /// The credentials that cannot be stored, by their fields.
+    /// The credentials that cannot be stored, each as its field and the reason.
     pub lost: Vec<FieldViolation>,
     /// The ambiguous fields, which keep the account from being imported until they are mapped.
     pub ambiguous_fields: Vec<AmbiguousField>,
@@ -66,8 +66,8 @@ pub struct ExtraData {
 }
 
 impl ExtraData {
-    /// Adds a value that Holdfast cannot store. A value without information, such as `false`, is
-    /// ignored.
+    /// Records that a value is left out because Holdfast cannot store it. A value without
+    /// information, such as `false`, is not recorded.
     pub(super) fn leave_out(&mut self, field: &str, value: &Value, why: &'static str) {
         let says_nothing = match value {
             Value::Bool(truth) => !truth,
@@ -98,7 +98,8 @@ impl ExtraData {
         self.push_remark(field, Some(SECRET_PLACEHOLDER.to_owned()), why, false);
     }
 
-    /// Records a credential that is left out on request. `is_any`: by `--without-credentials`.
+    /// Records a credential that the user chose to leave out. `is_any` is true if the reason is
+    /// `--without-credentials`, and false if it is `--map ignore`.
     pub(super) fn ignore_credential(&mut self, field: &str, is_any: bool) {
         self.leave_out_credential(
             field,
@@ -116,7 +117,7 @@ impl ExtraData {
     }
 
     /// Like [`ExtraData::note`], for a change that loses data, such as a truncated name.
-    pub(super) fn note_loss(&mut self, field: &str, what: &'static str) {
+    pub(super) fn note_data_loss(&mut self, field: &str, what: &'static str) {
         self.push_remark(field, None, what, true);
     }
 
@@ -170,14 +171,14 @@ fn mask_value(value: &Value) -> String {
 #[derive(Default)]
 pub struct RemarkTally {
     /// Values that were not imported.
-    pub left_out: Counts,
+    pub left_out: RemarkCounts,
     /// Values that were changed, or had an effect on the account.
-    pub changed: Counts,
+    pub changed: RemarkCounts,
 }
 
 /// For each field and reason, the count and an example.
 #[derive(Default)]
-pub struct Counts(BTreeMap<FieldAndReason, (u64, Option<String>)>);
+pub struct RemarkCounts(BTreeMap<FieldAndReason, (u64, Option<String>)>);
 
 type FieldAndReason = (String, Cow<'static, str>);
 
@@ -185,7 +186,7 @@ impl RemarkTally {
     /// Counts the remarks about one record.
     pub fn add(&mut self, remarks: &[Remark]) {
         for remark in remarks {
-            let Counts(counts) = match remark.example {
+            let RemarkCounts(counts) = match remark.example {
                 Some(_) => &mut self.left_out,
                 None => &mut self.changed,
             };
@@ -198,8 +199,8 @@ impl RemarkTally {
     }
 }
 
-impl Counts {
-    /// The counts as the head and the rows of a table for people. `None` if there are none.
+impl RemarkCounts {
+    /// The counts as the header and the rows of a table to print. `None` if there are none.
     pub fn table(&self) -> Option<(&'static [&'static str], Vec<Vec<String>>)> {
         let rows = self.0.iter().map(|((field, why), (count, example))| {
             let cells = [field.clone(), count.to_string()].into_iter();

@@ -36,11 +36,11 @@ pub(crate) enum LoginBlock {
     Deleted,
     /// Only true allows a login.
     Active,
-    /// Only these values allow a login. `*` is any value.
-    ActiveWith(Vec<String>),
+    /// Only these values allow a login. `*` matches any value.
+    ActiveIfOneOf(Vec<String>),
     /// The account may be used until the timestamp in the column.
     ActiveUntil,
-    /// A word such as `active` or `suspended`.
+    /// The column has a status word, such as `active` or `suspended`.
     Status,
 }
 
@@ -64,7 +64,7 @@ impl LoginBlock {
         };
         if let Some(values) = field.strip_prefix("active:") {
             let values = values.split(',').map(|value| value.trim().to_lowercase());
-            return Some(Ok(LoginBlock::ActiveWith(values.collect())));
+            return Some(Ok(LoginBlock::ActiveIfOneOf(values.collect())));
         }
         Some(match field.split_once('.').unwrap_or((field, "")) {
             ("restrictions", name) if !name.is_empty() => code(name).map(LoginBlock::If),
@@ -83,7 +83,7 @@ impl LoginBlock {
             LoginBlock::Until(code) => format!("restriction_ends.{code}"),
             LoginBlock::Deleted => "deleted".to_owned(),
             LoginBlock::Active => "active".to_owned(),
-            LoginBlock::ActiveWith(values) => format!("active:{}", values.join(",")),
+            LoginBlock::ActiveIfOneOf(values) => format!("active:{}", values.join(",")),
             LoginBlock::ActiveUntil => "active_until".to_owned(),
             LoginBlock::Status => "status".to_owned(),
         }
@@ -104,7 +104,7 @@ impl LoginBlock {
                 LoginEffect::Unknown => when(!parse_flag(text)?, restrict("inactive")),
                 known => known,
             },
-            LoginBlock::ActiveWith(values) => {
+            LoginBlock::ActiveIfOneOf(values) => {
                 let allows =
                     |value: &String| *value == text.to_lowercase() || (value == "*" && !text.is_empty());
                 match status_effect(text) {
@@ -161,8 +161,8 @@ pub(super) fn is_negation(text: &str) -> bool {
 /// Reads a flag that may also be the time at which it was set.
 pub(super) fn parse_flag(text: &str) -> Result<bool, String> {
     /// The placeholder dates that some programs write for "never".
-    const ZERO_TIMES: [&str; 3] = ["0001-01-01", "1900-01-01", "1970-01-01"];
-    if text.is_empty() || ZERO_TIMES.iter().any(|zero| text.starts_with(zero)) {
+    const PLACEHOLDER_DATES: [&str; 3] = ["0001-01-01", "1900-01-01", "1970-01-01"];
+    if text.is_empty() || PLACEHOLDER_DATES.iter().any(|zero| text.starts_with(zero)) {
         return Ok(false);
     }
     if text.len() > 1 && is_time(text) {

@@ -35,9 +35,9 @@ pub struct Mapping {
     pub without_credentials: bool,
     /// The field with the list of users, if one JSON object has them all. `None`: `users`.
     pub users_in: Option<String>,
-    /// Whether the accounts are for a mirror, which also follows deletions.
+    /// Whether the import mirrors its source, and so also applies the source's deletions.
     pub mirrors: bool,
-    /// Whether a mapping file is drafted, for which all values are counted.
+    /// Whether the file is read to draft a mapping file, which needs statistics on all values.
     pub drafts: bool,
     /// Whether the mapping was loaded from a mapping file, so that nothing is guessed.
     pub(super) is_confirmed: bool,
@@ -75,9 +75,9 @@ impl Mapping {
     }
 
     fn assign(&mut self, meaning: Meaning, column: &str) -> Result<(), String> {
-        // Some users may still have their password in an older column.
+        // Allow several hash columns, because some users may have their password in an older one.
         let may_repeat = meaning == Meaning::Password("hash");
-        if !may_repeat && self.given.iter().any(|(known, _)| known.collides(&meaning)) {
+        if !may_repeat && self.given.iter().any(|(known, _)| known.collides_with(&meaning)) {
             return Err(format!("two columns for {}", meaning.name()));
         }
         if self.assigned_meaning(column).is_some() {
@@ -117,8 +117,8 @@ impl Mapping {
         })
     }
 
-    /// A mapped field that is allowed only for tables, because a provider's export has a fixed
-    /// field for it.
+    /// The first mapped field that is not allowed for a provider's export, which has a fixed place
+    /// for that data. Such fields can be mapped only for tables.
     pub fn table_only_field(&self) -> Option<String> {
         let is_of_tables = |meaning: &&Meaning| match meaning {
             Meaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
@@ -128,10 +128,10 @@ impl Mapping {
         meanings.find(is_of_tables).map(Meaning::name)
     }
 
-    /// Whether `name` is a known column name, which marks a header row. A title above the table is
-    /// not, nor is a value such as `active`.
+    /// Whether `name` is a known column name, which marks its row as the header. A title above the
+    /// table, or a value such as `active`, does not count.
     pub(crate) fn is_known_column(&self, name: &str) -> bool {
-        let is_field = || matches!(guess::from_name(name), Some(Meaning::Field(_)));
+        let is_field = || matches!(guess::meaning_from_name(name), Some(Meaning::Field(_)));
         let is_of_program = || {
             PROGRAMS
                 .iter()
@@ -151,7 +151,7 @@ impl Mapping {
             .collect()
     }
 
-    /// Refuses a table that lacks an assigned column, or has one that a mapping file lacks.
+    /// Refuses a table that lacks a mapped column, or has a column that the mapping file omits.
     pub(crate) fn check_columns(&self, table: &str, names: &[String]) -> Result<(), Error> {
         let named = || names.iter().map(String::as_str).filter(|name| !name.is_empty());
         let mut seen = HashSet::new();
@@ -197,7 +197,7 @@ impl Mapping {
     }
 
     /// Like [`Mapping::assigned_meaning`], and records that the input has this field.
-    pub(crate) fn mark_seen(&self, name: &str) -> Option<&Meaning> {
+    pub(crate) fn mark_seen_and_get_meaning(&self, name: &str) -> Option<&Meaning> {
         let at = self.columns().position(|column| is_same_name(column, name))?;
         let SeenFlag(met) = &self.met[at];
         if !met.load(Ordering::Relaxed) {
@@ -206,7 +206,7 @@ impl Mapping {
         Some(&self.given[at].0)
     }
 
-    /// The assigned fields that no record has had so far. They may be mistyped.
+    /// The mapped fields that have not occurred in any record so far. Their names may be mistyped.
     pub fn unmet(&self) -> Vec<&str> {
         let unmet = self
             .columns()
@@ -215,8 +215,8 @@ impl Mapping {
         unmet.map(|(column, _)| column).collect()
     }
 
-    /// Whether the user has assigned no column.
-    pub(crate) fn is_guessed(&self) -> bool {
+    /// Whether the user has mapped no column, so that all meanings are guessed.
+    pub(crate) fn has_no_mapped_columns(&self) -> bool {
         self.given.is_empty()
     }
 
@@ -232,18 +232,18 @@ impl Mapping {
         let mut meanings: Vec<Meaning> = Vec::with_capacity(names.len());
         for name in names {
             let of_program = program.and_then(|program| Meaning::parse(program.field_for_column(name)?).ok());
-            let of_view = self.is_view.then(|| guess::from_view_column(name)).flatten();
+            let of_view = self.is_view.then(|| guess::meaning_from_view_column(name)).flatten();
             let guessed = of_program
                 .or(of_view)
-                .or_else(|| guess_in_table(name, has("account_id"), has("state")));
+                .or_else(|| guess_column_meaning(name, has("account_id"), has("state")));
             // Drop a guess if another column already has that meaning. A guess that blocks logins
             // stays even then. Otherwise mapping one such column would let in the users that
             // another column blocks.
             let is_free = |guessed: &Meaning| {
                 let displaces = |(given, _): &(Meaning, String)| {
-                    given.collides(guessed) || (matches!(given, Meaning::Field(_)) && given == guessed)
+                    given.collides_with(guessed) || (matches!(given, Meaning::Field(_)) && given == guessed)
                 };
-                !self.given.iter().any(displaces) && !meanings.iter().any(|other| other.collides(guessed))
+                !self.given.iter().any(displaces) && !meanings.iter().any(|other| other.collides_with(guessed))
             };
             let meaning = match (self.assigned_meaning(name), guessed.filter(is_free)) {
                 (Some(given), _) => given.clone(),
@@ -291,14 +291,14 @@ impl Mapping {
 
 /// Guesses the meaning of a column. Some names have their meaning only in an export of Holdfast,
 /// which has account ids. In most other tables, a state is a part of an address.
-fn guess_in_table(name: &str, is_export: bool, has_state: bool) -> Option<Meaning> {
+fn guess_column_meaning(name: &str, is_export: bool, has_state: bool) -> Option<Meaning> {
     match Column::parse(name) {
         Ok(Column::State | Column::Revision) if !is_export => None,
         Ok(column @ Column::Time(_)) if is_export && has_state => Some(Meaning::Field(column)),
         Ok(Column::Attribute(name, of_type)) if !is_export && of_type == "string" => {
             Some(Meaning::Unknown(name))
         }
-        _ => guess::from_name(name),
+        _ => guess::meaning_from_name(name),
     }
 }
 

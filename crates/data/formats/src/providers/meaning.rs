@@ -5,8 +5,8 @@ use super::password;
 use crate::table::Column;
 use crate::table::column::COLUMN_NAMES;
 
-/// The fields of `--map` that a table of Holdfast does not have, for messages.
-const EXTRA_MAP_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \
+/// The `--map` fields that are not columns of Holdfast's own tables, as listed in messages.
+const MAP_ONLY_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \
                            active_until, status, password_hash, password_salt, password_algorithm, \
                            password_iterations, password_parameters, totp_secret, totp_secret_hex, totp_digits, \
                            totp_period, totp_algorithm, recovery_codes, second_factor, second_factor_status, \
@@ -34,7 +34,7 @@ pub(crate) enum Meaning {
     RecoveryCodes,
     /// The values say whether the person has a second factor.
     SecondFactor,
-    /// The values say whether the person has finished setting up the factor of this row.
+    /// The values say whether the person has finished setting up the second factor in the same row.
     FactorStatus,
     /// All verified identifiers of this kind.
     VerifiedList(&'static str),
@@ -75,7 +75,7 @@ impl Meaning {
             "verified_emails" => Meaning::VerifiedList("email"),
             "verified_phones" => Meaning::VerifiedList("phone"),
             _ => Meaning::Field(Column::parse_exact(field).map_err(|_| {
-                format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {EXTRA_MAP_FIELDS}")
+                format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {MAP_ONLY_FIELDS}")
             })?),
         })
     }
@@ -102,10 +102,10 @@ impl Meaning {
 
     /// Whether a column with this meaning would overwrite the values of a column with the meaning
     /// `other`.
-    pub(super) fn collides(&self, other: &Meaning) -> bool {
+    pub(super) fn collides_with(&self, other: &Meaning) -> bool {
         match (self, other) {
             (Meaning::Field(Column::Identifier(..) | Column::Identifiers(_) | Column::Nameless), _) => false,
-            // An attribute is the same field with any type.
+            // Two columns for the same attribute collide even if their types differ.
             (Meaning::Field(one), Meaning::Field(other)) => one.field() == other.field(),
             (Meaning::Password(_) | Meaning::Totp(_) | Meaning::RecoveryCodes | Meaning::LastLogin, _) => {
                 self == other
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn every_field_of_the_message_has_its_meaning() {
-        let fields = EXTRA_MAP_FIELDS.replace(" and ", ", ").to_lowercase();
+        let fields = MAP_ONLY_FIELDS.replace(" and ", ", ").to_lowercase();
         for field in fields.split(", ") {
             assert_eq!(Meaning::parse(field).unwrap().name(), field);
         }

@@ -6,7 +6,7 @@
 //! meaning from the user's [`Mapping`], from a known [`Program`] or from their names. [`ExtraData`]
 //! has the user's other data, such as credentials.
 //!
-//! [`Objects`] reads any JSON as such a table, and [`View`] the rows of a database. A
+//! [`JsonLayout`] reads any JSON as such a table, and [`View`] the rows of a database. A
 //! [`MappingStats`] drafts a mapping file. Once a person has confirmed that, nothing is guessed.
 //!
 //! Imports fail closed. A field that may stop a login or hold a credential is understood, or it is
@@ -50,10 +50,10 @@ pub use self::census::MappingStats;
 pub use self::credential::Credential;
 pub use self::layout::ColumnMeanings;
 pub(crate) use self::layout::Layout;
-pub use self::left_out::{Counts, ExtraData, Remark, RemarkTally};
+pub use self::left_out::{RemarkCounts, ExtraData, Remark, RemarkTally};
 pub(crate) use self::mapping::MAPPED_COLUMNS_MAX;
 pub use self::mapping::Mapping;
-pub use self::objects::Objects;
+pub use self::objects::JsonLayout;
 pub(crate) use self::objects::{JsonPaths, USERS_IN_HINT};
 pub use self::programs::{PROGRAMS, Program};
 pub use self::suspect::AmbiguousField;
@@ -70,7 +70,7 @@ pub enum Origin {
     /// A service, in its own format.
     Service(Service, Arc<Mapping>),
     /// Any program, as JSON.
-    Json(Arc<Objects>),
+    Json(Arc<JsonLayout>),
 }
 
 impl Origin {
@@ -179,7 +179,7 @@ impl Service {
         }
     }
 
-    /// Converts a user to an account, and to the data that is not part of it.
+    /// Converts a user to an account, and the extra data such as credentials.
     fn account(
         self,
         fields: Map<String, Value>,
@@ -201,7 +201,7 @@ impl Service {
         read(draft, Fields::new(fields))
     }
 
-    /// The account's id for a user who cannot be converted, or an empty text.
+    /// The account id of a user whose conversion failed, or an empty text if it is unknown.
     pub(crate) fn id(self, fields: Map<String, Value>) -> String {
         let mut draft = AccountDraft::default();
         // Ignore the error, which was reported already. Each reader sets the id before other
@@ -268,9 +268,9 @@ pub(crate) fn is_service_field(name: &str) -> bool {
 }
 
 /// Whether a provider's field holds ids or free text, for the check of spreadsheet damage.
-pub(crate) fn field_content(name: &str) -> Content {
+pub(crate) fn field_content_kind(name: &str) -> Content {
     let name = names::normalize(name);
-    // The subject of a login at another provider is in a column such as `google.com/rawId`.
+    // A user's ID at an external identity provider is in a column such as `google.com/rawId`.
     match ID_FIELDS.contains(&name.as_str()) || name.ends_with("/rawid") {
         true => Content::Ids,
         false => Content::Text,

@@ -1,12 +1,12 @@
-//! Names as other services write them, and what Holdfast calls the same thing.
+//! Converts the names that other services use for fields, providers, locales and time zones.
 
 use deunicode::deunicode;
 use holdfast_accounts::limits::{LOCALE_BYTES_MAX, NAME_BYTES_MAX};
 use regex::Regex;
 
-/// Issuers of external identifiers that are the same for all services, each with the names that
-/// services give it. For Google and Apple, this is their issuer in OpenID Connect. So an account is
-/// found by the subject of an ID token.
+/// The issuers of well-known identity providers, each with the names that services use for the
+/// provider. For Google and Apple, this is their issuer in OpenID Connect, so that an account can
+/// be found by the subject of an ID token.
 const ISSUERS: [(&str, &[&str]); 8] = [
     (
         "https://accounts.google.com",
@@ -43,7 +43,8 @@ pub(super) fn to_attribute_name(name: &str) -> String {
     if is_attribute_name(name) {
         return name.to_owned();
     }
-    // Different words of other scripts often have the same spelling in Latin letters.
+    // A name in a non-Latin script gets a suffix, because different words often have the same
+    // transliteration.
     let is_latin = name
         .chars()
         .all(|c| c < '\u{250}' || ('\u{1e00}'..'\u{1f00}').contains(&c));

@@ -22,9 +22,9 @@ use crate::json::AccountJson;
 /// The hint for a file whose only object is not a user, but contains the users.
 pub(crate) const USERS_IN_HINT: &str = "if the users are in a list inside it, name that with --users-in";
 
-/// The paths of a file's objects, with their meanings.
+/// The JSON paths in a file's objects, treated as columns, with their meanings.
 #[derive(Debug)]
-pub struct Objects {
+pub struct JsonLayout {
     pub(crate) layout: Layout,
     /// The columns, keyed by their JSON path in lower case.
     columns: HashMap<String, PathColumn>,
@@ -44,11 +44,11 @@ struct PathColumn {
 #[derive(Default)]
 struct ObjectRow {
     values: Vec<Value>,
-    /// The paths that are no columns, and whether they have a value.
+    /// The paths that are not columns, each with whether it has a value.
     unknown: Vec<(String, bool)>,
     /// For each path in `unknown`, the length of its first key, which may contain dots.
     starts: Vec<usize>,
-    /// A column that has two values.
+    /// The name of a column for which the object has two values, if any.
     twice: Option<String>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct JsonPaths {
 
 impl JsonPaths {
     /// Adds the paths that `known` lacks. Returns false if there are too many.
-    pub(crate) fn add(&mut self, known: &Objects, object: Map<String, Value>) -> bool {
+    pub(crate) fn add(&mut self, known: &JsonLayout, object: Map<String, Value>) -> bool {
         self.rows += 1;
         let row = known.to_row(object);
         for ((path, has_value), start) in row.unknown.into_iter().zip(row.starts) {
@@ -77,11 +77,12 @@ impl JsonPaths {
         self.all.len() <= MAPPED_COLUMNS_MAX
     }
 
-    /// The paths without the keys that may be secrets, and whether they ever have a value.
+    /// The paths, cut off before any key that may be a secret, each with whether it ever has a
+    /// value.
     fn visible_paths(&self) -> Vec<(String, bool)> {
         let mut shown = BTreeMap::new();
         for (path, start, has_value) in self.all.values() {
-            let outer = self.keys.hidden_prefix(path, *start);
+            let outer = self.keys.path_before_hidden_key(path, *start);
             let path = outer.map_or_else(|| path.clone(), |outer| format!("{outer}{CATCH_ALL_SUFFIX}"));
             shown.entry(path.to_lowercase()).or_insert((path, false)).1 |= *has_value;
         }
@@ -89,12 +90,12 @@ impl JsonPaths {
     }
 }
 
-impl Objects {
+impl JsonLayout {
     /// The columns are the paths that the user has named, and the `found` ones.
     pub(crate) fn new(mapping: &Mapping, found: &JsonPaths) -> Self {
         let found = found.visible_paths();
-        // Drop an always-empty path that has nested paths: programs write `null` or `[]` for an
-        // object or list that other users have.
+        // Drop a path that is always empty but has nested paths. Programs write `null` or `[]` for
+        // some users where others have an object or a list.
         let all = || {
             found
                 .iter()
@@ -136,14 +137,14 @@ impl Objects {
                 .chain([path.len()]);
             named.extend(ends.map(|end| path[..end].to_lowercase()));
         }
-        Objects {
+        JsonLayout {
             named,
             columns: paths.iter().enumerate().map(place).collect(),
             layout: Layout::new(mapping, &paths),
         }
     }
 
-    /// The account in an object, and the data that is not part of it.
+    /// Converts a JSON object to an account, and the extra data such as credentials.
     pub(crate) fn account(&self, object: Map<String, Value>) -> Result<(AccountJson, ExtraData), String> {
         let row = self.to_row(object);
         let unknown = row.unknown.iter().filter(|(_, has_value)| *has_value);
@@ -208,7 +209,7 @@ impl Objects {
         };
         if let Some(place) = self.columns.get(&path.to_lowercase()) {
             place.met.call_once(|| {
-                self.layout.mapping.mark_seen(&path);
+                self.layout.mapping.mark_seen_and_get_meaning(&path);
             });
             if !(place.is_ignored && has_paths) {
                 if !std::mem::replace(&mut row.values[place.at], value).is_null() {

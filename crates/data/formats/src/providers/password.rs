@@ -1,4 +1,4 @@
-//! Turns what another program has of a password into a hash that can be checked by itself.
+//! Converts another program's password hash and settings into one self-contained hash string.
 //!
 //! A hash in one of the [forms that nodes accept](holdfast_accounts::hash) is stored as it is. A
 //! hash whose salt and settings are in separate fields becomes a PHC string such as
@@ -64,7 +64,7 @@ const DIGEST_LENGTHS: [(&str, usize); 7] = [
 /// Why a password hash cannot be stored. The messages never contain a secret.
 #[derive(Debug, PartialEq)]
 pub(super) enum HashError {
-    /// A setting is not known. The text is the argument of `--hash` that gives it.
+    /// A hash setting is missing. The text is the `--hash` argument that would supply it.
     Missing(&'static str),
     Damaged(String),
 }
@@ -95,7 +95,7 @@ impl std::fmt::Debug for HashParts {
 }
 
 impl HashParts {
-    /// Sets a part. An empty value counts as absent.
+    /// Sets the hash or one of its settings. An empty value counts as absent.
     pub(super) fn set(&mut self, setting: &'static str, value: impl Into<String>) {
         let value = value.into();
         if !value.is_empty() {
@@ -214,7 +214,7 @@ impl HashParts {
     /// Builds the stored form of a hash that names its algorithm. It is wrapped if the password was
     /// salted or re-encoded before hashing.
     fn wrap_complete_hash(mut self, whole: &str) -> Result<String, HashError> {
-        // Some programs also store the salt that is part of the hash.
+        // Drop a separate salt that the hash string already contains. Some programs store it twice.
         if self
             .get("salt")
             .is_some_and(|salt| whole.contains(salt.trim_end_matches('=')))
@@ -249,8 +249,8 @@ impl HashParts {
         if let Some((name, length)) = digest_after("").or_else(|| digest_after("hmac")) {
             return self.assemble_digest(name, length, algorithm.starts_with("hmac"), text);
         }
-        let iterations = || self.number_setting("iterations", "iterations=NUMBER");
-        let lanes = || self.number_setting("parallelism", "parallelism=NUMBER");
+        let iterations = || self.parse_number_setting("iterations", "iterations=NUMBER");
+        let lanes = || self.parse_number_setting("parallelism", "parallelism=NUMBER");
         let digest = self.decode_digest(text);
         let length = digest.as_ref().map_or(0, Vec::len);
         let (scheme, settings) = match algorithm.as_str() {
@@ -259,11 +259,11 @@ impl HashParts {
                 format!("i={},l={length}", iterations()?),
             ),
             "scrypt" => {
-                let cost = self.number_setting("cost", "cost=NUMBER")?;
+                let cost = self.parse_number_setting("cost", "cost=NUMBER")?;
                 if !cost.is_power_of_two() {
                     return invalid_hash("has a cost that is no power of two");
                 }
-                let block_size = self.number_setting("block_size", "block_size=NUMBER")?;
+                let block_size = self.parse_number_setting("block_size", "block_size=NUMBER")?;
                 (
                     "scrypt".to_owned(),
                     format!("ln={},r={block_size},p={}", cost.ilog2(), lanes()?),
@@ -271,7 +271,7 @@ impl HashParts {
             }
             "argon2" | "argon2id" | "argon2i" | "argon2d" => {
                 let kind = match &algorithm["argon2".len()..] {
-                    "" => self.choice_setting("type", &["id", "i", "d"], "type=id, i or d")?,
+                    "" => self.parse_enum_setting("type", &["id", "i", "d"], "type=id, i or d")?,
                     kind => kind,
                 };
                 let version = if matches!(self.get("version"), Some("1.0" | "16")) {
@@ -279,7 +279,7 @@ impl HashParts {
                 } else {
                     19
                 };
-                let memory = self.number_setting("memory", "memory=KIBIBYTES")?;
+                let memory = self.parse_number_setting("memory", "memory=KIBIBYTES")?;
                 (
                     format!("argon2{kind}$v={version}"),
                     format!("m={memory},t={},p={}", iterations()?, lanes()?),
@@ -342,7 +342,7 @@ impl HashParts {
             let ask = "salt_position=prefix or suffix";
             settings.push(format!(
                 "salt={}",
-                self.choice_setting("salt_position", &["prefix", "suffix"], ask)?
+                self.parse_enum_setting("salt_position", &["prefix", "suffix"], ask)?
             ));
         }
         settings.extend(self.password_encoding()?);
@@ -393,14 +393,14 @@ impl HashParts {
         let Some(text) = self.get(part) else {
             return Ok(None);
         };
-        let encoding = self.choice_setting(encoding, &["utf8", "hex", "base64"], ask)?;
+        let encoding = self.parse_enum_setting(encoding, &["utf8", "hex", "base64"], ask)?;
         match credential::decode_bytes(text, encoding) {
             None => invalid_hash(format!("has a {part} that is not in {encoding}")),
             bytes => Ok(bytes),
         }
     }
 
-    fn choice_setting(
+    fn parse_enum_setting(
         &self,
         setting: &str,
         values: &[&'static str],
@@ -413,7 +413,7 @@ impl HashParts {
         }
     }
 
-    fn number_setting(&self, setting: &str, ask: &'static str) -> Result<u32, HashError> {
+    fn parse_number_setting(&self, setting: &str, ask: &'static str) -> Result<u32, HashError> {
         match self.get(setting).ok_or(HashError::Missing(ask))?.parse() {
             Ok(number @ 1..) => Ok(number),
             _ => invalid_hash(format!("has a setting {setting} that is no positive number")),
@@ -434,7 +434,7 @@ pub(super) fn decode_byte_string(text: String) -> String {
         .unwrap_or(text)
 }
 
-/// Ory Kratos writes the cost of scrypt where its logarithm belongs.
+/// Converts an Ory Kratos scrypt hash, whose `ln` is the cost itself instead of its logarithm.
 fn convert_kratos_hash(text: &str) -> Option<String> {
     let (cost, rest) = text.strip_prefix("$scrypt$ln=")?.split_once(',')?;
     let cost = cost
@@ -444,7 +444,7 @@ fn convert_kratos_hash(text: &str) -> Option<String> {
     Some(format!("$scrypt$ln={},{rest}", cost.ilog2()))
 }
 
-/// Magento writes `DIGEST:SALT:VERSION`. The versions 0 and 1 are single digests.
+/// Converts Magento's `DIGEST:SALT:VERSION`, for the versions 0 (MD5) and 1 (SHA-256).
 fn convert_magento_hash(text: &str) -> Option<String> {
     let (digest, rest) = text.split_once(':')?;
     let (salt, scheme) = match (rest.split_once(':')?, digest.len()) {
@@ -463,7 +463,7 @@ fn convert_magento_hash(text: &str) -> Option<String> {
 
 /// Whether the text is a placeholder that means that the user has no password.
 pub(super) fn means_no_password(text: &str) -> bool {
-    // Django writes `!` and 40 random characters.
+    // For a user without a password, Django writes `!` and 40 random characters.
     let is_random = |rest: &str| rest.len() == 40 && rest.bytes().all(|b| b.is_ascii_alphanumeric());
     matches!(text, "" | "!" | "!!" | "*" | "!*") || text.strip_prefix('!').is_some_and(is_random)
 }

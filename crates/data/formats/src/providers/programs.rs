@@ -10,13 +10,13 @@ use super::names::normalize;
 pub struct Program {
     /// The program's name after `--from`.
     pub name: &'static str,
-    /// What to export, for `--help`.
+    /// What the user must export from the program, as shown in `--help`.
     pub about: &'static str,
     /// Sets of columns that only this program's table has.
     marks: &'static [&'static [&'static str]],
-    /// Fields of `--map`, with their columns.
+    /// Pairs of a `--map` field and the program's column for it.
     columns: &'static [(&'static str, &'static str)],
-    /// Settings of `--hash`.
+    /// The program's password hash settings, as `--hash` would give them.
     pub(super) hash: &'static [(&'static str, &'static str)],
     /// Whether the program's phone numbers have a country code, but no `+`.
     pub(super) omits_plus: bool,
@@ -94,7 +94,7 @@ pub static PROGRAMS: [Program; 7] = [
             ("attributes.given_name", "user.firstName"),
             ("attributes.family_name", "profile.lastName"),
             ("attributes.family_name", "user.lastName"),
-            // `activated` is a timestamp. It need not block logins, because the status does that.
+            // `activated` is a timestamp. It need not block logins, because the status column does.
             ("attributes.activated", "activated"),
         ],
         ..PROGRAM_DEFAULTS

@@ -28,19 +28,19 @@ enum NameHint {
     Secret,
     /// A password, unless the name also suggests a `Token`.
     Password,
-    /// A secret that no login needs.
+    /// A secret that is not needed to log in, such as an API token.
     Token,
     /// A secret whose purpose is known, and is not a second factor.
-    OtherPurpose,
+    NonFactorSecret,
     /// A secret whose name says nothing about its purpose.
-    Unexplained,
+    UnspecifiedSecret,
     /// Metadata of a secret, such as the time at which it was changed.
-    About,
+    SecretMetadata,
     Factor,
     /// A flag such as `blocked`: any value that does not mean "no" may block logins.
-    Barring,
+    BlockingFlag,
     /// A flag such as `enabled`: a value that means "no" may block logins.
-    Allowing,
+    AllowingFlag,
     Status,
     /// An id, URL or other reference, in which random-looking text is normal.
     Reference,
@@ -59,17 +59,17 @@ const HINT_PATTERNS: [(NameHint, &str); 12] = [
         |_(remember_?me|sid|sessid|phpsessid)_|^_auth_$|mother_?s?_?maiden|(security|secret)_?question"),
     (NameHint::Password, "passw(or)?[dt]|kennwort|contrasena|mot_de_passe|_(pass|pwd|pw|passphrase|senha|clave|credential)_|^_(hash|digest|secret)_$"),
     (NameHint::Token, "token|reset|_(key|codes?|hint|question|answer|salt|history|pin)_"),
-    (NameHint::OtherPurpose, "stamp|reset|confirm|verif|activat|invit|unlock|remember|session|refresh|access|api|licen[sc]e|salt|passw|change|recovery|client|webhook"),
-    (NameHint::Unexplained, "^_((shared|user)_?)?(secret|seed)(_?key)?_$"),
-    (NameHint::About, "_(at|on|date|time|count|expires|expiry|expiration|changed|updated|set|sent|used|length|policy|strength|attempts|balance)_$"),
+    (NameHint::NonFactorSecret, "stamp|reset|confirm|verif|activat|invit|unlock|remember|session|refresh|access|api|licen[sc]e|salt|passw|change|recovery|client|webhook"),
+    (NameHint::UnspecifiedSecret, "^_((shared|user)_?)?(secret|seed)(_?key)?_$"),
+    (NameHint::SecretMetadata, "_(at|on|date|time|count|expires|expiry|expiration|changed|updated|set|sent|used|length|policy|strength|attempts|balance)_$"),
     (NameHint::Factor, "_([th]?otp|mfa|(x_)?2_?fa|tfa|(x_)?2_?sv|two_?fa|u2_?f|fido2?|yubikey|authy|duo)_|(two|multi|second)_?factor|two_?step|webauthn|passkey|authenticator\
         |_sms_?(login|auth|authentication)_|_factor_?(type|kind|method)_|zwei(ter)?_?faktor|(segundo|doble)_?factor|(double|deuxieme|second)_?facteur"),
-    (NameHint::Barring, "_(ban|banned|bans|block|blocked|lock|locked|lockout|frozen|freeze|closed|archived|restricted|removed|denied|spam|spammer|fraud|silenced|barred|kicked|rejected|cancell?ed|retired|dormant|hold)_\
+    (NameHint::BlockingFlag, "_(ban|banned|bans|block|blocked|lock|locked|lockout|frozen|freeze|closed|archived|restricted|removed|denied|spam|spammer|fraud|silenced|barred|kicked|rejected|cancell?ed|retired|dormant|hold)_\
         |banned|quarantin|offboard|blo[ck]+[aeio][rtw]|blokk|banni|verrouill|desactiv|suspen|disab|deact|inactiv|delet|terminat|revok|deprovision|(black|block|deny)_?list|sperr|bloque|no_?login|user_?account_?control\
         |prohibit|_pwd_end_time_|_acct_flags_\
         |_unlocks?_(at|on|date|time)_|^_(is_?)?del(_?(flag|flg|yn|at|date|time))?_$\
         |^_((is|user|account|login|access|shadow)_)*(expir[a-z]*|valid_(until|to|thru))_((at|on|date|time)_)?$"),
-    (NameHint::Allowing, "_(active|activated|approved|aktiv[a-z]*|actie?f|activ[oa]|att?iv[oa]|aktywn[ya]|habilitado)_\
+    (NameHint::AllowingFlag, "_(active|activated|approved|aktiv[a-z]*|actie?f|activ[oa]|att?iv[oa]|aktywn[ya]|habilitado)_\
         |_(login|log_in|logon|signin|sign_in|access|auth|authentication)_(allowed|enabled|permitted|granted|ok)_\
         |_(can|may|allow|enable|has)_(login|log_in|logon|signin|sign_in|access|authenticate)_$|^_(is_)?(access|valid|allowed|authorized|confirmed)_$"),
     (NameHint::Status, "_(status|state|standing|estado|stato|etat|zustand)_"),
@@ -94,9 +94,9 @@ static SECRET_VALUE_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
 #[derive(Clone)]
 struct NameTraits {
     signs: Vec<NameHint>,
-    /// What the last part of the name would mean as a column.
+    /// The meaning that would be guessed for a column named like the last part of the field's path.
     guessed: Option<Meaning>,
-    /// Whether the field is not inside another one.
+    /// Whether this is a top-level field.
     is_column: bool,
 }
 
@@ -121,7 +121,7 @@ impl NameTraits {
         let spellings = [spelled(name), spelled(last)];
         let fits = |pattern: &Regex| spellings.iter().any(|name| pattern.is_match(name));
         let signs = COMPILED_PATTERNS.iter().filter(|(_, pattern)| fits(pattern));
-        let guessed = guess::from_name(last).filter(|guessed| match guessed {
+        let guessed = guess::meaning_from_name(last).filter(|guessed| match guessed {
             // Deep inside metadata, `enabled` and `status` are not about the account:
             // `settings.mail.enabled`.
             Meaning::LoginBlock(LoginBlock::Active | LoginBlock::Status) => name.matches('.').count() < 2,
@@ -139,7 +139,7 @@ impl NameTraits {
     }
 
     fn is_secret(&self) -> bool {
-        self.has(NameHint::Secret) && !self.has(NameHint::About)
+        self.has(NameHint::Secret) && !self.has(NameHint::SecretMetadata)
     }
 
     fn may_block_login(&self, text: &str) -> bool {
@@ -158,13 +158,13 @@ impl NameTraits {
         };
         match &self.guessed {
             Some(Meaning::LoginBlock(bar)) => bar.effect(text) != Ok(LoginEffect::None),
-            _ if self.has(NameHint::Barring) => !login_block::is_negation(text),
+            _ if self.has(NameHint::BlockingFlag) => !login_block::is_negation(text),
             Some(Meaning::Field(Column::State)) if is_of_account() => true,
             _ if self.has(NameHint::Status) && (is_closed(text) || words(text).any(is_closed)) => true,
-            _ if self.has(NameHint::Allowing) && cell::parse_bool(text) == Ok(false) => {
-                !self.has(NameHint::About)
+            _ if self.has(NameHint::AllowingFlag) && cell::parse_bool(text) == Ok(false) => {
+                !self.has(NameHint::SecretMetadata)
             }
-            _ if self.has(NameHint::Allowing) && is_closed(text) => true,
+            _ if self.has(NameHint::AllowingFlag) && is_closed(text) => true,
             // Sentences, email addresses and names are free text, not status values.
             _ if self.has(NameHint::Person) || self.has(NameHint::Reference) || is_prose(text) => false,
             _ => login_block::is_blocking_word(text) || words(text).any(login_block::is_blocking_word),
@@ -184,14 +184,14 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 /// What a value of unknown meaning may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Suspicion {
-    /// A secret that no login needs.
+    /// A secret that is not needed to log in, such as an API token.
     Secret,
     Random,
     Password,
     /// A TOTP secret.
     Totp,
     /// A value that looks like a TOTP secret, although its field's name does not say so.
-    AppSecret,
+    TotpLikeValue,
     RecoveryCodes,
     Factor,
     LoginBlock,
@@ -205,8 +205,8 @@ pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
     let is_flag_or_time = says_no || login_block::parse_flag(text).is_ok();
     let is_app_secret = text.len() >= 16 && binary::base32(text).is_some();
     let may_be_app_secret = || {
-        let is_unexplained = traits.has(NameHint::Unexplained) && traits.is_column;
-        let is_open = traits.is_secret() && !traits.has(NameHint::OtherPurpose);
+        let is_unexplained = traits.has(NameHint::UnspecifiedSecret) && traits.is_column;
+        let is_open = traits.is_secret() && !traits.has(NameHint::NonFactorSecret);
         (is_unexplained && (is_app_secret || looks_random(text))) || (is_open && is_base32(text))
     };
     Some(match traits.guessed {
@@ -218,14 +218,15 @@ pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
         _ if is_hash && traits.has(NameHint::Token) => Suspicion::Secret,
         _ if is_hash => Suspicion::Password,
         _ if text == "nologin" && !traits.has(NameHint::Person) => Suspicion::LoginBlock,
-        _ if may_be_app_secret() => Suspicion::AppSecret,
+        _ if may_be_app_secret() => Suspicion::TotpLikeValue,
         _ if traits.is_secret() && !is_flag_or_time => {
             match traits.has(NameHint::Password) && !traits.has(NameHint::Token) {
                 true => Suspicion::Password,
                 false => Suspicion::Secret,
             }
         }
-        // A long number may be a timestamp, but also a one-time code.
+        // A number in a field named like a secret may be a one-time code, so it counts as secret,
+        // although it may be only a timestamp.
         _ if traits.is_secret() && text.len() > 1 && text.parse::<u64>().is_ok() => Suspicion::Secret,
         _ if SECRET_VALUE_PATTERN.is_match(text) => Suspicion::Secret,
         _ if traits.may_block_login(text) => Suspicion::LoginBlock,
@@ -241,8 +242,8 @@ pub(super) fn classify_name(name: &str) -> Option<Suspicion> {
         _ if traits.has(NameHint::Factor) => Suspicion::Factor,
         _ if traits.is_secret() => Suspicion::Secret,
         Some(Meaning::LoginBlock(_)) => Suspicion::LoginBlock,
-        _ if traits.has(NameHint::Barring)
-            || (traits.has(NameHint::Allowing) && !traits.has(NameHint::About)) =>
+        _ if traits.has(NameHint::BlockingFlag)
+            || (traits.has(NameHint::AllowingFlag) && !traits.has(NameHint::SecretMetadata)) =>
         {
             Suspicion::LoginBlock
         }
@@ -262,7 +263,7 @@ pub(super) fn is_secret(name: &str) -> bool {
 }
 
 /// Whether a list or object with this name is suspicious even if each value inside it is harmless.
-pub(super) fn is_suspect_as_a_whole(name: &str) -> bool {
+pub(super) fn is_suspicious_container(name: &str) -> bool {
     let traits = NameTraits::cached(name);
     traits.is_secret()
         || traits
@@ -276,8 +277,8 @@ pub(super) fn may_affect_login(name: &str) -> bool {
     let signs = [
         NameHint::Password,
         NameHint::Factor,
-        NameHint::Barring,
-        NameHint::Allowing,
+        NameHint::BlockingFlag,
+        NameHint::AllowingFlag,
     ];
     signs.into_iter().any(|sign| traits.has(sign))
 }
@@ -336,7 +337,7 @@ fn is_base32(text: &str) -> bool {
 pub struct AmbiguousField {
     /// The field's name in the file.
     pub field: String,
-    /// What is not certain, such as `may stop a login`.
+    /// The doubt about the field, as a phrase such as `may stop a login`.
     pub what: String,
     /// The full message, with the options that resolve the ambiguity.
     pub message: String,
@@ -353,11 +354,11 @@ impl AmbiguousField {
 
     /// Reports a field whose guessed meaning is right only under `condition`.
     pub(super) fn from_guess(field: &str, what: &str, guess: &str, condition: &str) -> AmbiguousField {
-        AmbiguousField::with_options(field, what, &format!("{} {condition}", map_option(guess, field)))
+        AmbiguousField::with_options(field, what, &format!("{} {condition}", format_map_option(guess, field)))
     }
 
     pub(super) fn from_suspicion(field: &str, suspicion: Suspicion) -> AmbiguousField {
-        let map = |meaning: &str| map_option(meaning, field);
+        let map = |meaning: &str| format_map_option(meaning, field);
         let (what, ways) = match suspicion {
             Suspicion::LoginBlock => (
                 "may stop a login",
@@ -370,7 +371,7 @@ impl AmbiguousField {
                     map("active:VALUE,VALUE")
                 ),
             ),
-            Suspicion::Totp | Suspicion::AppSecret | Suspicion::RecoveryCodes | Suspicion::Factor => (
+            Suspicion::Totp | Suspicion::TotpLikeValue | Suspicion::RecoveryCodes | Suspicion::Factor => (
                 "may be a second factor",
                 format!(
                     "{} if it is an authenticator app's secret, {} if it shows that the user has one",
@@ -395,8 +396,8 @@ impl AmbiguousField {
     }
 
     fn with_options(field: &str, what: &str, ways: &str) -> AmbiguousField {
-        let keep = map_option(&format!("attributes.{}", names::to_attribute_name(field)), field);
-        let ignore = map_option("ignore", field);
+        let keep = format_map_option(&format!("attributes.{}", names::to_attribute_name(field)), field);
+        let ignore = format_map_option("ignore", field);
         AmbiguousField::new(
             field,
             what,
@@ -405,7 +406,7 @@ impl AmbiguousField {
     }
 }
 
-fn map_option(meaning: &str, field: &str) -> String {
+fn format_map_option(meaning: &str, field: &str) -> String {
     format!("--map {}", quoted(&format!("{meaning}={field}")))
 }
 
@@ -458,10 +459,10 @@ mod tests {
             ("mothers_maiden_name", "Kowalska", Secret),
             ("clave", "abc", Password),
             ("c7", "gezdgnbvgy3tqojq", Random),
-            ("secret", "GEZDGNBVGY3TQOJQ", AppSecret),
-            ("seed", "gezd gnbv gy3t qojq", AppSecret),
-            ("secret_key", "5f4dcc3b5aa765d61d8327deb882cf99", AppSecret),
-            ("app_token", "GEZDGNBVGY3TQOJQ", AppSecret),
+            ("secret", "GEZDGNBVGY3TQOJQ", TotpLikeValue),
+            ("seed", "gezd gnbv gy3t qojq", TotpLikeValue),
+            ("secret_key", "5f4dcc3b5aa765d61d8327deb882cf99", TotpLikeValue),
+            ("app_token", "GEZDGNBVGY3TQOJQ", TotpLikeValue),
             ("SecurityStamp", "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ", Secret),
             ("old_hash", BCRYPT, Password),
             ("заблокирован", "1", LoginBlock),

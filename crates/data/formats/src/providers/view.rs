@@ -1,4 +1,4 @@
-//! Converts the rows of a database's view for a mirror.
+//! Converts the rows of an SQL view into import items, to keep a realm equal to that view.
 //!
 //! The values are exact: only SQL's NULL and a blank text mean no value. The same row always gives
 //! the same item, because a comparison would otherwise find differences that no person has made.
@@ -16,14 +16,14 @@ use super::meaning::Meaning;
 use crate::Error;
 use crate::json::{AccountJson, ServerFields};
 
-/// The columns of a view, with their meanings.
+/// The columns of an SQL view, with their meanings.
 #[derive(Debug)]
 pub struct View(Layout);
 
-/// A row as an item for the modes MIRROR and COMPARE.
+/// A database row, converted to an import item for the modes MIRROR and COMPARE.
 #[derive(Debug, PartialEq)]
 pub struct Converted {
-    /// The item, with the index 0.
+    /// The import item. Its `index` is left at 0.
     pub item: v1::ImportItem,
     /// The row's values that the item lacks, by column. No description contains a value.
     pub losses: Vec<FieldViolation>,
@@ -33,7 +33,7 @@ pub struct Converted {
     pub remarks: Vec<FieldViolation>,
     /// The password's hash as the row has it. The item may have it in another form.
     pub original_hash: Option<Secret<String>>,
-    /// The claim of each identifier of the item. Equal claims mean the same identifier.
+    /// The canonical bytes of each of the item's identifiers. Equal bytes mean the same identifier.
     pub claims: Vec<Vec<u8>>,
 }
 
@@ -48,7 +48,7 @@ impl View {
         (mapping.mirrors, mapping.is_view) = (true, true);
         mapping.check_columns("the view", columns)?;
         for column in columns {
-            mapping.mark_seen(column);
+            mapping.mark_seen_and_get_meaning(column);
         }
         let layout = Layout::new(&mapping, columns);
         if mapping.is_confirmed && layout.id_column().is_none() {
@@ -141,7 +141,8 @@ fn json_values(row: &[Option<&str>]) -> impl Iterator<Item = Value> {
     row.iter().map(|text| Value::from(*text))
 }
 
-/// Removes the value between backticks from an error, because a move stores and logs its errors.
+/// Removes the value between backticks from an error, because a live migration stores and logs its
+/// errors.
 fn redact_value(mut why: String) -> String {
     if let Some((first, last)) = why.find('`').zip(why.rfind('`')) {
         why.replace_range(first..=last, "the value");

@@ -18,7 +18,8 @@ pub(super) fn check_embedded_rows(
             .next()
             .is_some_and(|id| id.parse::<u64>().is_ok())
     };
-    // Check only the multi-line values. The text after a closing quotation mark is this row's own.
+    // Check only the multi-line values. Text after their closing quotation mark belongs to this
+    // row.
     let inside = || {
         let values = cells
             .iter()

@@ -21,8 +21,8 @@ pub(super) enum TextFormat {
     Lines,
     /// JSON objects in sequence or in arrays, over any number of lines.
     Items,
-    /// JSON over several lines below other text, with the number of bytes above it.
-    ItemsBelow(usize),
+    /// Multi-line JSON that follows other text. The number is the length of that text in bytes.
+    ItemsAfterPreamble(usize),
     /// A table, with the number of bytes above its first row.
     Table(usize, Table),
     /// The format was not recognized.
@@ -151,10 +151,10 @@ fn detect_line_format(head: &[u8], all: bool, origin: &Origin) -> Option<TextFor
         }
         let line = &rest[..end.unwrap_or(rest.len())];
         let content = line.trim_ascii();
-        // This value spans several lines. Read as JSON Lines, each of its lines would be rejected.
-        // No line of JSON Lines is a single bracket or an array.
+        // Detect JSON that spans several lines, each of which would be rejected as JSON Lines. A
+        // line that is only `{`, or begins with `[`, never occurs in JSON Lines.
         if (content == b"{" || content.starts_with(b"[")) && is_multiline_json(rest, all)? {
-            return Some(TextFormat::ItemsBelow(at));
+            return Some(TextFormat::ItemsAfterPreamble(at));
         }
         if content.starts_with(b"{") {
             return Some(TextFormat::Lines);
@@ -202,13 +202,13 @@ mod tests {
             ("{\"a\":1}\r{\"b\":1}", TextFormat::Items),
             (
                 "// all\n[\n  {\n    \"a\": 1\n  }\n]\n",
-                TextFormat::ItemsBelow(7),
+                TextFormat::ItemsAfterPreamble(7),
             ),
             (
                 "# all\r\n\r\n[{\"a\":1},\r\n{\"b\":1}]",
-                TextFormat::ItemsBelow(9),
+                TextFormat::ItemsAfterPreamble(9),
             ),
-            ("# one\n{\n  \"a\": 1\n}", TextFormat::ItemsBelow(6)),
+            ("# one\n{\n  \"a\": 1\n}", TextFormat::ItemsAfterPreamble(6)),
             ("nonsense\n{\n{\"b\":1}\n", TextFormat::Lines),
             ("nonsense\n[INFO] x\n[1]\n{\"b\":1}\n", TextFormat::Lines),
             ("nonsense", TextFormat::Unknown),

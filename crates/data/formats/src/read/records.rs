@@ -15,14 +15,14 @@ use super::users;
 use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::providers::{
-    self, ColumnMeanings, ExtraData, JsonPaths, Layout, MAPPED_COLUMNS_MAX, Mapping, MappingStats, Objects,
+    self, ColumnMeanings, ExtraData, JsonPaths, Layout, MAPPED_COLUMNS_MAX, Mapping, MappingStats, JsonLayout,
     Origin, Service, USERS_IN_HINT,
 };
 use crate::text::encoding::{NamedEncoding, TextReader};
 use crate::text::split::{Line, LineCounter, RecordBytes, Row, read_record};
 use crate::text::{RECORD_BYTES_MAX, check, open};
 
-/// An account in its original form.
+/// One record of the input: its text and position, and the account that was parsed from it.
 #[derive(Debug, PartialEq)]
 pub struct Record {
     /// The record's position in the text: its line number or, if the text is not one record per
@@ -54,7 +54,7 @@ pub struct Records {
     /// The arrays and objects that have not ended, outermost first.
     open: Vec<OpenContainer>,
     /// The pagination fields of the latest object with a list of users.
-    paging: users::Paging,
+    paging: users::PaginationFields,
 }
 
 impl Records {
@@ -64,8 +64,8 @@ impl Records {
         Self::open_from(path, encoding, Origin::Holdfast)
     }
 
-    /// Opens the file of another program. If this is a service, waits for the first user, and
-    /// refuses the file if another program wrote it.
+    /// Opens a file that `origin` has written. If that is a service such as Auth0, waits for the
+    /// first user, and refuses the file if its fields show that another program wrote it.
     pub fn open_from(path: &Path, encoding: Option<NamedEncoding>, origin: Origin) -> Result<Self, Error> {
         let (name, input) = open(path)?;
         Self::of(name, input, encoding, origin)
@@ -79,13 +79,13 @@ impl Records {
         mapping: &Mapping,
     ) -> Result<Origin, Error> {
         let mut paths = JsonPaths::default();
-        let known = Arc::new(Objects::new(mapping, &paths));
+        let known = Arc::new(JsonLayout::new(mapping, &paths));
         if mapping.is_confirmed() {
             return Ok(Origin::Json(known));
         }
         let mut records = Self::open_from(path, encoding, Origin::Json(known.clone()))?;
         while let Some(record) = records.next_record()? {
-            // The import itself reports a record that is no object.
+            // Skip a record that is not a JSON object. The import reports it later.
             if let Ok(object) = json::object(&String::from_utf8_lossy(&record.text))
                 && !paths.add(&known, object)
             {
@@ -99,7 +99,7 @@ impl Records {
                 return Err(Error::invalid(what).hint(hint));
             }
         }
-        Ok(Origin::Json(Arc::new(Objects::new(mapping, &paths))))
+        Ok(Origin::Json(Arc::new(JsonLayout::new(mapping, &paths))))
     }
 
     /// The service that seems to have written a file, judging by the fields of its first user.
@@ -108,7 +108,7 @@ impl Records {
         let (name, input) = open(path).ok()?;
         // Any provider works here, because the users are located in the same way for all.
         let origin = Origin::Service(Service::Auth0, Arc::default());
-        let records = Self::open_unchecked(name, input, encoding, origin).ok()?;
+        let records = Self::open_without_origin_check(name, input, encoding, origin).ok()?;
         providers::detect_service(&records.field_names())
     }
 
@@ -119,7 +119,7 @@ impl Records {
         encoding: Option<NamedEncoding>,
         origin: Origin,
     ) -> Result<Self, Error> {
-        let records = Self::open_unchecked(name, input, encoding, origin)?;
+        let records = Self::open_without_origin_check(name, input, encoding, origin)?;
         if let Origin::Service(service, _) = records.parser.origin {
             service.check_origin(&records.name, &records.field_names())?;
         }
@@ -127,7 +127,7 @@ impl Records {
     }
 
     /// Detects the format, but not whether the service of `origin` wrote the text.
-    fn open_unchecked(
+    fn open_without_origin_check(
         name: String,
         input: Box<dyn Read + Send>,
         encoding: Option<NamedEncoding>,
@@ -156,7 +156,7 @@ impl Records {
             first: None,
             items: 0,
             open: Vec::new(),
-            paging: users::Paging::default(),
+            paging: users::PaginationFields::default(),
         };
         records.read_header()?;
         if is_service {
@@ -180,7 +180,7 @@ impl Records {
                      first row names the columns, such as account_id,email,display_name",
                 ));
             }
-            TextFormat::Lines | TextFormat::Items | TextFormat::ItemsBelow(_)
+            TextFormat::Lines | TextFormat::Items | TextFormat::ItemsAfterPreamble(_)
                 if let Origin::Table(mapping) = &self.parser.origin
                     && !is_blank =>
             {
@@ -190,7 +190,7 @@ impl Records {
                     None => "leave out --from if the file has the format of Holdfast, name the service that wrote it, or use --from json".to_owned(),
                 }));
             }
-            TextFormat::ItemsBelow(above) => {
+            TextFormat::ItemsAfterPreamble(above) => {
                 self.lines.advance(&self.text.buffered()[..*above]);
                 let what = format!(
                     "{}, line {}: JSON begins here, but the text above it is not JSON",
@@ -293,7 +293,8 @@ impl Records {
             || self.layout().and_then(Layout::id_column).is_some()
     }
 
-    /// Whether records are numbered separately, because the text is not one record per line.
+    /// Whether records are numbered by their position instead of their line, because the text is
+    /// not one record per line.
     pub fn has_item_numbers(&self) -> bool {
         self.parser.form == TextFormat::Items
     }

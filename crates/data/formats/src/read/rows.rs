@@ -18,7 +18,7 @@ use crate::table::cell;
 use crate::text::split::check_quotes;
 
 /// Temporarily replaces Cognito's escaped commas while a row is split.
-const ESCAPED_COMMA: &str = "\u{1f}";
+const COMMA_PLACEHOLDER: &str = "\u{1f}";
 
 /// The header of another program's table, and how its rows are converted.
 #[derive(Debug, PartialEq)]
@@ -96,7 +96,7 @@ impl ForeignTable {
     /// have written.
     fn check_layout(&self, file: &str, layout: &Layout) -> Result<(), Error> {
         self.mapping.check_columns(file, &self.names)?;
-        if self.mapping.is_guessed() && self.names.iter().any(|name| name.starts_with("cognito:")) {
+        if self.mapping.has_no_mapped_columns() && self.names.iter().any(|name| name.starts_with("cognito:")) {
             let what = format!("{file} looks like a table of Amazon Cognito");
             return Err(Error::invalid(what).hint("use --from cognito, or name the columns with --map"));
         }
@@ -114,7 +114,7 @@ impl ForeignTable {
     pub(super) fn check_header(&self, file: &str, line: u64) -> Result<(), Error> {
         check_width(file, line, self.names.len())?;
         for name in &self.names {
-            self.mapping.mark_seen(name);
+            self.mapping.mark_seen_and_get_meaning(name);
         }
         if let Some(layout) = self.layout() {
             return self.check_layout(file, layout);
@@ -177,10 +177,10 @@ impl ForeignTable {
             Ok::<_, String>(split_cells(text.as_bytes(), self.separator))
         };
         if self.reader == RowConverter::Service(Service::Cognito) && row.contains("\\,") {
-            let cells = split(&row.replace("\\,", ESCAPED_COMMA))?;
+            let cells = split(&row.replace("\\,", COMMA_PLACEHOLDER))?;
             return Ok(cells
                 .iter()
-                .map(|cell| cell.replace(ESCAPED_COMMA, ","))
+                .map(|cell| cell.replace(COMMA_PLACEHOLDER, ","))
                 .collect());
         }
         let Some((row, claims)) = firebase::split_claims(row).filter(|_| !self.has_header) else {
@@ -188,15 +188,15 @@ impl ForeignTable {
         };
         let mut cells = split(&row)?;
         match cells.get_mut(firebase::CLAIMS_COLUMN) {
-            // If that cell is not empty, the cells have shifted. Keep it, so that the row check
-            // fails.
+            // The claims' cell must be empty here. Otherwise the cells have shifted, and it is left
+            // as it is, so that `check_cells` rejects the row.
             Some(cell) if cell.is_empty() => claims.clone_into(cell),
             _ => {}
         }
         Ok(cells)
     }
 
-    /// Rejects a row whose values may be in other columns than their own.
+    /// Rejects a row whose values may have shifted into the wrong columns.
     fn check_cells(&self, cells: &[String], is_ended: bool) -> Result<(), String> {
         // Firebase writes the columns of most providers only if a user has them.
         let count = match self.has_header {
@@ -237,7 +237,7 @@ impl ForeignTable {
         let mut fields = Map::new();
         for (name, text) in self.names.iter().zip(cells) {
             if !text.is_empty() && !cell::is_null(&text) {
-                cell::check_damage(&text, providers::field_content(name))
+                cell::check_spreadsheet_damage(&text, providers::field_content_kind(name))
                     .map_err(|why| format!("{name}: {why}"))?;
                 fields.insert(name.clone(), Value::from(text));
             }

@@ -141,7 +141,7 @@ impl Header {
             let text = match cell::unescape(&text) {
                 Some(text) => text.to_owned(),
                 None => {
-                    cell::check_damage(&text, column.content()).map_err(in_column)?;
+                    cell::check_spreadsheet_damage(&text, column.content()).map_err(in_column)?;
                     text
                 }
             };
@@ -171,8 +171,8 @@ impl Header {
                 });
             }
         }
-        // In an exported table, the first entry of such a list is also in the column `email`,
-        // `phone` or `username`. The table says only of this entry whether it is verified.
+        // In an exported table, the first entry of a list of identifiers is also in the column
+        // `email`, `phone` or `username`. Skip that duplicate, which lacks the verification state.
         for (kind, values) in lists {
             for value in values {
                 let known = |one: &IdentifierJson| one.kind == kind && one.value == value;

@@ -14,16 +14,16 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// The pagination fields of a JSON object, which show whether more users follow.
 #[derive(Default)]
-pub(super) struct Paging {
+pub(super) struct PaginationFields {
     /// The name of the field that has a token for the next page.
     token: Option<&'static str>,
     /// The number of users on all pages, as Auth0 states it.
     total: u64,
 }
 
-impl Paging {
+impl PaginationFields {
     /// Merges the pagination fields from another part of the same object.
-    pub(super) fn add(&mut self, other: &Paging) {
+    pub(super) fn add(&mut self, other: &PaginationFields) {
         self.token = self.token.or(other.token);
         self.total = self.total.max(other.total);
     }
@@ -37,7 +37,7 @@ impl Paging {
 /// Scans a JSON object up to the next list of users, or to its end.
 #[derive(Default)]
 pub(super) struct UserListScanner {
-    /// The name of the list, if it is none of the usual ones.
+    /// The field that `--users-in` names. `None`: any of `USER_LIST_FIELDS`.
     list: Option<String>,
     depth: usize,
     in_text: bool,
@@ -46,7 +46,7 @@ pub(super) struct UserListScanner {
     name: Vec<u8>,
     /// The name of the top-level field whose value is being read.
     field: Vec<u8>,
-    pub(super) paging: Paging,
+    pub(super) paging: PaginationFields,
     /// Whether a list of users begins after the last byte.
     pub(super) found: bool,
 }
@@ -66,7 +66,7 @@ impl UserListScanner {
     }
 
     /// A scanner that continues inside the object, after a list.
-    pub(super) fn inside_object() -> Self {
+    pub(super) fn resume_inside_object() -> Self {
         UserListScanner {
             depth: 1,
             ..UserListScanner::default()
@@ -153,7 +153,7 @@ mod tests {
                 found
             );
         }
-        let mut seek = UserListScanner::inside_object();
+        let mut seek = UserListScanner::resume_inside_object();
         assert_eq!(seek.find_end(br#","clients":[],"federatedUsers":["#), Some(32));
         assert!(seek.found);
     }

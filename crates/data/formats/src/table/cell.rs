@@ -64,7 +64,7 @@ fn needs_escape(text: &str) -> bool {
     text.is_empty()
         || text.starts_with(['=', '+', '-', '@'])
         || text.starts_with(char::is_whitespace)
-        || is_error(text)
+        || is_spreadsheet_error(text)
         || is_null(text)
         || (is_numeric(text) && !is_plain_number(text))
 }
@@ -75,8 +75,8 @@ fn is_numeric(text: &str) -> bool {
     text.bytes().any(|byte| byte.is_ascii_digit()) && text.bytes().all(is_part)
 }
 
-/// Whether a spreadsheet saves this number as it is. It removes zeros at the start and after the
-/// decimal point, and keeps only fifteen digits.
+/// Whether a spreadsheet saves this number unchanged. Spreadsheets remove leading zeros and
+/// trailing decimal zeros, and keep only fifteen digits.
 fn is_plain_number(text: &str) -> bool {
     let (whole, decimals) = match text.split_once('.') {
         Some((whole, decimals)) => (whole, Some(decimals)),
@@ -89,8 +89,8 @@ fn is_plain_number(text: &str) -> bool {
 }
 
 /// Checks that a spreadsheet has not damaged the value of a cell.
-pub(crate) fn check_damage(text: &str, content: Content) -> Result<(), String> {
-    if is_error(text) {
+pub(crate) fn check_spreadsheet_damage(text: &str, content: Content) -> Result<(), String> {
+    if is_spreadsheet_error(text) {
         return Err(format!(
             "`{text}` is not a value: the spreadsheet had an error, or the column was too narrow"
         ));
@@ -122,7 +122,7 @@ pub(crate) fn is_null(text: &str) -> bool {
 }
 
 /// Whether a spreadsheet could not calculate or show the value.
-pub(crate) fn is_error(text: &str) -> bool {
+pub(crate) fn is_spreadsheet_error(text: &str) -> bool {
     SPREADSHEET_ERRORS.contains(&text) || (text.len() > 2 && text.bytes().all(|byte| byte == b'#'))
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
 fn join_list(texts: &[String]) -> String {
     let joined = texts.join(";");
     let is_same = parse_list(&joined).is_ok_and(|read| read == texts);
-    // An empty cell has no value, not even an empty list.
+    // An empty cell would be read as no value, so an empty list is written as JSON.
     if is_same && !joined.is_empty() {
         joined
     } else {
@@ -196,14 +196,14 @@ mod tests {
     #[test]
     fn ids_and_identifiers_with_added_decimals_are_refused() {
         for text in ["41446681842.0", "+41446681842,0", "7.00", "-7,00"] {
-            let why = check_damage(text, Content::Ids).unwrap_err();
+            let why = check_spreadsheet_damage(text, Content::Ids).unwrap_err();
             assert!(why.contains("save the column as text"), "{text}: {why}");
         }
         for text in ["41446681842", "044.668.18.00", "ann.0", "v1.0", ".0", "1.50"] {
-            assert_eq!(check_damage(text, Content::Ids), Ok(()), "{text}");
+            assert_eq!(check_spreadsheet_damage(text, Content::Ids), Ok(()), "{text}");
         }
         // As an attribute, `2.0` may be the version of a program.
-        assert_eq!(check_damage("2.0", Content::Text), Ok(()));
+        assert_eq!(check_spreadsheet_damage("2.0", Content::Text), Ok(()));
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub enum Column {
     RestrictionEnds,
     /// The account's revision, which grows with each change.
     Revision,
-    /// A time that the service sets, with the name of its field.
+    /// A timestamp that the server sets, with the name of its field.
     Time(&'static str),
     /// A column without a name. It must not have any values.
     Nameless,
@@ -112,7 +112,8 @@ impl Column {
         })
     }
 
-    /// The columns that are usual only in exports, by their names without separators.
+    /// Parses the name of a column that usually only Holdfast's exports have. `plain` is the name
+    /// without separators.
     fn parse_export_column(plain: &str) -> Option<Column> {
         Some(match plain {
             "state" => Column::State,

@@ -9,9 +9,9 @@ use crate::Error;
 enum Utf8Validity {
     /// Only ASCII, which is the same in most encodings.
     Ascii,
-    /// Valid UTF-8 with other characters. Text in another encoding is hardly ever valid.
+    /// Valid UTF-8 with non-ASCII characters. Text in another encoding is hardly ever valid UTF-8.
     Utf8,
-    /// The text is not valid UTF-8, first in the line with this number.
+    /// The text is not valid UTF-8. The number is the line of the first error.
     Invalid(u64),
 }
 
@@ -46,7 +46,7 @@ fn scan_utf8(mut text: TextReader) -> Result<Utf8Validity, Error> {
         let ahead = text.buffered();
         let (valid, is_invalid) = match std::str::from_utf8(ahead) {
             Ok(_) => (ahead.len(), false),
-            // Without `error_len`, the text may continue with the rest of the character.
+            // If `error_len` is `None`, the buffer ends inside a character that may continue.
             Err(error) => (error.valid_up_to(), error.error_len().is_some() || text.ended()),
         };
         lines.advance(&ahead[..valid]);

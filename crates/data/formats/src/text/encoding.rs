@@ -42,7 +42,7 @@ pub(crate) struct TextReader {
     form: Decoding,
     /// Whether the text is taken for UTF-8 because neither the text nor the user names an encoding.
     is_assumed: bool,
-    /// Whether `--encoding` is the only reason to convert the text.
+    /// Whether the text is converted only because `--encoding` says so, not because of its bytes.
     is_named: bool,
     /// Bytes that have been read but not decoded.
     raw: Vec<u8>,
@@ -117,7 +117,7 @@ impl TextReader {
         self.is_assumed
     }
 
-    /// Whether `--encoding` is the only reason to convert the text.
+    /// Whether the text is converted only because `--encoding` says so, not because of its bytes.
     pub(crate) fn is_named(&self) -> bool {
         self.is_named
     }

@@ -14,7 +14,7 @@ pub(crate) enum BytePosition {
     /// The byte is the last one of the record.
     Last,
     /// The byte is the first one after the record.
-    Behind,
+    AfterEnd,
 }
 
 /// Finds the end of a record, byte by byte.
@@ -28,7 +28,7 @@ pub(crate) trait Splitter {
             match self.classify_byte(*byte) {
                 BytePosition::Inside => {}
                 BytePosition::Last => return Some(at + 1),
-                BytePosition::Behind => return Some(at),
+                BytePosition::AfterEnd => return Some(at),
             }
         }
         None
@@ -61,8 +61,8 @@ pub(crate) struct LineCounter {
 impl LineCounter {
     /// The line number of the next byte, counted from 1.
     pub(crate) fn line_number(&self) -> u64 {
-        // A `\r` at the end of the last record has ended that line. A `\n` after it would belong to
-        // the record.
+        // If the last record ended with `\r`, that counts as a line end. A following `\n` would
+        // have been consumed with the record, so the next byte is in a new line.
         self.ended + 1 + u64::from(self.after_return)
     }
 
@@ -130,7 +130,7 @@ impl Splitter for Line {
     }
 }
 
-/// A JSON value that begins with the next byte.
+/// Finds the end of the JSON value that begins with the next byte.
 #[derive(Default)]
 pub(crate) struct Value {
     depth: usize,
@@ -165,9 +165,9 @@ impl Splitter for Value {
                     return BytePosition::Last;
                 }
             }
-            // The end of a number or a word shows only in the byte after it.
+            // A number or a literal such as `true` ends only when a delimiter follows it.
             b',' | b']' | b'}' | b' ' | b'\t' | b'\r' | b'\n' if self.depth == 0 && !first => {
-                return BytePosition::Behind;
+                return BytePosition::AfterEnd;
             }
             _ => {}
         }
@@ -175,7 +175,8 @@ impl Splitter for Value {
     }
 }
 
-/// A row of a table. A quotation mark is special only at the beginning of a cell, as in RFC 4180.
+/// Finds the end of a table's row. A quotation mark is special only at the beginning of a cell, as
+/// in RFC 4180.
 pub(crate) struct Row {
     separator: u8,
     place: CsvState,
@@ -187,12 +188,12 @@ enum CsvState {
     CellBegins,
     InCell,
     InQuotes,
-    /// After a quotation mark that ends the quotation unless another one follows.
-    AtQuote,
-    /// After blanks that follow a quotation.
-    AfterQuotes,
+    /// After a quotation mark inside a quoted cell. It closes the cell unless it is doubled.
+    AfterInnerQuote,
+    /// After blanks that follow a cell's closing quotation mark.
+    AfterClosingQuote,
     /// After a `\r`. Only a `\n` can still belong to the row.
-    AtReturn,
+    AfterCarriageReturn,
 }
 
 impl Row {
@@ -207,15 +208,15 @@ impl Row {
 impl Splitter for Row {
     fn classify_byte(&mut self, byte: u8) -> BytePosition {
         self.place = match (self.place, byte) {
-            (CsvState::AtReturn, b'\n') => return BytePosition::Last,
-            (CsvState::AtReturn, _) => return BytePosition::Behind,
-            (CsvState::InQuotes, b'"') => CsvState::AtQuote,
-            (CsvState::InQuotes, _) | (CsvState::CellBegins | CsvState::AtQuote, b'"') => CsvState::InQuotes,
+            (CsvState::AfterCarriageReturn, b'\n') => return BytePosition::Last,
+            (CsvState::AfterCarriageReturn, _) => return BytePosition::AfterEnd,
+            (CsvState::InQuotes, b'"') => CsvState::AfterInnerQuote,
+            (CsvState::InQuotes, _) | (CsvState::CellBegins | CsvState::AfterInnerQuote, b'"') => CsvState::InQuotes,
             (_, b'\n') => return BytePosition::Last,
-            (_, b'\r') => CsvState::AtReturn,
+            (_, b'\r') => CsvState::AfterCarriageReturn,
             (_, byte) if byte == self.separator => CsvState::CellBegins,
             (CsvState::CellBegins, b' ') => CsvState::CellBegins,
-            (CsvState::AtQuote | CsvState::AfterQuotes, b' ') => CsvState::AfterQuotes,
+            (CsvState::AfterInnerQuote | CsvState::AfterClosingQuote, b' ') => CsvState::AfterClosingQuote,
             _ => CsvState::InCell,
         };
         BytePosition::Inside
@@ -252,7 +253,7 @@ fn find_invalid_quote(row: &[u8], separator: u8) -> Option<(usize, &'static str)
                     return Some((at, "follows a blank; remove the blank"));
                 }
             }
-            (CsvState::AtQuote | CsvState::AfterQuotes, CsvState::InCell) => {
+            (CsvState::AfterInnerQuote | CsvState::AfterClosingQuote, CsvState::InCell) => {
                 let why = "is closed before the end of its cell: a quotation mark is missing, or one inside \
                            the cell is not doubled";
                 return Some((opened, why));

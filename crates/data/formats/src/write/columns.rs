@@ -23,7 +23,7 @@ pub struct Columns {
 }
 
 impl Columns {
-    /// The usual columns if `columns` is empty.
+    /// Uses these columns, or [`DEFAULT_COLUMNS`] if `columns` is empty.
     pub fn new(mut columns: Vec<Column>) -> Self {
         if columns.is_empty() {
             columns.extend(
@@ -36,7 +36,8 @@ impl Columns {
         Columns { columns, left_out }
     }
 
-    /// The fields that the columns need. `None`: all, because a mask cannot have so many.
+    /// The mask of the account fields that the columns need. `None` (read all fields) if they
+    /// exceed the size limit of a mask.
     pub fn read_mask(&self) -> Option<FieldMask> {
         let paths: Vec<String> = self.columns.iter().map(field_path).collect();
         (paths.len() <= READ_PATHS_MAX).then_some(FieldMask { paths })
@@ -53,7 +54,7 @@ impl Columns {
         values.collect()
     }
 
-    /// The columns from which values were left out, with their number.
+    /// The columns whose values of another type were left out, each with the number of such values.
     pub(super) fn left_out(&self) -> Vec<(String, u64)> {
         let columns = self.columns.iter().zip(&self.left_out);
         let lacking = columns.filter(|(_, count)| **count > 0);
@@ -125,12 +126,12 @@ fn identifiers<'a>(account: &'a v1::Account, kind: &str, issuer: &str) -> Vec<&'
 /// The value with the type of its column, or `None` if it has another type.
 fn cast_value(value: Value, of_type: &str) -> Option<Value> {
     /// Every whole number up to this one is also a double.
-    const WHOLE_DOUBLE_MAX: u64 = 1 << 53;
+    const EXACT_DOUBLE_INTEGER_MAX: u64 = 1 << 53;
     match (of_type, value) {
         ("string", Value::StringValue(text)) => Some(Value::StringValue(text)),
         ("string", value) => Some(Value::StringValue(cell::value_text(&value))),
         // JSON does not distinguish 3 and 3.0, so many programs store both.
-        ("double", Value::Int64Value(number)) if number.unsigned_abs() <= WHOLE_DOUBLE_MAX => {
+        ("double", Value::Int64Value(number)) if number.unsigned_abs() <= EXACT_DOUBLE_INTEGER_MAX => {
             Some(Value::DoubleValue(number as f64))
         }
         ("int64", value @ Value::Int64Value(_))

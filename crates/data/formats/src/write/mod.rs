@@ -44,7 +44,7 @@ impl Encoder {
         Ok(Encoder(Format::Parquet(Box::new(parquet))))
     }
 
-    /// Adds accounts. Returns the next part of the file. Only JSON has their secrets.
+    /// Adds accounts, and returns the next part of the file. Only JSON includes their secrets.
     pub fn add(&mut self, batch: v1::ExportBatch) -> Result<Vec<u8>, Error> {
         match &mut self.0 {
             Format::Json { restorable } => encode_json_lines(batch, *restorable).map_err(Error::internal),

@@ -11,8 +11,8 @@ use crate::outage::AttemptError;
 use crate::sink::Notify;
 use crate::{Error, ErrorKind};
 
-/// Duplicate window of a stream that this command creates. The server keeps the ids of this time in
-/// memory.
+/// The duplicate window of a stream that this command creates: how long the server keeps message
+/// ids in memory.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(600);
 
 /// Checks that a subject can be published to.
@@ -49,7 +49,7 @@ pub(super) fn connect_options(
     if let Some(file) = address.take_option("tlsca")? {
         options = options.add_root_certificates(file.into()).require_tls(true);
     }
-    if !address.other_options().is_empty() {
+    if !address.remaining_options_query().is_empty() {
         return Err(Error::invalid(
             "a NATS URL can have the options stream, erase, creds and tlsca, but no others",
         ));

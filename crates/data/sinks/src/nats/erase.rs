@@ -26,14 +26,15 @@ use crate::outage::AttemptError;
 const PERCENT_ENCODED_CHARS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 /// `SUBJECT.REALM.ACCOUNT` for the account with this name.
-pub(super) fn subject_of(subject: &str, name: &str) -> String {
+pub(super) fn account_subject(subject: &str, name: &str) -> String {
     let ids = name.split('/').skip(1).step_by(2);
     ids.fold(subject.to_owned(), |subject, id| {
         format!("{subject}.{}", utf8_percent_encode(id, PERCENT_ENCODED_CHARS))
     })
 }
 
-/// Whether a change says that its account is purged. A snapshot says so only with the account.
+/// Whether a change says that its account is purged. In a snapshot, only the state of the included
+/// account shows that.
 pub(super) fn is_purge(change: &v1::AccountChange) -> bool {
     let is_deleted = |account: &v1::Account| account.state() == v1::AccountState::Deleted;
     match change.kind() {
@@ -43,7 +44,7 @@ pub(super) fn is_purge(change: &v1::AccountChange) -> bool {
 }
 
 /// A purge message that the stream has stored.
-pub(super) struct Purge {
+pub(super) struct PurgeMessage {
     /// The NATS subject of the purged account.
     pub(super) subject: String,
     pub(super) sequence: u64,
@@ -55,12 +56,13 @@ struct SubjectHistory {
     sequences: Vec<u64>,
     /// The subjects of the accounts that are still merged with this one.
     partners: BTreeSet<String>,
-    /// The sequence and the partner of the last merge, unless it was undone.
+    /// The last merge, unless it was undone: its message's sequence and the other account's
+    /// subject.
     last_merge: Option<(u64, String)>,
 }
 
-/// Deletes the person's messages before the purge.
-pub(super) async fn erase_history(stream: &Stream<()>, purge: &Purge) -> Result<(), AttemptError> {
+/// Deletes the messages before the purge, of the purged account and of those merged into it.
+pub(super) async fn erase_history(stream: &Stream<()>, purge: &PurgeMessage) -> Result<(), AttemptError> {
     let mut doomed = Vec::new();
     let mut waiting = vec![(purge.subject.clone(), None)];
     while let Some((subject, survivor)) = waiting.pop() {
@@ -163,7 +165,7 @@ mod tests {
 
     #[test]
     fn an_id_is_one_token_without_wildcards() {
-        let subject = subject_of("acc.all", "realms/default/accounts/a.b-c_*>");
+        let subject = account_subject("acc.all", "realms/default/accounts/a.b-c_*>");
         assert_eq!(subject, "acc.all.default.a%2Eb-c_%2A%3E");
     }
 }

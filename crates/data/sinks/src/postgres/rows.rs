@@ -23,7 +23,7 @@ impl RowChanges {
     pub(super) fn new(changes: Vec<v1::AccountChange>, states: &[v1::AccountState]) -> Result<Self, Error> {
         let mut accounts = BTreeMap::new();
         for change in changes {
-            // The realm's own items have no account.
+            // Skip changes to items that belong to the realm itself, which have no account.
             if change.account.is_none() && change.kind() == v1::ChangeKind::ItemsChanged {
                 continue;
             }

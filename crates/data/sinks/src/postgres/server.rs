@@ -17,8 +17,8 @@ use crate::{Error, ErrorKind};
 /// The timeout for connecting and logging in.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Options that the URL can replace. A server that has vanished is noticed within a minute, and of
-/// several hosts, the one that accepts writes is used.
+/// Default connection options, which the URL can override. With them, a server that has vanished is
+/// noticed within a minute. Of several hosts, the one that accepts writes is used.
 const DEFAULT_OPTIONS: &str = "application_name=holdfast&connect_timeout=10&tcp_user_timeout=30\
                         &keepalives_idle=30&keepalives_interval=10&keepalives_retries=3\
                         &target_session_attrs=read-write";
@@ -84,7 +84,7 @@ impl Server {
         // User name and password are set separately, so that no parse error contains them.
         let url = format!(
             "{name}?{DEFAULT_OPTIONS}&channel_binding={binding}&{}",
-            address.other_options()
+            address.remaining_options_query()
         );
         let mut config = url
             .parse::<Config>()

@@ -7,7 +7,7 @@ use super::rows::RowChanges;
 use crate::Error;
 use crate::outage::AttemptError;
 
-/// The table with the cursors of all copies in the same schema.
+/// The table that holds the cursors of all tables of accounts in the same schema.
 const CURSOR_TABLE: &str = "holdfast_cursors";
 
 /// The maximum length of an SQL identifier. PostgreSQL truncates longer names.
@@ -31,7 +31,7 @@ const TIMESTAMP_TYPE: &str = "timestamp with time zone";
 pub(super) struct Table {
     /// The quoted table name, with its schema if the URL names one.
     pub(super) name: String,
-    /// The table's key in the table of cursors: its name without quotes and schema.
+    /// The key of this table's row in the table of cursors: its name without quotes and schema.
     key: String,
     /// The table of cursors, quoted.
     cursors: String,
@@ -40,11 +40,11 @@ pub(super) struct Table {
 /// The result of an attempt to replace the cursor.
 pub(super) enum CursorUpdate {
     /// This transaction has replaced the cursor, and still has to write the changes.
-    Now,
+    Replaced,
     /// An earlier transaction has replaced the cursor, and has written the changes.
-    Before,
+    AlreadyReplaced,
     /// The stored cursor is neither the old nor the new one. `None`: it was deleted.
-    Elsewhere(Option<Vec<u8>>),
+    Mismatch(Option<Vec<u8>>),
 }
 
 impl Table {
@@ -108,9 +108,9 @@ impl Table {
     /// Stores an empty cursor for an empty table.
     async fn reset_cursor(&self, transaction: &Transaction<'_>) -> Result<(), AttemptError> {
         if self.has_rows(transaction).await? {
-            return Err(self.not_a_copy_error("has rows that `holdfast watch` did not write"));
+            return Err(self.foreign_table_error("has rows that `holdfast watch` did not write"));
         }
-        // There may be a cursor of a table that was dropped.
+        // Upsert, because a dropped table of the same name may have left its cursor behind.
         let store = format!(
             "INSERT INTO {} (table_name, cursor) VALUES ($1, '') \
              ON CONFLICT (table_name) DO UPDATE SET cursor = excluded.cursor",
@@ -146,13 +146,13 @@ impl Table {
             )
             .await?;
         if moved > 0 {
-            return Ok(CursorUpdate::Now);
+            return Ok(CursorUpdate::Replaced);
         }
         let stored = self.read_cursor(transaction).await?;
         Ok(if stored.as_deref() == Some(to) {
-            CursorUpdate::Before
+            CursorUpdate::AlreadyReplaced
         } else {
-            CursorUpdate::Elsewhere(stored)
+            CursorUpdate::Mismatch(stored)
         })
     }
 
@@ -176,8 +176,8 @@ impl Table {
         Ok(())
     }
 
-    /// The stored cursor. `None`: there is none for this table. If a process was killed while it
-    /// committed, this waits for the result.
+    /// The stored cursor. `None`: there is none for this table. If an earlier process was killed
+    /// during its commit, this waits until that transaction has ended.
     async fn read_cursor(&self, transaction: &Transaction<'_>) -> Result<Option<Vec<u8>>, AttemptError> {
         let select = format!(
             "SELECT cursor FROM {} WHERE table_name = $1 FOR UPDATE",
@@ -197,7 +197,7 @@ impl Table {
                 .iter()
                 .any(|column| (column.0.as_str(), column.1.as_str()) == (name, kind))
             {
-                return Err(self.not_a_copy_error(&format!("has no column {name} of type {kind}")));
+                return Err(self.foreign_table_error(&format!("has no column {name} of type {kind}")));
             }
         }
         let other = found
@@ -205,13 +205,13 @@ impl Table {
             .find(|(name, _)| COLUMNS.iter().all(|column| column.0 != name));
         match other {
             Some((name, _)) if is_first_use => {
-                Err(self.not_a_copy_error(&format!("has a column {name}, which accounts do not have")))
+                Err(self.foreign_table_error(&format!("has a column {name}, which accounts do not have")))
             }
             _ => Ok(()),
         }
     }
 
-    fn not_a_copy_error(&self, why: &str) -> AttemptError {
+    fn foreign_table_error(&self, why: &str) -> AttemptError {
         let why = format!("the table {} is not a copy of accounts: it {why}", self.name);
         let hint = "name another table in the URL with ?table=NAME; it is created if it does not exist";
         AttemptError::Lasting(Error::invalid(why).hint(hint))

@@ -18,7 +18,7 @@ use rustls::{ClientConfig, SupportedProtocolVersion};
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use self::verifier::{Trust, Verifier};
+use self::verifier::{TrustPolicy, Verifier};
 use crate::address::Address;
 use crate::{Error, ErrorKind};
 
@@ -118,20 +118,20 @@ fn protocol_versions(min: Option<&str>) -> Result<Vec<&'static SupportedProtocol
 }
 
 /// Trusts the certificates in a file, or else those that this machine trusts.
-fn load_trust(checked: CertificateCheck, file: Option<&str>) -> Result<Option<Trust>, Error> {
+fn load_trust(checked: CertificateCheck, file: Option<&str>) -> Result<Option<TrustPolicy>, Error> {
     let refused = |why: &str| Error::invalid(why).hint("name a PEM file in the URL with sslrootcert=FILE");
     match (checked, file) {
         (CertificateCheck::Nothing, _) => Ok(None),
         (_, Some(file)) => {
             let checks_name = checked == CertificateCheck::IssuerAndName;
-            Ok(Some(Trust::from_ca_file(read_certificates(file)?, checks_name)))
+            Ok(Some(TrustPolicy::from_ca_file(read_certificates(file)?, checks_name)))
         }
         (CertificateCheck::Issuer, None) => Err(refused(
             "anyone can get a certificate that this machine trusts, so verify-ca would prove nothing",
         )),
         (CertificateCheck::IssuerAndName, None) => match rustls_native_certs::load_native_certs().certs {
             found if found.is_empty() => Err(refused("this machine has no CA certificates")),
-            found => Ok(Some(Trust::from_system_cas(found))),
+            found => Ok(Some(TrustPolicy::from_system_cas(found))),
         },
     }
 }

@@ -12,14 +12,14 @@ use crate::engine::{Direction, EngineError, Row, View};
 use crate::schema::{Damaged, bootstrap};
 
 /// Number of index ranges into which the change log is split to estimate its size.
-const ESTIMATE_PARTS: u64 = 64;
-/// Minimum number of rows that are read to estimate the size of a part.
+const SIZE_ESTIMATE_RANGES: u64 = 64;
+/// Minimum number of rows that are read to estimate the size of a range of the change log.
 const SAMPLE_ROWS: usize = 16;
 
 /// A shard's change log in one view.
 pub struct ChangeLog<'v> {
     view: &'v dyn View,
-    /// The shard's state in this view, with its log clock and the floor of the change log.
+    /// The shard's state in this view, with its log clock and the oldest retained change index.
     pub state: State,
     /// Log index of the last entry that the view includes.
     pub applied: u64,
@@ -32,7 +32,7 @@ pub struct Place {
     pub index: u64,
     /// The position within the log entry, from 0.
     pub sequence: u32,
-    /// The stamp, which contains the time.
+    /// The change's hybrid logical timestamp.
     pub stamp: Stamp,
 }
 
@@ -76,7 +76,7 @@ impl<'v> ChangeLog<'v> {
                 .first_from(floor)?
                 .map_or(self.state.stamp, |place| place.stamp),
         };
-        // A change of the same millisecond may be missing.
+        // Add 1 ms, because an earlier change of the same millisecond may have been deleted.
         Ok(oldest.millis().plus(1))
     }
 
@@ -98,13 +98,13 @@ impl<'v> ChangeLog<'v> {
     /// The first change at or after a log index.
     pub fn first_from(&self, index: u64) -> Result<Option<Place>, EngineError> {
         let first = self.rows(index..u64::MAX, Direction::Forward).next();
-        first.map(row_place).transpose()
+        first.map(position_of_row).transpose()
     }
 
     /// The last change before a log index.
     pub fn last_before(&self, index: u64) -> Result<Option<Place>, EngineError> {
         let last = self.rows(self.kept().start..index, Direction::Backward).next();
-        last.map(row_place).transpose()
+        last.map(position_of_row).transpose()
     }
 
     /// The first change with this stamp or a later one.
@@ -127,7 +127,7 @@ impl<'v> ChangeLog<'v> {
         // The previous entry may have later changes that are not older than the stamp.
         match self.last_before(start)? {
             Some(last) if last.stamp >= stamp => {
-                let mut places = self.rows(last.index..start, Direction::Forward).map(row_place);
+                let mut places = self.rows(last.index..start, Direction::Forward).map(position_of_row);
                 places
                     .find(|place| !matches!(place, Ok(place) if place.stamp < stamp))
                     .transpose()
@@ -136,16 +136,16 @@ impl<'v> ChangeLog<'v> {
         }
     }
 
-    /// The first log index of the newest changes that take about `bytes_max`. The size is estimated
-    /// from samples, because reading the whole log would take long.
+    /// The oldest log index from which the changes take at most about `bytes_max` bytes. The size
+    /// is estimated from samples, because reading the whole log would take long.
     pub fn newest_within(&self, bytes_max: u64) -> Result<u64, EngineError> {
         let kept = self.kept();
-        let width = (kept.end - kept.start) / ESTIMATE_PARTS + 1;
+        let width = (kept.end - kept.start) / SIZE_ESTIMATE_RANGES + 1;
         let mut bytes = 0;
         let mut end = kept.end;
         while end > kept.start {
             let start = end.saturating_sub(width).max(kept.start);
-            bytes += self.bytes_of(start..end)?;
+            bytes += self.estimate_range_bytes(start..end)?;
             if bytes > bytes_max {
                 return Ok(end);
             }
@@ -154,13 +154,14 @@ impl<'v> ChangeLog<'v> {
         Ok(kept.start)
     }
 
-    /// Estimates the size of the changes at these log indexes from the first entries.
-    fn bytes_of(&self, indexes: Range<u64>) -> Result<u64, EngineError> {
+    /// Estimates the size of the changes at these log indexes, by extrapolating from the first
+    /// ones.
+    fn estimate_range_bytes(&self, indexes: Range<u64>) -> Result<u64, EngineError> {
         let (mut count, mut bytes, mut last) = (0, 0, indexes.start);
         for row in self.rows(indexes.clone(), Direction::Forward) {
             let row = row?;
             let index = decode_position(&row)?.index;
-            // Entries are sampled as a whole, because one may have many changes.
+            // End the sample only between log entries, because one entry may have many changes.
             if count >= SAMPLE_ROWS && index != last {
                 let sampled = last - indexes.start + 1;
                 let all = u128::from(bytes) * u128::from(indexes.end - indexes.start) / u128::from(sampled);
@@ -173,8 +174,8 @@ impl<'v> ChangeLog<'v> {
         Ok(bytes)
     }
 
-    /// Finds the previous change of an account, or of its items if `of_items` is set. If `place`
-    /// has no stamp, at most `rows_max` rows are read.
+    /// Finds the previous change of an account, or of its items if `of_items` is set. Unless
+    /// `place` gives the change's stamp, this needs a scan, which reads at most `rows_max` rows.
     pub fn older(
         &self,
         realm: RealmNumber,
@@ -201,7 +202,7 @@ impl<'v> ChangeLog<'v> {
                         break;
                     }
                     if matches(&row) {
-                        return Ok(found_change(row));
+                        return Ok(to_search_result(row));
                     }
                 }
                 Ok(Found::Expired)
@@ -216,7 +217,7 @@ impl<'v> ChangeLog<'v> {
                 for (read, row) in (1..).zip(rows) {
                     let row = read_row(&row?)?;
                     if matches(&row) {
-                        return Ok(found_change(row));
+                        return Ok(to_search_result(row));
                     }
                     if read >= rows_max {
                         last = Some(row);
@@ -241,7 +242,7 @@ impl<'v> ChangeLog<'v> {
     }
 }
 
-fn row_place(row: Result<Row, EngineError>) -> Result<Place, EngineError> {
+fn position_of_row(row: Result<Row, EngineError>) -> Result<Place, EngineError> {
     Ok(decode_position(&row?)?)
 }
 
@@ -257,7 +258,7 @@ fn decode_position((key, value): &Row) -> Result<Place, Damaged> {
     })
 }
 
-fn found_change(row: ChangeRow) -> Found {
+fn to_search_result(row: ChangeRow) -> Found {
     let event = &row.event.value;
     let older = match event.previous {
         Some(stamp) => Some(OlderChange::At(stamp)),

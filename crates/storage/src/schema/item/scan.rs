@@ -14,9 +14,9 @@ use crate::engine::{Direction, EngineError, View};
 use crate::schema::slotted::{self, ScannedRow};
 use crate::schema::{RowView, clock, credential, row};
 
-/// Maximum size of the items in one step.
+/// Maximum total size of the items that one cleanup or expiry step handles, in bytes.
 pub(crate) const STEP_BYTES_MAX: u64 = 256 * 1024;
-/// A step also ends once its scan has read this much.
+/// A step also ends once it has scanned this many bytes.
 const SCAN_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Which rows a scan reads.
@@ -146,7 +146,7 @@ fn read(
         ScannedRow::Own((position, value)) if KIND.has_key(&position) => {
             let mut row = row::unseal(Some(keys), KIND, (&position, &value), decode)?;
             let key = decode_key(&position)?;
-            clock::correct_item(view, realm, &key, row.stamp, &mut row.value)?;
+            clock::correct_item_expiry(view, realm, &key, row.stamp, &mut row.value)?;
             let item = Some((key, row.value));
             ScannedItem { position, item }
         }
@@ -190,7 +190,7 @@ pub fn find_session(
 pub struct Census {
     /// All collections with items.
     pub used: BTreeSet<String>,
-    /// The collections with items whose key is not claimed as unique.
+    /// The collections with items whose keys are not in the uniqueness index.
     pub unclaimed: BTreeSet<String>,
     /// The collections with items that are not sessions.
     pub unstamped: BTreeSet<String>,
@@ -232,7 +232,7 @@ pub fn census_step(
     Ok(None)
 }
 
-/// The inventory of an account or the realm, as it is stored.
+/// The stored inventory (summary row) of the items of an account, or of the realm itself.
 pub fn inventory(
     view: &dyn View,
     realm: &Realm,
@@ -242,8 +242,8 @@ pub fn inventory(
     Ok(row::get(view, RowKind::Inventory, &key, decode_inventory)?.map(|row| row.value))
 }
 
-/// The scopes that a cleanup reads, in key order. The realm's cleanup reads only deleted
-/// collections.
+/// The scopes that the cleanup of `owner`'s items reads, in key order. If the owner is the realm
+/// itself, these are only its deleted collections.
 fn cleanup_scopes<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Scope<'a>> {
     if !owner.is_realm() {
         return vec![Scope::Account(owner)];
@@ -261,7 +261,8 @@ fn cleanup_scopes<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Sco
         .collect()
 }
 
-/// The next step of the cleanup of an account's items. `None`: the account has no inventory.
+/// The next step of the cleanup of an account's items. `None`: the account has no inventory
+/// (summary row of items).
 pub fn cleanup_step(
     view: &dyn View,
     keys: &Keyring,
@@ -308,8 +309,8 @@ pub fn cleanup_step(
     Ok(Some(step))
 }
 
-/// The next step in moving items to or from this account, and the account whose cleanup runs it.
-/// `None`: no items are moving.
+/// The next step in moving items to or from this account, after a merge or its undo. Also returns
+/// the account that the items leave, whose cleanup runs the step. `None`: no items are moving.
 pub fn next_move(
     rows: &RowView,
     keys: &Keyring,

@@ -97,7 +97,7 @@ impl Replica {
 
     /// The next round of index building, with only one batch of accounts.
     fn round(&self) -> Option<Round> {
-        round_of(&*self.view(), REALM, 1).unwrap()
+        round_with_limit(&*self.view(), REALM, 1).unwrap()
     }
 
     /// The mutation that indexes the next batch of accounts.

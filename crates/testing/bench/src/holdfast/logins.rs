@@ -15,14 +15,14 @@ use crate::target::{Extension, LoggedIn, Login};
 
 const LOGIN_METHOD: &str = "password";
 const SESSION_TTL_S: i64 = 86_400;
-/// The time of each account's first login: a day in 2001, which leaves room for 13 million logins a
-/// minute apart.
+/// The time of each account's first login. It is in 2001, so that 13 million later logins, dated a
+/// minute apart, are still in the past.
 const FIRST_LOGIN_TIME: Duration = Duration::from_secs(1_000_000_000);
 const LOGIN_INTERVAL_S: i64 = 60;
 /// How many first logins one client records concurrently.
 const CONCURRENT_LOGINS: usize = 32;
 
-/// Records a first login for each of these accounts. An account that has a later login keeps it.
+/// Records a first login for each of these accounts. A later login that exists is not replaced.
 pub(super) async fn record_first_logins(
     client: &Client,
     parent: &str,
@@ -160,7 +160,7 @@ impl Sessions {
 
     /// Whether the cluster supports SlideSession (sliding expiry) for these sessions. Release 0.6.0
     /// does not, and lacks GetCollection too.
-    pub(super) async fn can_slide(
+    pub(super) async fn supports_sliding_expiry(
         self,
         client: &Client,
         parent: &str,
@@ -211,7 +211,7 @@ impl Sessions {
 }
 
 /// Converts ITEM_NOT_FOUND, which means that the session has ended, into `None`.
-pub(super) fn none_if_ended<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub(super) fn none_if_session_ended<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match answer {
         Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(None),
         answer => answer.map(Some),

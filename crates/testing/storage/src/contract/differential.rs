@@ -35,7 +35,7 @@ const OPEN_VIEWS_MAX: usize = 8;
 
 type Model = BTreeMap<(Family, Bytes), Bytes>;
 
-/// A step on a store.
+/// An operation on a store, in a random history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Write a batch.
@@ -61,8 +61,8 @@ pub enum Step {
 
 /// The reads after a step, in addition to reading everything.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reads {
-    /// The family.
+pub struct ReadChecks {
+    /// The column family to read.
     pub family: Family,
     /// The keys to look up, one by one and all at once.
     pub keys: Vec<Bytes>,
@@ -77,10 +77,10 @@ pub struct Reads {
 /// One operation on the store, and the reads that check its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Turn {
-    /// The step.
+    /// The operation on the store.
     pub step: Step,
-    /// The reads.
-    pub reads: Reads,
+    /// The reads that check the store after the operation.
+    pub reads: ReadChecks,
 }
 
 impl Turn {
@@ -97,7 +97,7 @@ impl Turn {
             92..96 => Step::Reopen,
             _ => Step::Crash,
         };
-        let reads = Reads {
+        let reads = ReadChecks {
             family: family(random),
             keys: (0..4).map(|_| key(random)).collect(),
             from: bound(random),
@@ -127,7 +127,7 @@ pub async fn run<S: Subject>(mut subject: S, seed: u64, steps: usize) {
 /// If a store differs from the model. The message contains `context` and the turn.
 pub async fn play(subjects: &mut [&mut dyn Subject], turns: &[Turn], context: &str) {
     let alone = subjects.len() == 1;
-    let mut histories: Vec<History> = subjects.iter().map(|_| History::default()).collect();
+    let mut histories: Vec<ExpectedState> = subjects.iter().map(|_| ExpectedState::default()).collect();
     for (number, turn) in turns.iter().enumerate() {
         for (at, (subject, history)) in subjects.iter_mut().zip(&mut histories).enumerate() {
             let context = format!("{context}, store {at}, turn {number}, {:?}", turn.step);
@@ -141,14 +141,14 @@ pub async fn play(subjects: &mut [&mut dyn Subject], turns: &[Turn], context: &s
 
 /// The state that a store should have.
 #[derive(Default)]
-struct History {
+struct ExpectedState {
     model: Model,
     /// The model after each batch since the last durable point, except the last batch.
     earlier: Vec<Model>,
     pinned: Vec<(Box<dyn View>, Model)>,
 }
 
-impl History {
+impl ExpectedState {
     async fn play(&mut self, subject: &mut dyn Subject, turn: &Turn, context: &str) {
         let engine = subject.engine();
         match &turn.step {
@@ -243,12 +243,12 @@ impl History {
 }
 
 /// Compares all rows, some lookups and some scans.
-fn compare_with_model(view: &dyn View, model: &Model, reads: &Reads, context: &str) {
+fn compare_with_model(view: &dyn View, model: &Model, reads: &ReadChecks, context: &str) {
     assert!(
         contents(view) == *model,
         "{context}: the rows differ from the model"
     );
-    let Reads {
+    let ReadChecks {
         family,
         keys,
         from,
@@ -352,8 +352,8 @@ fn family(random: &mut SplitMix64) -> Family {
     FAMILIES[random.below(FAMILIES.len() as u64) as usize]
 }
 
-/// One of 39 keys with one to three bytes, each of which is one of the three bytes most likely to
-/// be ordered wrongly. Or one of three keys with a long common prefix.
+/// A random key. Either it has one to three bytes, each one of three values that are likely to be
+/// ordered wrongly (39 keys), or it is one of three keys with a long common prefix.
 fn key(random: &mut SplitMix64) -> Bytes {
     let mut key = Vec::new();
     if random.below(10) == 0 {

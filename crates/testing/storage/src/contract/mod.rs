@@ -51,7 +51,7 @@ pub trait Subject: Send + Sync {
     }
 
     /// Whether any file of the store contains this text, which begins with
-    /// [`MARKER`](rewriting::MARKER).
+    /// [`SEARCH_TEXT_PREFIX`](rewriting::SEARCH_TEXT_PREFIX).
     fn has_text(&self, text: &str) -> bool;
 
     /// Damages a flushed row and opens the store again. Opening succeeds, because the row has not

@@ -330,8 +330,8 @@ pub async fn a_write_may_come_with_its_sync<S: Subject>(mut subject: S) {
     }
 }
 
-/// A starting node considers everything it finds durable, such as its own log and vote. So opening
-/// a store must make it durable.
+/// A starting node assumes that all it finds on disk is durable, such as its own log and vote. So
+/// opening a store must make its contents durable.
 pub async fn what_an_open_finds_is_durable<S: Subject>(mut subject: S) {
     write(&*subject.engine(), put("a", "1"));
     subject.reopen().await;
@@ -469,7 +469,7 @@ pub async fn damage_is_remembered<S: Subject>(mut subject: S) {
     if !subject.damage(Family::Account, b"a").await {
         return;
     }
-    // No read has found the damage yet.
+    // The store still opens, because no read has found the damage yet.
     subject.reopen().await;
     let read = subject.engine().view().get(Family::Account, b"a");
     assert!(matches!(read, Err(EngineError::Damaged { .. })), "{read:?}");
@@ -479,7 +479,7 @@ pub async fn damage_is_remembered<S: Subject>(mut subject: S) {
     }
 }
 
-/// A check reads every row of a family once, however large its steps are.
+/// A scrub (`check_rows`) reads every row of a family once, however large its steps are.
 pub async fn a_check_covers_every_row<S: Subject>(subject: S) {
     let engine = subject.engine();
     let mut batch = Batch::default();
@@ -507,7 +507,7 @@ pub async fn a_check_covers_every_row<S: Subject>(subject: S) {
     }
 }
 
-/// A check finds damage that no other read has found.
+/// A scrub (`check_rows`) finds damage that no other read has found.
 pub async fn a_check_finds_damage<S: Subject>(mut subject: S) {
     let engine = subject.engine();
     write(&*engine, put("a", "1"));

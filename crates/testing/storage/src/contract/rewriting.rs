@@ -12,7 +12,7 @@ use holdfast_storage::engine::Batch;
 use holdfast_storage::rewriting::{Obstacle, Pass, Progress};
 
 /// The prefix of the texts that these tests search for.
-pub const MARKER: &str = "personal-";
+pub const SEARCH_TEXT_PREFIX: &str = "personal-";
 
 /// Runs steps until the compaction is complete or is blocked indefinitely. Returns the obstacle.
 pub async fn run(pass: &mut Pass) -> Option<Obstacle> {
@@ -67,12 +67,12 @@ pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
         "bound",
     ];
     for text in gone {
-        assert!(subject.has_text(&format!("{MARKER}{text}")), "{text} before");
+        assert!(subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")), "{text} before");
     }
     assert_eq!(run(&mut Pass::begin(engine).expect("it begins")).await, None);
     for _ in 0..2 {
         for text in gone.iter().chain(&["cleared"]) {
-            assert!(!subject.has_text(&format!("{MARKER}{text}")), "{text} after");
+            assert!(!subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")), "{text} after");
         }
         assert!(subject.has_text("personal-alive"));
         let expected = pairs(&[("a", "new"), ("b", "personal-alive")]);
@@ -112,7 +112,7 @@ pub async fn a_pass_waits_for_earlier_copies<S: Subject>(subject: S) {
     assert!(!subject.has_text("personal-text"));
 }
 
-/// A view that is kept during an erasure compaction pins files that are not rewritten yet.
+/// A kept view that is created during an erasure compaction pins files that are not rewritten yet.
 pub async fn a_pass_waits_for_a_view_that_is_kept_during_it<S: Subject>(subject: S) {
     let engine = subject.engine();
     write(&*engine, put("a", "personal-text"));

@@ -29,7 +29,7 @@ async fn crash_or_reopen<S: Subject>(subject: &mut S) {
     }
 }
 
-/// Staged tables survive a crash with their notes, until they are discarded. No view shows them.
+/// Staged tables survive a crash with their metadata, until they are discarded. No view shows them.
 pub async fn staged_tables_are_durable_and_unseen<S: Subject>(mut subject: S) {
     let staged = async |subject: &S| -> Vec<(u64, Family, Bytes)> {
         let tables = subject.engine().staging().staged().await.expect(EXPECT_MESSAGE);

@@ -173,7 +173,7 @@ impl Factory for Stores {
     async fn fresh(&self) -> Store {
         let disk = FaultyDisk::new(self.seed.fetch_add(1, Ordering::SeqCst));
         disk.configure(|faults| faults.sync_delay = Duration::from_micros(10));
-        disk.keep_remnants_with(rewriting::MARKER.as_bytes());
+        disk.keep_remnants_with(rewriting::SEARCH_TEXT_PREFIX.as_bytes());
         let mut store = Store {
             bug: self.bug,
             disk,

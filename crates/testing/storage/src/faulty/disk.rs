@@ -16,7 +16,7 @@ use super::FaultyEngine;
 use super::engine::FaultyView;
 use super::image::Image;
 use super::kept::KeptViewMap;
-use super::remnants::{Remnants, row_contains};
+use super::remnants::{OldRowTracker, row_contains};
 use super::staging::StoredTable;
 use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
 
@@ -89,7 +89,7 @@ pub(super) struct Shared {
 /// Receives the reported failures.
 type FailureCallback = Box<dyn Fn(&EngineError) + Send + Sync>;
 
-/// Pauses the caller of a write.
+/// Pauses the caller of a stalled write, in place of blocking its thread.
 type StallCallback = Box<dyn Fn() + Send + Sync>;
 
 /// The contents, as two images and the log between them: `durable` + every record of `log`, in
@@ -98,14 +98,14 @@ pub(super) struct Disk {
     /// The data that survives any failure.
     durable: Image,
     /// Everything written after `durable`, oldest first.
-    log: VecDeque<Record>,
+    log: VecDeque<WalRecord>,
     /// The number of records that have been removed from the start of the log.
     log_start: u64,
     /// The data that views see.
     pub(super) current: Image,
     /// The sequence of the last batch.
     last: Seq,
-    /// The sequence that `durable` includes.
+    /// The sequence number of the last batch that `durable` includes.
     synced: Seq,
     /// Bytes of write-ahead log since the last flush.
     pub(super) wal_bytes: u64,
@@ -119,7 +119,7 @@ pub(super) struct Disk {
     pub(super) unsynced_undefined: bool,
     pub(super) checkpoints: BTreeMap<PathBuf, Image>,
     pub(super) kept: KeptViewMap,
-    pub(super) remnants: Remnants,
+    pub(super) remnants: OldRowTracker,
     /// The staged tables, by their numbers. They are durable.
     pub(super) staged: BTreeMap<u64, StoredTable>,
     /// Some synced data was damaged.
@@ -146,12 +146,12 @@ pub(super) struct SyncPoint {
 type RandomSource = Box<dyn FnMut() -> u64 + Send>;
 
 /// One entry of the write-ahead log.
-enum Record {
+enum WalRecord {
     /// A batch. It survives a crash only if all earlier batches do.
     Batch(Seq, Batch),
     /// Rows ingested into a family. They have their own files, so they always survive.
     Ingest(Family, Vec<Row>),
-    /// A family was cleared. That always survives too.
+    /// A family was cleared. This survives every crash, as an ingest does.
     Clear(Family),
 }
 
@@ -193,7 +193,7 @@ impl FaultyDisk {
             unsynced_undefined: false,
             checkpoints: BTreeMap::new(),
             kept: KeptViewMap::default(),
-            remnants: Remnants::default(),
+            remnants: OldRowTracker::default(),
             staged: BTreeMap::new(),
             damaged: false,
             known_damage: None,
@@ -360,8 +360,8 @@ impl FaultyDisk {
         disk.remnants.track_rows_with(text, &disk.current);
     }
 
-    /// Where the disk has these bytes: in a row of any family, a remnant, a kept view or a staged
-    /// table. `None`: nowhere.
+    /// Describes where the disk has these bytes: in a row of any family, a deleted row that is not
+    /// yet compacted, a kept view or a staged table. `None`: nowhere.
     pub fn find(&self, bytes: &[u8]) -> Option<String> {
         let disk = self.lock();
         let live = disk.current.rows().map(|row| ("a row", row));
@@ -474,7 +474,7 @@ impl Disk {
 
     /// The size of the store and of the staged tables.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.current.bytes() + self.staged.values().map(StoredTable::own_bytes).sum::<u64>()
+        self.current.bytes() + self.staged.values().map(StoredTable::unshared_bytes).sum::<u64>()
     }
 
     /// Fails if this many more bytes do not fit.
@@ -495,9 +495,9 @@ impl Disk {
         self.last.0 += 1;
         self.wal_bytes += bytes;
         self.clear_overwritten_damage(&batch);
-        self.remnants.note_batch(&batch);
+        self.remnants.track_batch(&batch);
         self.current.apply(&batch);
-        self.log.push_back(Record::Batch(self.last, batch));
+        self.log.push_back(WalRecord::Batch(self.last, batch));
         Ok(self.last)
     }
 
@@ -525,14 +525,14 @@ impl Disk {
             self.remnants.note(family, key, value);
         }
         self.current.ingest(family, &rows);
-        self.log.push_back(Record::Ingest(family, rows));
+        self.log.push_back(WalRecord::Ingest(family, rows));
     }
 
     /// Deletes all rows of a family, the damaged ones too.
     pub(super) fn clear(&mut self, family: Family) {
         Arc::make_mut(&mut self.flipped).retain(|(other, _)| *other != family);
         self.current.clear(family);
-        self.log.push_back(Record::Clear(family));
+        self.log.push_back(WalRecord::Clear(family));
     }
 
     fn last_surviving_seq(&mut self) -> Seq {
@@ -545,10 +545,10 @@ impl Disk {
         self.log_start += self.log.len() as u64;
         for record in std::mem::take(&mut self.log) {
             match record {
-                Record::Batch(seq, batch) if seq <= keep => self.durable.apply(&batch),
-                Record::Batch(..) => {}
-                Record::Ingest(family, rows) => self.durable.ingest(family, &rows),
-                Record::Clear(family) => self.durable.clear(family),
+                WalRecord::Batch(seq, batch) if seq <= keep => self.durable.apply(&batch),
+                WalRecord::Batch(..) => {}
+                WalRecord::Ingest(family, rows) => self.durable.ingest(family, &rows),
+                WalRecord::Clear(family) => self.durable.clear(family),
             }
         }
         self.current = self.durable.clone();

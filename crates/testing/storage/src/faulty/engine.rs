@@ -69,7 +69,7 @@ impl FaultyEngine {
     }
 
     /// A view of these rows, with the faults of the disk.
-    pub(super) fn view_of(&self, image: Image, disk: &Disk) -> FaultyView {
+    pub(super) fn view_with_faults(&self, image: Image, disk: &Disk) -> FaultyView {
         FaultyView {
             image,
             shared: Some(Arc::clone(&self.shared)),
@@ -95,7 +95,7 @@ impl FaultyEngine {
             tokio::time::sleep(delay).await;
         }
         loop {
-            // Created before the faults are checked, so that no change in between is missed.
+            // Subscribe before checking the faults, so that no change in between is missed.
             let changed = self.shared.changed.notified();
             if !self.disk()?.faults.sync_stalled {
                 return Ok(());
@@ -130,7 +130,8 @@ impl FaultyEngine {
                 operation: "sync",
                 message: "input/output error".into(),
             };
-            // With this planted bug the engine continues, because real disks accept another sync.
+            // The planted bug keeps the engine running after a failed sync. That can go unnoticed,
+            // because real disks accept another sync.
             if planted!("retry-after-failed-sync") {
                 return Err(self.shared.report_error(error));
             }
@@ -154,7 +155,7 @@ impl Engine for FaultyEngine {
         let mut disk = self.disk()?;
         if disk.faults.stall == Stall::Stopped {
             self.shared.wait_for_stall_end(disk);
-            // The power may have failed in the meantime.
+            // Lock the disk again, and fail if the power was cut while this write was stalled.
             disk = self.disk()?;
         }
         let written = disk.write(batch);
@@ -174,7 +175,7 @@ impl Engine for FaultyEngine {
         match self.disk() {
             Ok(disk) => Box::new(FaultyView {
                 _viewer: Some(disk.remnants.open_view_handle()),
-                ..self.view_of(disk.current.clone(), &disk)
+                ..self.view_with_faults(disk.current.clone(), &disk)
             }),
             Err(error) => Box::new(StoppedEngineView { error }),
         }
@@ -229,7 +230,7 @@ impl Engine for FaultyEngine {
         };
         // This engine has no housekeeping thread, so it releases views here: nodes poll the usage
         // regularly.
-        disk.kept.release_costly(&usage);
+        disk.kept.release_costly_views(&usage);
         Ok(usage)
     }
 
@@ -245,7 +246,8 @@ pub(super) struct FaultyView {
     /// The disk whose faults apply. `None` for a view without faults.
     shared: Option<Arc<Shared>>,
     flipped: FlippedRows,
-    /// Tells erasure compactions that the view is open. `None` for kept views and external views.
+    /// Tells erasure compactions that the view is open. `None` for kept views and views that are
+    /// read from outside the engine.
     _viewer: Option<Arc<()>>,
 }
 

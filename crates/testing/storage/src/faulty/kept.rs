@@ -13,34 +13,34 @@ use tokio::time::Instant;
 
 use super::engine::{FaultyEngine, FaultyView};
 use super::image::Image;
-use super::remnants::{Version, row_contains};
+use super::remnants::{RowVersion, row_contains};
 use holdfast_storage::engine::{Direction, Engine, EngineError, Row, Usage, View};
 use holdfast_storage::kept::{KeptViews, check_name, must_release_view, released};
 
 /// The kept views of a disk, by name.
 #[derive(Default)]
-pub(super) struct KeptViewMap(BTreeMap<String, Entry>);
+pub(super) struct KeptViewMap(BTreeMap<String, KeptViewEntry>);
 
-struct Entry {
+struct KeptViewEntry {
     image: Image,
-    /// The deleted rows that the store's files still contained when the view was kept, and the
-    /// round in which it was kept.
-    remnants: Vec<Version>,
+    /// The deleted rows that the store's files still contained when the view was created, and the
+    /// tracking round (see `remnants`) at that time.
+    remnants: Vec<RowVersion>,
     round: u64,
-    /// Shared with the readers, so its reference count shows whether there are any.
+    /// Set on release. Readers hold clones, so its reference count shows whether there are any.
     is_released: Arc<AtomicBool>,
     last_open: Instant,
 }
 
-impl Drop for Entry {
+impl Drop for KeptViewEntry {
     fn drop(&mut self) {
         self.is_released.store(true, Ordering::SeqCst);
     }
 }
 
 impl KeptViewMap {
-    /// The name of a view that was kept in this round or before.
-    pub(super) fn view_kept_by_round(&self, round: u64) -> Option<String> {
+    /// The name of a kept view that was created in this tracking round (see `remnants`) or earlier.
+    pub(super) fn view_kept_through_round(&self, round: u64) -> Option<String> {
         let found = self.0.iter().find(|(_, entry)| entry.round <= round);
         found.map(|(name, _)| name.clone())
     }
@@ -60,7 +60,7 @@ impl KeptViewMap {
 
     /// Releases the views that pin too much disk space. It assumes the worst case, in which a view
     /// shares no file with the store.
-    pub(super) fn release_costly(&mut self, usage: &Usage) {
+    pub(super) fn release_costly_views(&mut self, usage: &Usage) {
         self.0.retain(|_, entry| {
             if Arc::strong_count(&entry.is_released) > 1 {
                 entry.last_open = Instant::now();
@@ -82,7 +82,7 @@ impl KeptViews for FaultyEngine {
         self.flush().await?;
         {
             let mut disk = self.disk()?;
-            let entry = Entry {
+            let entry = KeptViewEntry {
                 image: disk.current.clone(),
                 remnants: disk.remnants.versions_missing_from(&disk.current),
                 round: disk.remnants.round(),
@@ -102,7 +102,7 @@ impl KeptViews for FaultyEngine {
         };
         entry.last_open = Instant::now();
         let (image, is_released) = (entry.image.clone(), entry.is_released.clone());
-        let view = self.view_of(image, &disk);
+        let view = self.view_with_faults(image, &disk);
         Ok(Some(Box::new(KeptView { view, is_released })))
     }
 

@@ -17,22 +17,22 @@ use super::image::Image;
 use holdfast_storage::engine::{Batch, Op};
 
 /// A row as it was written: family, key and value.
-pub(super) type Version = (Family, Bytes, Bytes);
+pub(super) type RowVersion = (Family, Bytes, Bytes);
 
-/// The tracked rows of a disk.
+/// Tracks the row versions that stay in a disk's files after they are deleted or replaced.
 #[derive(Default)]
-pub(super) struct Remnants {
+pub(super) struct OldRowTracker {
     text: Option<&'static [u8]>,
-    /// Each version, and the round in which it was last written.
-    versions: BTreeMap<Version, u64>,
+    /// Each tracked row version, and the round (period between compactions) of its last write.
+    versions: BTreeMap<RowVersion, u64>,
     round: u64,
-    /// Each open view of the current round holds a clone.
+    /// Each open view of the current round holds a clone, so the reference count tracks them.
     viewers: Arc<()>,
     /// For each earlier round, a weak reference that shows whether one of its views is still open.
     earlier_viewers: Vec<(u64, Weak<()>)>,
 }
 
-impl Remnants {
+impl OldRowTracker {
     /// Starts tracking rows that contain this text, including those that are already stored.
     pub(super) fn track_rows_with(&mut self, text: &'static [u8], stored: &Image) {
         self.text = Some(text);
@@ -49,7 +49,7 @@ impl Remnants {
     }
 
     /// Tracks the rows of a batch, including deletions, because tombstones contain their keys.
-    pub(super) fn note_batch(&mut self, batch: &Batch) {
+    pub(super) fn track_batch(&mut self, batch: &Batch) {
         for op in &batch.ops {
             match op {
                 Op::Put(family, key, value) => self.note(*family, key, value),
@@ -59,18 +59,18 @@ impl Remnants {
         }
     }
 
-    pub(super) fn versions(&self) -> impl Iterator<Item = &Version> {
+    pub(super) fn versions(&self) -> impl Iterator<Item = &RowVersion> {
         self.versions.keys()
     }
 
-    /// The versions that `stored` does not have.
-    pub(super) fn versions_missing_from(&self, stored: &Image) -> Vec<Version> {
-        let is_gone = |(family, key, value): &&Version| stored.table(*family).rows.get(key) != Some(value);
+    /// The tracked row versions that `stored` no longer has, because they were deleted or replaced.
+    pub(super) fn versions_missing_from(&self, stored: &Image) -> Vec<RowVersion> {
+        let is_gone = |(family, key, value): &&RowVersion| stored.table(*family).rows.get(key) != Some(value);
         self.versions().filter(is_gone).cloned().collect()
     }
 
     /// Forgets a version, unless it was written again after `round`.
-    pub(super) fn remove(&mut self, version: &Version, round: u64) {
+    pub(super) fn remove(&mut self, version: &RowVersion, round: u64) {
         if self
             .versions
             .get(version)
@@ -84,7 +84,7 @@ impl Remnants {
         self.round
     }
 
-    /// Ends the present round, and returns it.
+    /// Begins a new tracking round, and returns the number of the one that has ended.
     pub(super) fn end_round(&mut self) -> u64 {
         let viewers = Arc::downgrade(&std::mem::take(&mut self.viewers));
         self.earlier_viewers.push((self.round, viewers));

@@ -10,24 +10,25 @@ use async_trait::async_trait;
 use holdfast_types::Family;
 
 use super::FaultyEngine;
-use super::remnants::Version;
+use super::remnants::RowVersion;
 use holdfast_storage::engine::{Engine, EngineError};
 use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
 
-/// How long a step takes besides its flush.
+/// How long a compaction step takes, in addition to its flush.
 const STEP_DURATION: Duration = Duration::from_millis(10);
 /// The free space that a step needs, unless its family is smaller.
 const STEP_BYTES_MAX: u64 = 64 << 10;
 
 struct FaultyRewrite {
     engine: FaultyEngine,
-    /// The round that ended when the compaction began, and the versions that were gone by then.
+    /// The tracking round (see `remnants`) that ended when the compaction began, and the row
+    /// versions that were deleted or replaced by then.
     began: u64,
-    gone: Vec<Version>,
+    gone: Vec<RowVersion>,
     /// The families that are still to be rewritten, with their sizes at the beginning.
     families: Vec<(Family, u64)>,
     total_bytes: u64,
-    /// The round that ended with the last step.
+    /// The tracking round (see `remnants`) that ended with the compaction's last step.
     ended: u64,
 }
 
@@ -84,7 +85,7 @@ impl Rewrite for FaultyRewrite {
     }
 
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
-        Ok(self.engine.disk()?.kept.view_kept_by_round(self.ended))
+        Ok(self.engine.disk()?.kept.view_kept_through_round(self.ended))
     }
 
     async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {

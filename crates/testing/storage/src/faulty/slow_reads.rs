@@ -1,4 +1,4 @@
-//! Rows of the simulated disk that are not in memory.
+//! Simulates slow reads of rows that are not in memory.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) async fn wait_read_delay(shared: &Shared) {
     };
     tokio::time::sleep(delay).await;
     loop {
-        // Created before the faults are checked, so that no change in between is missed.
+        // Subscribe before checking the faults, so that no change in between is missed.
         let changed = shared.changed.notified();
         if !shared.lock().faults.reads_stalled {
             return;

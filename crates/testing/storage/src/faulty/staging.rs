@@ -21,14 +21,14 @@ pub(super) struct StoredTable {
 }
 
 impl StoredTable {
-    /// Whether a row or the note contains these bytes.
+    /// Whether a row or the table's metadata (`note`) contains these bytes.
     pub(super) fn contains(&self, bytes: &[u8]) -> bool {
         let mut rows = self.rows.iter();
         row_contains(&[], &self.table.note, bytes) || rows.any(|(key, value)| row_contains(key, value, bytes))
     }
 
-    /// The space that the table takes beside the store.
-    pub(super) fn own_bytes(&self) -> u64 {
+    /// The disk space that the table takes in addition to the store's files.
+    pub(super) fn unshared_bytes(&self) -> u64 {
         if self.is_ingested {
             0
         } else {
@@ -38,8 +38,8 @@ impl StoredTable {
 }
 
 impl FaultyEngine {
-    /// Waits for one step on a random table of `numbers`, and removes that number from the list.
-    async fn pick_table(&self, numbers: &mut Vec<u64>) -> Result<Option<u64>, EngineError> {
+    /// Picks a random table from `numbers`, removes its number, and waits as long as a sync takes.
+    async fn wait_for_random_table(&self, numbers: &mut Vec<u64>) -> Result<Option<u64>, EngineError> {
         let count = numbers.len() as u64;
         if count == 0 {
             return self.disk().map(|_| None);
@@ -95,7 +95,7 @@ impl Staging for FaultyEngine {
 
     async fn discard(&self, from: u64) -> Result<(), EngineError> {
         let mut numbers = self.disk()?.staged.range(from..).map(|(n, _)| *n).collect();
-        while let Some(number) = self.pick_table(&mut numbers).await? {
+        while let Some(number) = self.wait_for_random_table(&mut numbers).await? {
             self.disk()?.staged.remove(&number);
         }
         Ok(())
@@ -111,7 +111,7 @@ impl Staging for FaultyEngine {
 
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError> {
         let mut numbers = tables.iter().map(|table| table.number).collect();
-        while let Some(number) = self.pick_table(&mut numbers).await? {
+        while let Some(number) = self.wait_for_random_table(&mut numbers).await? {
             let mut disk = self.disk()?;
             let stored = disk
                 .staged

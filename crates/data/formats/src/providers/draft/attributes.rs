@@ -33,7 +33,7 @@ impl AccountDraft {
     /// an attribute for each of its fields.
     pub(in crate::providers) fn add_field(&mut self, name: &str, value: Value) -> Result<(), String> {
         let mapping = self.mapping.clone();
-        let taken = match (mapping.mark_seen(name), value) {
+        let taken = match (mapping.mark_seen_and_get_meaning(name), value) {
             (Some(meaning), value) => self.add_value(meaning, name, value),
             (None, Value::Object(fields)) => {
                 let mut fields = fields.into_iter();
@@ -52,7 +52,7 @@ impl AccountDraft {
         attribute: &str,
         mut value: Value,
     ) -> Result<(), String> {
-        self.screen_value(name, &mut value)?;
+        self.screen_for_secrets(name, &mut value)?;
         if !name.is_ascii() {
             self.rest
                 .note(name, "the attribute has this name in Latin letters");
@@ -61,12 +61,12 @@ impl AccountDraft {
         Ok(())
     }
 
-    /// Extracts the mapped fields nested in a value that is mapped itself. The remainder of the
-    /// value is not checked for secrets.
-    pub(super) fn extract_mapped(&mut self, name: &str, mut value: Value) -> Result<Value, String> {
+    /// Takes out the nested fields that have their own mapping from a value that is also mapped.
+    /// Returns the rest of the value, which is not checked for secrets.
+    pub(super) fn extract_mapped_fields(&mut self, name: &str, mut value: Value) -> Result<Value, String> {
         if self.mapping.maps_nested_field(name) {
             let before = std::mem::replace(&mut self.is_value_mapped, true);
-            self.screen_value(name, &mut value)?;
+            self.screen_for_secrets(name, &mut value)?;
             self.is_value_mapped = before;
         }
         Ok(value)
@@ -96,7 +96,7 @@ impl AccountDraft {
     }
 
     /// Removes secrets and mapped fields from a value, recursively, and records suspicious fields.
-    fn screen_value(&mut self, name: &str, value: &mut Value) -> Result<(), String> {
+    fn screen_for_secrets(&mut self, name: &str, value: &mut Value) -> Result<(), String> {
         match value {
             _ if is_empty(value) => {}
             Value::Object(fields) => {
@@ -118,21 +118,21 @@ impl AccountDraft {
                 let mut kept = Vec::with_capacity(list.len());
                 for mut item in std::mem::take(list) {
                     let was_null = item.is_null();
-                    self.screen_value(name, &mut item)?;
+                    self.screen_for_secrets(name, &mut item)?;
                     kept.extend((was_null || !item.is_null()).then_some(item));
                 }
                 *list = kept;
             }
             Value::String(text) if let Some(parsed) = parse_embedded_json(text) => {
                 let mut examined = parsed.clone();
-                self.screen_value(name, &mut examined)?;
+                self.screen_for_secrets(name, &mut examined)?;
                 if examined != parsed {
                     *text = examined.to_string();
                 }
             }
             Value::String(text) if yaml::is_yaml(text) => {
                 *text = self.screen_yaml(name, text)?;
-                if suspect::is_suspect_as_a_whole(name) {
+                if suspect::is_suspicious_container(name) {
                     self.screen_scalar(name, value);
                 }
             }
@@ -141,14 +141,14 @@ impl AccountDraft {
         Ok(())
     }
 
-    /// Examines each value in a YAML text. Returns the lines from which no value was removed.
+    /// Checks each value in a YAML text for secrets. Returns the lines that had nothing to remove.
     fn screen_yaml(&mut self, name: &str, text: &str) -> Result<String, String> {
         let mut kept = String::new();
         for line in yaml::parse_lines(name, text) {
             let mut is_harmless = true;
             for (path, text) in line.values {
                 let mut value = Value::from(text);
-                match self.mapping.clone().mark_seen(&path).filter(|_| path != name) {
+                match self.mapping.clone().mark_seen_and_get_meaning(&path).filter(|_| path != name) {
                     Some(meaning) => self.add_value(meaning, &path, value.take())?,
                     None => self.screen_scalar(&path, &mut value),
                 }
@@ -161,12 +161,12 @@ impl AccountDraft {
         Ok(kept)
     }
 
-    /// Examines a nested field. Returns whether it was removed from its parent.
+    /// Checks a nested field for secrets and mapped values. Returns whether it was removed.
     fn screen_nested(&mut self, name: &str, value: &mut Value) -> Result<bool, String> {
         let was_null = value.is_null();
-        match self.mapping.clone().mark_seen(name) {
+        match self.mapping.clone().mark_seen_and_get_meaning(name) {
             Some(meaning) => self.add_value(meaning, name, value.take())?,
-            None => self.screen_value(name, value)?,
+            None => self.screen_for_secrets(name, value)?,
         }
         Ok(value.is_null() && !was_null)
     }
@@ -199,7 +199,7 @@ impl AccountDraft {
             Suspicion::Secret => self.rest.leave_out_secret(name),
             // Remove the value now: a secret must not be stored even if no ambiguity is reported
             // later.
-            Suspicion::Password | Suspicion::Factor | Suspicion::AppSecret => {
+            Suspicion::Password | Suspicion::Factor | Suspicion::TotpLikeValue => {
                 self.rest.leave_out_secret(name);
                 self.suspects.push((name.to_owned(), suspicion));
             }

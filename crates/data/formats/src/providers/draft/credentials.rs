@@ -20,7 +20,7 @@ use crate::providers::{guess, login_block, names};
 use crate::table::cell;
 use crate::text::quoted;
 
-/// The code of the restriction for an account that has lost its second factor.
+/// The code of the restriction for an account whose second factor could not be imported.
 const SECOND_FACTOR_LOST: &str = "second_factor_lost";
 
 /// What is known about a user's second factors.
@@ -28,7 +28,7 @@ const SECOND_FACTOR_LOST: &str = "second_factor_lost";
 pub(super) struct SecondFactors {
     /// A field that shows that the user has a second factor.
     shown_by: Option<String>,
-    /// Whether a second factor has been reported as lost.
+    /// Whether a second factor has been reported as lost, because it cannot be stored.
     is_lost: bool,
     /// Whether a field says that MFA is off. A TOTP secret then belongs to an unfinished setup.
     is_off: bool,
@@ -36,7 +36,7 @@ pub(super) struct SecondFactors {
     secret: Option<(String, String)>,
     is_hex: bool,
     settings: Vec<(&'static str, String)>,
-    /// Recovery codes with their field.
+    /// The name of the field with the recovery codes, and the codes.
     codes: Option<(String, Vec<String>)>,
 }
 
@@ -53,13 +53,13 @@ impl AccountDraft {
         let all = self.rest.credentials.iter().chain([&credential]);
         let (_, faults) = valid_credentials(all.cloned().map(Credential::into_message).collect());
         match faults.first() {
-            Some(fault) if is_password => self.lose_credential(field, &fault.description),
-            Some(fault) => self.lose_factor(field, &fault.description),
+            Some(fault) if is_password => self.report_lost_credential(field, &fault.description),
+            Some(fault) => self.report_lost_factor(field, &fault.description),
             None => self.rest.credentials.push(credential),
         }
     }
 
-    /// Adds credentials in the JSON of an export.
+    /// Adds credentials from a JSON array in Holdfast's export format.
     pub(super) fn add_credential_list(&mut self, field: &str, list: &str) -> Result<(), String> {
         for listed in json::list::<CredentialJson>(list)? {
             let mut past = listed.into_message()?;
@@ -74,11 +74,11 @@ impl AccountDraft {
     }
 
     fn is_ignored(&self, field: &str) -> bool {
-        self.mapping.mark_seen(field) == Some(&Meaning::Ignore)
+        self.mapping.mark_seen_and_get_meaning(field) == Some(&Meaning::Ignore)
     }
 
     /// Records that a credential cannot be stored, unless the user does not want it anyway.
-    pub(in crate::providers) fn lose_credential(&mut self, field: &str, why: &str) {
+    pub(in crate::providers) fn report_lost_credential(&mut self, field: &str, why: &str) {
         match self.mapping.without_credentials || self.is_ignored(field) {
             true => self
                 .rest
@@ -88,8 +88,8 @@ impl AccountDraft {
     }
 
     /// Records that a second factor cannot be stored.
-    pub(in crate::providers) fn lose_factor(&mut self, field: &str, why: &str) {
-        self.lose_credential(field, why);
+    pub(in crate::providers) fn report_lost_factor(&mut self, field: &str, why: &str) {
+        self.report_lost_credential(field, why);
         if !self.is_ignored(field) && !self.factors.is_lost {
             self.factors.shown_by = Some(field.to_owned());
             self.factors.is_lost = true;
@@ -105,7 +105,7 @@ impl AccountDraft {
     pub(in crate::providers) fn add_password(&mut self, field: &str, parts: HashParts) {
         match parts.build_hash(&self.mapping.hash) {
             Ok(hash) => self.add_password_hash(field, hash),
-            Err(unusable) => self.lose_credential(field, &unusable.message()),
+            Err(unusable) => self.report_lost_credential(field, &unusable.message()),
         }
     }
 
@@ -171,7 +171,7 @@ impl AccountDraft {
     fn add_parsed_totp(&mut self, field: &str, totp: Result<v1::Totp, String>) {
         match totp {
             Ok(totp) => self.add_credential(field, Value::Totp(totp).into()),
-            Err(why) => self.lose_factor(field, &why),
+            Err(why) => self.report_lost_factor(field, &why),
         }
     }
 
@@ -189,8 +189,8 @@ impl AccountDraft {
         self.factors.is_off |= !["sms", "mail", "phone"].iter().any(|kind| name.contains(kind));
     }
 
-    /// Adds the status of the factor whose type this row has. Returns false if the value is not
-    /// about that factor, and may be the status of the account.
+    /// Adds the status of the second factor in a row that was joined from a table of factors.
+    /// Returns false if the value is not about that factor, and may be the status of the account.
     pub(super) fn add_factor_status(&mut self, text: &str) -> bool {
         let is_only_sign = self.factors.shown_by.as_deref().is_none_or(guess::is_factor_type);
         let has_factor = self.factors.shown_by.is_some() || self.factors.secret.is_some();
@@ -203,7 +203,7 @@ impl AccountDraft {
         true
     }
 
-    /// Adds recovery codes from a list in JSON, as PostgreSQL writes it, or with separators.
+    /// Adds recovery codes from a JSON array, a PostgreSQL array, or a text with separators.
     pub(super) fn add_recovery_codes(&mut self, field: &str, list: &str) {
         let items = list.trim_matches(['{', '}']);
         let codes = match cell::parse_list(items) {
@@ -252,14 +252,14 @@ impl AccountDraft {
             Some((field, codes)) if codes.iter().all(|code| hash::fault(code).is_none()) => {
                 self.add_credential(&field, Credential::from_recovery_codes(codes));
             }
-            Some((field, _)) => self.lose_factor(
+            Some((field, _)) => self.report_lost_factor(
                 &field,
                 "has codes that are not hashes in a known form, and a code is never stored as it is",
             ),
             None => {}
         }
         if self.mapping.without_credentials {
-            return vec![Suspicion::Password, Suspicion::Factor, Suspicion::AppSecret];
+            return vec![Suspicion::Password, Suspicion::Factor, Suspicion::TotpLikeValue];
         }
         let has = |is: fn(&Value) -> bool| self.rest.credentials.iter().any(|one| is(&one.value));
         let has_password = has(|value| matches!(value, Value::PasswordHash(_)));
@@ -271,7 +271,7 @@ impl AccountDraft {
         }
         let settled = [
             (Suspicion::Password, has_password),
-            (Suspicion::AppSecret, has_app || is_unused),
+            (Suspicion::TotpLikeValue, has_app || is_unused),
             (Suspicion::Factor, has_factor || is_unused || shown_by.is_some()),
         ];
         settled
@@ -310,7 +310,7 @@ impl AccountDraft {
                     &format!("Add --hash {setting}"),
                 ));
             }
-            Err(unusable) => self.lose_credential(&field, &unusable.message()),
+            Err(unusable) => self.report_lost_credential(&field, &unusable.message()),
         }
     }
 
@@ -329,11 +329,11 @@ impl AccountDraft {
             "{what}, so the account has the restriction {SECOND_FACTOR_LOST}. Lift it when the user has a new one, \
              or add --map {ignore} to let such users in without{price}"
         );
-        self.lose_credential(field, &why);
+        self.report_lost_credential(field, &why);
     }
 }
 
-/// Whether the name says that a column has the password from before a change.
+/// Whether a column's name says that it holds the user's previous password.
 fn is_old_password_column(field: &str) -> bool {
     let name = names::normalize(field);
     ["old", "legacy", "prev", "former"]

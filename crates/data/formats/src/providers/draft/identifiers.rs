@@ -32,7 +32,7 @@ impl AccountDraft {
         }
         match canonicalize(kind, &format!("{value}.example"), "", &RealmConfig::default()) {
             Ok(_) => self.demote_identifier(kind, "email", value),
-            Err(_) => self.add_unvalidated(kind, "", value, verified),
+            Err(_) => self.add_unvalidated_identifier(kind, "", value, verified),
         }
     }
 
@@ -61,20 +61,21 @@ impl AccountDraft {
         }
     }
 
-    /// Adds a phone number that may lack its country code. If no region is known for it, the
-    /// cluster decides, and says that the realm needs one.
+    /// Adds a phone number that may lack its country code. If the realm has no default phone
+    /// region, such a number is sent unvalidated, so that the cluster's error asks for a region.
     fn add_table_phone(&mut self, value: &str, verified: bool) {
         const PHONE_DIGITS_MIN: usize = 4;
         let is_national = !value.starts_with('+')
             && !value.contains(char::is_alphabetic)
             && value.matches(char::is_numeric).count() >= PHONE_DIGITS_MIN;
         match is_national && self.mapping.rules.default_phone_region.is_empty() && !self.mapping.mirrors {
-            true => self.add_unvalidated(IdentifierKind::Phone, "", value, verified),
+            true => self.add_unvalidated_identifier(IdentifierKind::Phone, "", value, verified),
             false => self.add_phone(value, verified, true),
         }
     }
 
-    /// Adds identifiers in the JSON of an export. The list may repeat those of other columns.
+    /// Adds identifiers from a JSON array in Holdfast's export format. It may repeat those of other
+    /// columns.
     pub(super) fn add_identifier_list(&mut self, list: &str) -> Result<(), String> {
         for mut listed in json::list::<IdentifierJson>(list)? {
             let kind = match json::kind(&listed.kind) {
@@ -93,7 +94,7 @@ impl AccountDraft {
                 && given.method.is_empty()
                 && given.is_verified()
             {
-                given.method = import_verification().method;
+                given.method = verified_by_import().method;
             }
             listed.verification = listed.verification.or(known.verification.take());
             *known = listed;
@@ -138,13 +139,13 @@ impl AccountDraft {
         self.demote_identifier(kind, "username", value);
     }
 
-    /// Adds an external identifier from a table. It is unverified, because the table does not say.
-    pub(in crate::providers) fn add_table_external(&mut self, issuer: &str, subject: &str) {
+    /// Adds an external identifier from a table. Tables give no verification, so it is unverified.
+    pub(in crate::providers) fn add_table_external_id(&mut self, issuer: &str, subject: &str) {
         if self
             .add_identifier(IdentifierKind::External, issuer, subject, false)
             .is_none()
         {
-            self.add_unvalidated(IdentifierKind::External, issuer, subject, false);
+            self.add_unvalidated_identifier(IdentifierKind::External, issuer, subject, false);
         }
     }
 
@@ -156,13 +157,13 @@ impl AccountDraft {
     }
 
     /// Adds an identifier that failed local validation, so that the cluster accepts or rejects it.
-    fn add_unvalidated(&mut self, kind: IdentifierKind, issuer: &str, value: &str, verified: bool) {
+    fn add_unvalidated_identifier(&mut self, kind: IdentifierKind, issuer: &str, value: &str, verified: bool) {
         let new = new_identifier(kind, issuer, value);
         let is_same = |known: &IdentifierJson| (&known.kind, &known.value) == (&new.kind, &new.value);
         let known = self.account.identifiers.iter().position(is_same);
         let at = known.unwrap_or_else(|| self.push_identifier(kind, issuer, value, Vec::new()));
         if verified {
-            self.account.identifiers[at].verification = Some(import_verification());
+            self.account.identifiers[at].verification = Some(verified_by_import());
         }
     }
 
@@ -207,7 +208,7 @@ impl AccountDraft {
             None => self.push_identifier(kind, issuer, value, claim),
         };
         if verified {
-            self.account.identifiers[at].verification = Some(import_verification());
+            self.account.identifiers[at].verification = Some(verified_by_import());
         }
         Some(at)
     }
@@ -238,7 +239,7 @@ fn new_identifier(kind: IdentifierKind, issuer: &str, value: &str) -> Identifier
     }
 }
 
-fn import_verification() -> VerificationJson {
+fn verified_by_import() -> VerificationJson {
     VerificationJson {
         state: "VERIFIED".to_owned(),
         method: "import".to_owned(),

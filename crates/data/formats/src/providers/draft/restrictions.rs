@@ -81,7 +81,7 @@ impl AccountDraft {
         for sign in &restriction_fields {
             let end = match sign.is_end {
                 true => sign.time.clone(),
-                false => self.flag_end_time(sign, &restriction_fields),
+                false => self.end_time_for_flag(sign, &restriction_fields),
             };
             let is_over = end.as_deref().is_some_and(login_block::has_passed);
             if !is_over {
@@ -89,17 +89,18 @@ impl AccountDraft {
             } else if !sign.is_end {
                 self.rest.note(&sign.field, "the restriction is over");
             }
-            // A database view keeps expired restrictions, so that its items do not depend on the
-            // clock.
+            // Rows of a database view keep their expired restrictions, so that converting a row
+            // gives the same result at any time.
             if !is_over || self.mapping.is_view {
                 self.restrict_until(&sign.code, end);
             }
         }
     }
 
-    /// The end time that `banned_until` gives a flag such as `banned`. Locks are excluded: many
-    /// programs have a flag that an operator sets, and an unrelated lockout after failed logins.
-    fn flag_end_time(
+    /// The end time of a ban whose flag and end are in separate columns, such as `banned` and
+    /// `banned_until`. Locks are excluded: many programs have a lock flag that an operator sets,
+    /// and an unrelated lockout time after failed logins.
+    fn end_time_for_flag(
         &mut self,
         flag: &RestrictionField,
         restriction_fields: &[RestrictionField],

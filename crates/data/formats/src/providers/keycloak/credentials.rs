@@ -44,7 +44,7 @@ pub(super) fn add_credential(
         "password" => {
             match parse_password(&mut fields) {
                 Ok(parts) => draft.add_password(&field, parts),
-                Err(why) => draft.lose_credential(&field, &why),
+                Err(why) => draft.report_lost_credential(&field, &why),
             }
             return Ok(());
         }
@@ -63,7 +63,7 @@ pub(super) fn add_credential(
     };
     match factor {
         Ok(credential) => draft.add_credential(&field, credential.with_name(name)),
-        Err(why) => draft.lose_factor(&field, &why),
+        Err(why) => draft.report_lost_factor(&field, &why),
     }
     Ok(())
 }
@@ -71,7 +71,7 @@ pub(super) fn add_credential(
 /// The hash of a password, with its parameters.
 fn parse_password(fields: &mut Fields) -> Result<HashParts, String> {
     let mut parts = HashParts::default();
-    let hash = fields.take_either_text(["hashedSaltedValue", "value"])?;
+    let hash = fields.take_text_with_alias(["hashedSaltedValue", "value"])?;
     parts.set(
         "hash",
         hash.ok_or("has no hash; Keycloak's API omits it, but `kc.sh export` writes it")?,
@@ -114,7 +114,7 @@ fn parse_totp(kind: &str, fields: &mut Fields) -> Result<Credential, String> {
         return Err("has codes that depend on a counter (HOTP), which Holdfast does not store".to_owned());
     }
     let value = fields
-        .take_either_text(["hashedSaltedValue", "value"])?
+        .take_text_with_alias(["hashedSaltedValue", "value"])?
         .ok_or(DAMAGED_MESSAGE)?;
     let secret = match fields.take_text("secretEncoding")?.as_deref() {
         Some("BASE32") => binary::base32(&value).ok_or(DAMAGED_MESSAGE)?,

@@ -4,7 +4,7 @@
 use super::{Record, Records, UnparsedRecord};
 use crate::Error;
 use crate::providers::{ExtraData, Origin};
-use crate::read::users::{Paging, UserListScanner};
+use crate::read::users::{PaginationFields, UserListScanner};
 use crate::text::split::{RecordBytes, Value, read_record};
 
 /// A JSON array or object whose elements are read one by one, with the line in which it begins.
@@ -27,7 +27,7 @@ impl Records {
                 return Ok(self.truncation_error().map(UnparsedRecord::from));
             };
             if let Some(OpenContainer::Object(_)) = self.open.last() {
-                self.seek_users(UserListScanner::inside_object())?;
+                self.seek_users(UserListScanner::resume_inside_object())?;
                 continue;
             }
             match byte {
@@ -72,7 +72,7 @@ impl Records {
         let is_inside = matches!(self.open.last(), Some(OpenContainer::Object(_)));
         let piece = read_record(&mut self.text, &mut self.lines, &mut seek)?;
         if seek.found && !is_inside {
-            self.paging = Paging::default();
+            self.paging = PaginationFields::default();
         }
         if seek.found || is_inside {
             self.paging.add(&seek.paging);
@@ -87,7 +87,7 @@ impl Records {
         if !is_inside {
             return Ok(piece);
         }
-        // If the text has ended inside the object, it stays open and is reported.
+        // If the text ends inside the object, it stays in `open`, so the truncation is reported.
         if piece.is_some_and(|piece| piece.whole) {
             self.open.pop();
         }

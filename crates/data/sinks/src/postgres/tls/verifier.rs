@@ -13,27 +13,27 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509Version};
 
 /// Verifies that the server has the private key of its certificate, and that the certificate
-/// satisfies [`Trust`].
+/// satisfies [`TrustPolicy`].
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     /// `None`: every certificate is accepted.
-    pub(super) trust: Option<Trust>,
+    pub(super) trust: Option<TrustPolicy>,
 }
 
 /// Which certificates are accepted.
 #[derive(Debug)]
-pub(super) struct Trust {
+pub(super) struct TrustPolicy {
     authorities: RootCertStore,
     /// The certificates in the user's CA file. Empty if the system's CAs are used.
     named: Vec<CertificateDer<'static>>,
     checks_name: bool,
 }
 
-impl Trust {
+impl TrustPolicy {
     /// Trusts the certificates in the user's file.
     pub(super) fn from_ca_file(certificates: Vec<CertificateDer<'static>>, checks_name: bool) -> Self {
-        Trust {
+        TrustPolicy {
             named: certificates.clone(),
             checks_name,
             ..Self::from_system_cas(certificates)
@@ -44,7 +44,7 @@ impl Trust {
     pub(super) fn from_system_cas(certificates: Vec<CertificateDer<'static>>) -> Self {
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(certificates);
-        Trust {
+        TrustPolicy {
             authorities,
             named: Vec::new(),
             checks_name: true,
@@ -52,7 +52,7 @@ impl Trust {
     }
 
     /// Whether a CA in the user's file has signed an X.509 version 1 certificate.
-    fn has_signed_v1(
+    fn trusts_v1_certificate(
         &self,
         certificate: &X509Certificate<'_>,
         algorithms: &WebPkiSupportedAlgorithms,
@@ -68,12 +68,12 @@ impl Trust {
             may_sign
                 && !has_name_constraints(&issuer)
                 && issuer.subject() == certificate.issuer()
-                && is_signed(issuer.public_key(), algorithms.all, signed, signature)
+                && is_signature_valid(issuer.public_key(), algorithms.all, signed, signature)
         })
     }
 
     /// Whether the certificate has no subject alternative names, and its common name is the host.
-    fn has_common_name(
+    fn common_name_matches_host(
         &self,
         certificate: &X509Certificate<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -110,7 +110,7 @@ impl ServerCertVerifier for Verifier {
         if trust.named.contains(der) {
             check_validity_period(&certificate, now)?;
         } else if certificate.version() == X509Version::V1 {
-            if !trust.has_signed_v1(&certificate, &self.algorithms) {
+            if !trust.trusts_v1_certificate(&certificate, &self.algorithms) {
                 return Err(CertificateError::UnknownIssuer.into());
             }
             check_validity_period(&certificate, now)?;
@@ -124,7 +124,7 @@ impl ServerCertVerifier for Verifier {
                 algorithms,
             )?;
         }
-        if trust.checks_name && !trust.has_common_name(&certificate, intermediates, &host.to_str()) {
+        if trust.checks_name && !trust.common_name_matches_host(&certificate, intermediates, &host.to_str()) {
             let parsed = ParsedCertificate::try_from(der).map_err(|_| CertificateError::NotValidForName)?;
             verify_server_name(&parsed, host)?;
         }
@@ -141,7 +141,7 @@ impl ServerCertVerifier for Verifier {
         let mut schemes = self.algorithms.mapping.iter();
         match schemes.find(|(scheme, _)| *scheme == signed.scheme) {
             Some((_, algorithms))
-                if is_signed(certificate.public_key(), algorithms, message, signed.signature()) =>
+                if is_signature_valid(certificate.public_key(), algorithms, message, signed.signature()) =>
             {
                 Ok(HandshakeSignatureValid::assertion())
             }
@@ -188,7 +188,7 @@ fn check_validity_period(certificate: &X509Certificate<'_>, now: UnixTime) -> Re
 }
 
 /// Whether `signature` is valid for `key`, under one of the algorithms for that type of key.
-fn is_signed(
+fn is_signature_valid(
     key: &SubjectPublicKeyInfo<'_>,
     algorithms: &[&dyn SignatureVerificationAlgorithm],
     message: &[u8],
