@@ -14,7 +14,7 @@ use crate::{BackupError, Keys, LogArchive, LogFile};
 
 /// A clock correction sets the log clock back by more than this. Clock skew between two leaders is
 /// smaller.
-const SET_BACK_MS_MIN: u64 = 30_000;
+const CLOCK_CORRECTION_MS_MIN: u64 = 30_000;
 
 /// The corrections of the log clock that a log archive contains.
 #[derive(Debug, Default)]
@@ -22,7 +22,8 @@ pub struct ArchivedCorrections {
     /// All clock corrections up to the last archived one, including those made before the archive
     /// begins.
     pub corrections: Corrections,
-    /// The first log index of each era that begins in the archive.
+    /// The first log index of each era that begins in the archive. Each clock correction begins a
+    /// new era.
     eras: Vec<(Era, u64)>,
 }
 
@@ -38,13 +39,14 @@ impl LogArchive {
     ) -> Result<ArchivedCorrections, BackupError> {
         let mut found = ArchivedCorrections::default();
         for (before, file) in files.iter().zip(files.iter().skip(1)) {
-            if file.first != file.last || file.time.plus(SET_BACK_MS_MIN) > before.time {
+            if file.first != file.last || file.time.plus(CLOCK_CORRECTION_MS_MIN) > before.time {
                 continue;
             }
             for (index, command) in self.read_commands(file, keys).await? {
                 let all = corrections_after(&command.body)
                     .map_err(|error| BackupError::Invalid(error.to_string()))?;
-                // The second of two corrections in one era has no effect.
+                // Skip a command that adds no correction: only the first correction of an era takes
+                // effect.
                 if let Some(all) = all.filter(|all| all.0.len() > found.corrections.0.len()) {
                     found
                         .eras

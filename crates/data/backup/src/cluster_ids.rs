@@ -37,7 +37,7 @@ impl Place {
     /// location.
     ///
     /// # Errors
-    /// Also if the backup location cannot be reached.
+    /// Also fails if the backup location cannot be reached.
     pub async fn require_unused_by_originals(&self, originals: &[String]) -> Result<(), BackupError> {
         for original in originals {
             if self.knows(original).await? {

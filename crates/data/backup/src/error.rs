@@ -33,7 +33,7 @@ pub enum BackupError {
         /// The cluster that was copied.
         original: String,
     },
-    /// A restore, or a command about its fence, needs a decision or a correction.
+    /// A restore or a fence command cannot continue until the operator acts.
     #[error("{}", .0.why)]
     Refused(Box<Refusal>),
     /// It is not clear which later erasures to re-apply.

@@ -67,7 +67,7 @@ impl Format {
                 _ => parts.concat().into(),
             });
         }
-        let sizes: Option<Vec<u64>> = parts.iter().map(|part| plain_bytes(part)).collect();
+        let sizes: Option<Vec<u64>> = parts.iter().map(|part| uncompressed_size(part)).collect();
         let sizes = sizes.ok_or("a part is not compressed as expected")?;
         let total = sizes
             .iter()
@@ -96,7 +96,7 @@ impl Format {
 
 /// The uncompressed size in the header of a zstd frame. The library also reads legacy frames, but
 /// no release has written those.
-fn plain_bytes(part: &[u8]) -> Option<u64> {
+fn uncompressed_size(part: &[u8]) -> Option<u64> {
     let is_frame = part.starts_with(&zstd_safe::MAGICNUMBER.to_le_bytes());
     is_frame.then(|| zstd_safe::get_frame_content_size(part).ok().flatten())?
 }

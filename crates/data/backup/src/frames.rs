@@ -16,16 +16,16 @@ pub(crate) fn join_parts(parts: &[Bytes]) -> Vec<u8> {
 }
 
 /// Takes the next part. `None` if the file ends before the part does.
-pub(crate) fn take(file: &mut Bytes) -> Option<Bytes> {
+pub(crate) fn take_part(file: &mut Bytes) -> Option<Bytes> {
     let length = file.try_get_u32().ok()? as usize;
     (length <= file.len()).then(|| file.split_to(length))
 }
 
 /// Splits a file into its parts. `None` if the last part is truncated.
-pub(crate) fn split(mut file: Bytes) -> Option<Vec<Bytes>> {
+pub(crate) fn split_parts(mut file: Bytes) -> Option<Vec<Bytes>> {
     let mut parts = Vec::new();
     while !file.is_empty() {
-        parts.push(take(&mut file)?);
+        parts.push(take_part(&mut file)?);
     }
     Some(parts)
 }

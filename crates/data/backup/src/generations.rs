@@ -70,8 +70,8 @@ pub struct Provenance {
     /// The actors whose changes the restore did not re-apply.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub spared_actors: BTreeSet<String>,
-    /// Whether the restore has spared lines of a plan. The lines name people, so they are not
-    /// stored.
+    /// Whether the operator excluded single changes from being re-applied, by editing the restore
+    /// plan. The plan's lines name people, so they are not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_spared_lines: bool,
 }
@@ -95,7 +95,7 @@ struct FenceAttempt {
 impl FenceAttempt {
     /// The successor, if its fence is in force.
     fn active_fence(&self) -> Option<&Provenance> {
-        self.ready.proven().filter(|_| self.lift.proven().is_none())
+        self.ready.trusted_value().filter(|_| self.lift.trusted_value().is_none())
     }
 
     /// Why this attempt's `ready` file cannot be trusted, so that it is unknown whether its fence
@@ -110,9 +110,9 @@ struct GenerationFiles {
     place: Place,
     origin: Record<Provenance>,
     attempts: BTreeMap<u64, FenceAttempt>,
-    /// The total number of revisions of the `origin` and `ready` files.
+    /// How often the `origin` and `ready` files were corrected, in total. See `revision`.
     revisions: u64,
-    /// By restored cluster, why the last revision of its state cannot be trusted.
+    /// For each restored cluster, why the last revision of its [`Provenance`] cannot be trusted.
     doubted_states: BTreeMap<String, String>,
 }
 
@@ -183,9 +183,9 @@ impl GenerationFiles {
     }
 
     /// The successors whose fences were lifted, each with its `ready` record, if there is one.
-    fn lifted(&self) -> impl Iterator<Item = (&String, Option<&Provenance>)> {
+    fn lifted_successors(&self) -> impl Iterator<Item = (&String, Option<&Provenance>)> {
         let all = self.attempts.values();
-        all.filter_map(|one| Some((&one.lift.proven()?.cluster_id, one.ready.value())))
+        all.filter_map(|one| Some((&one.lift.trusted_value()?.cluster_id, one.ready.value())))
     }
 }
 
@@ -210,7 +210,7 @@ impl Place {
     ) -> Result<Option<String>, BackupError> {
         let member = GenerationFiles::read(self, cluster_id, keys).await?;
         let standing = member.last().and_then(FenceAttempt::active_fence);
-        let known = known.filter(|known| member.lifted().all(|(id, _)| id != known));
+        let known = known.filter(|known| member.lifted_successors().all(|(id, _)| id != known));
         let found = standing.map(|one| one.cluster_id.as_str()).or(known);
         match member.last().and_then(FenceAttempt::distrust_reason) {
             Some(why) if found.is_none() => Err(RefusalKind::State.because(why, "")),
@@ -293,7 +293,7 @@ impl Generations {
     /// fails.
     async fn add_location(&mut self, location: &str) -> Option<String> {
         if !self.failed.contains_key(location) {
-            let opened = Place::open(location).map(|place| place.configured_as(self.places.first()));
+            let opened = Place::open(location).map(|place| place.with_settings_of(self.places.first()));
             if let Err(error) = async { self.add_place(opened?).await }.await {
                 self.failed.insert(location.to_owned(), error.to_string());
             }
@@ -308,7 +308,7 @@ impl Generations {
     }
 
     /// All successors whose fences are in force.
-    fn fences(&self) -> impl Iterator<Item = &Provenance> {
+    fn fencing_successors(&self) -> impl Iterator<Item = &Provenance> {
         self.members.keys().filter_map(|old| self.successor(old))
     }
 
@@ -322,16 +322,16 @@ impl Generations {
     }
 
     /// What a cluster was restored from, according to an authenticated file.
-    pub fn descent(&self, cluster_id: &str) -> Option<&Provenance> {
-        let own = self.members.get(cluster_id).and_then(|one| one.origin.proven());
-        own.or_else(|| self.fences().find(|one| one.cluster_id == cluster_id))
+    pub fn provenance(&self, cluster_id: &str) -> Option<&Provenance> {
+        let own = self.members.get(cluster_id).and_then(|one| one.origin.trusted_value());
+        own.or_else(|| self.fencing_successors().find(|one| one.cluster_id == cluster_id))
     }
 
     /// Whether a restore with `--replace` or `--copy` has made this cluster, replaced it, or
     /// recorded a decision about it.
-    pub fn mentions(&self, cluster_id: &str) -> bool {
-        let origins = self.members.values().filter_map(|one| one.origin.proven());
-        self.fences().chain(origins).any(|one| {
+    pub fn is_named_by_a_restore(&self, cluster_id: &str) -> bool {
+        let origins = self.members.values().filter_map(|one| one.origin.trusted_value());
+        self.fencing_successors().chain(origins).any(|one| {
             one.cluster_id == cluster_id
                 || one.replaces.contains_key(cluster_id)
                 || one.relatives.contains_key(cluster_id)
@@ -341,18 +341,18 @@ impl Generations {
     /// The number of a cluster's generation.
     pub fn generation(&self, cluster_id: &str) -> u64 {
         let own = self.members.get(cluster_id).and_then(|one| one.origin.value());
-        own.or(self.descent(cluster_id)).map_or(1, |one| one.generation)
+        own.or(self.provenance(cluster_id)).map_or(1, |one| one.generation)
     }
 
     /// The clusters that this cluster is a test copy of. A successor whose fence was lifted counts
     /// as a copy.
-    pub fn originals(&self, cluster_id: &str) -> Option<Vec<String>> {
-        let is_lifted = |one: &&GenerationFiles| one.lifted().any(|(id, _)| id == cluster_id);
-        if self.fences().any(|one| one.cluster_id == cluster_id) {
+    pub fn originals_of_copy(&self, cluster_id: &str) -> Option<Vec<String>> {
+        let is_lifted = |one: &&GenerationFiles| one.lifted_successors().any(|(id, _)| id == cluster_id);
+        if self.fencing_successors().any(|one| one.cluster_id == cluster_id) {
             return None;
         }
         let lifted = self.members.iter().filter(|(_, member)| is_lifted(member));
-        let copied = self.descent(cluster_id).filter(|one| one.is_copy);
+        let copied = self.provenance(cluster_id).filter(|one| one.is_copy);
         let all: Vec<_> = lifted
             .map(|(old, _)| old)
             .chain(copied.map(|one| &one.from))
@@ -366,14 +366,14 @@ impl Generations {
         let lifted = self
             .members
             .values()
-            .flat_map(GenerationFiles::lifted)
+            .flat_map(GenerationFiles::lifted_successors)
             .map(|(id, _)| id);
         let all = self.members.keys().chain(lifted);
-        all.filter(|id| self.originals(id).is_some()).cloned().collect()
+        all.filter(|id| self.originals_of_copy(id).is_some()).cloned().collect()
     }
 
     /// Follows the chain of successors from this cluster, into other backup locations if necessary.
-    async fn succession(&mut self, cluster_id: &str) -> Result<Succession, BackupError> {
+    async fn follow_successors(&mut self, cluster_id: &str) -> Result<Succession, BackupError> {
         let mut line = Succession {
             clusters: vec![cluster_id.to_owned()],
             gaps: Vec::new(),
@@ -449,12 +449,12 @@ impl Generations {
     /// Corrects the restored state in the file of [`Generations::write_origin`], if it has changed.
     pub async fn revise_origin(&self, place: &Place, descent: &Provenance) -> Result<(), BackupError> {
         let directory = format!("{DIRECTORY_PREFIX}{}", descent.cluster_id);
-        revision::record(place, (&directory, ORIGIN), descent, &self.keys).await
+        revision::revise_if_changed(place, (&directory, ORIGIN), descent, &self.keys).await
     }
 
     /// The record that an earlier attempt to restore this cluster has stored. Only the restored
     /// state in it can be revised.
-    pub fn earlier_attempt(&self, new_id: &str) -> Option<&Provenance> {
+    pub fn provenance_of_earlier_attempt(&self, new_id: &str) -> Option<&Provenance> {
         let fences = self.members.values().filter_map(|one| one.last()?.active_fence());
         let origins = self.members.values().filter_map(|one| one.origin.value());
         fences.chain(origins).find(|one| one.cluster_id == new_id)

@@ -6,7 +6,7 @@
 //! content. The backup's position in the log is authenticated with each file, because a restored
 //! cluster relies on it.
 //!
-//! Each file of the archived log has a key of its own, and the number 0.
+//! Each file of the archived log has a key of its own, so its file number is always 0.
 //!
 //! Manifests and headers name their key by its fingerprint, because the key may change at any time.
 //! Nothing authenticates whether they say that a file is encrypted. So [`Keys`] refuses a file that

@@ -49,13 +49,15 @@ pub(crate) struct EndMarker {
     last_stamp: u64,
     /// The log clock.
     pub(crate) time_ms: u64,
-    /// The fingerprint of the default realm, see [`origin`]. Release 0.3.0 did not write it.
+    /// The fingerprint of the default realm, see [`origin_fingerprint`]. Release 0.3.0 did not write it.
     #[serde(default)]
     origin: Option<String>,
-    /// By cluster, the last entry that this one has inherited. Release 0.3.0 did not write it.
+    /// For each related cluster, the last of its ledger entries that this cluster has inherited.
+    /// Release 0.3.0 did not write it.
     #[serde(default)]
     repeated: BTreeMap<String, u64>,
-    /// By ancestor, the last entry of the restored state. Release 0.3.0 did not write it.
+    /// For each ancestor, the last ledger entry in the state that was restored from it. Release
+    /// 0.3.0 did not write it.
     #[serde(default)]
     forks: BTreeMap<String, u64>,
     /// The stamps of the entries in `forks`. They reveal an ancestor that was rolled back to copies
@@ -69,7 +71,8 @@ pub(crate) struct EndMarker {
     /// The fingerprint of the cluster's backup key, with which a fence must be authenticated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key_fingerprint: Option<String>,
-    /// The cluster has stored the fence of this successor, so its ledger is complete.
+    /// The id of the successor that has fenced this cluster. Once it is set, the ledger is
+    /// complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_by: Option<String>,
     /// When the file was written, by the clock of the backup location.
@@ -78,7 +81,7 @@ pub(crate) struct EndMarker {
 }
 
 impl EndMarker {
-    /// Whether the ledger is known to belong to an unrelated cluster, given a state's [`origin`].
+    /// Whether the ledger is known to belong to an unrelated cluster, given a state's [`origin_fingerprint`].
     fn has_other_origin(&self, origin: Option<&String>) -> bool {
         self.origin
             .as_ref()
@@ -88,23 +91,23 @@ impl EndMarker {
 }
 
 /// The fingerprint of the default realm. Each bootstrap creates its own, and restores keep it.
-fn origin(view: &dyn View) -> Result<Option<String>, BackupError> {
-    let first = realm::all(view).next().transpose().map_err(unreadable)?;
+fn origin_fingerprint(view: &dyn View) -> Result<Option<String>, BackupError> {
+    let first = realm::all(view).next().transpose().map_err(state_read_error)?;
     Ok(first.map(|realm| format!("{:x}", ledger::fingerprint(&realm.value))))
 }
 
 /// The stamp of the state's ledger entry with this number. 0: there is no such entry.
 fn entry_stamp(view: &dyn View, number: u64) -> Result<u64, BackupError> {
-    let entry = ledger::entry(view, number).map_err(unreadable)?;
+    let entry = ledger::entry(view, number).map_err(state_read_error)?;
     Ok(entry.map_or(0, |entry| entry.stamp.0))
 }
 
 /// Whether the state's ledger has exactly this entry.
 fn has_entry(view: &dyn View, entry: &Entry) -> Result<bool, BackupError> {
-    Ok(ledger::entry(view, entry.number).map_err(unreadable)?.as_ref() == Some(entry))
+    Ok(ledger::entry(view, entry.number).map_err(state_read_error)?.as_ref() == Some(entry))
 }
 
-fn unreadable(error: EngineError) -> BackupError {
+fn state_read_error(error: EngineError) -> BackupError {
     BackupError::Erasures(format!("the ledger cannot be read from the state: {error}"))
 }
 

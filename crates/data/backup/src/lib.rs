@@ -1,6 +1,6 @@
 //! Backups in a folder or a bucket.
 //!
-//! A backup is one directory of the place:
+//! A backup is one directory in the backup location:
 //!
 //! ```text
 //! NAME/begun          created first, so that no other backup gets this directory

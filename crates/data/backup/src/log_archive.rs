@@ -31,7 +31,7 @@ pub(crate) const LOG_PREFIX: &str = "log-";
 /// The entries of a file are compressed in parts of this size.
 const PART_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
-const LAG_MAX: u64 = 1 << 18;
+const ARCHIVE_LAG_ENTRIES_MAX: u64 = 1 << 18;
 /// The file in a backup's directory with its [`KeyCheckMark`].
 pub(crate) const KEY_CHECK_FILE: &str = "rows-log-examined";
 /// The header of a file ends within this many bytes.
@@ -190,7 +190,7 @@ impl LogArchive {
         known: Option<&LogFile>,
         applied: u64,
     ) -> Result<Option<LogFile>, BackupError> {
-        let near = applied.checked_sub(LAG_MAX).map(|first| format!("{first:020}"));
+        let near = applied.checked_sub(ARCHIVE_LAG_ENTRIES_MAX).map(|first| format!("{first:020}"));
         let after = known.map(LogFile::name).or(near);
         let mut found = self.list(after.as_deref(), |_| true).await?;
         found.extend(known.cloned());
@@ -265,28 +265,28 @@ impl LogArchive {
     /// Also if the file is encrypted and its key is missing, or if there are keys and it is not.
     pub async fn read(&self, file: LogFile, keys: &Keys) -> Result<LogContent, BackupError> {
         let content = self.place.store.read(&self.directory, &file.name(), None).await?;
-        let content = content.ok_or_else(|| self.damaged(&file, "it is missing"))?;
+        let content = content.ok_or_else(|| self.damage_error(&file, "it is missing"))?;
         let (archive, keys) = (self.clone(), keys.clone());
         let open = move || archive.open(&file, content, &keys);
         self.place.workers.run(open).await
     }
 
     fn open(&self, file: &LogFile, mut rest: Bytes, keys: &Keys) -> Result<LogContent, BackupError> {
-        let header = self.header(file, &mut rest)?;
+        let header = self.split_header(file, &mut rest)?;
         if hex::encode(blake3::hash(&rest).as_bytes()) != header.blake3 {
-            return Err(self.damaged(file, "its content has changed"));
+            return Err(self.damage_error(file, "its content has changed"));
         }
         let decryptor = keys.decryptor(
             self.describe(file),
             header.encryption.as_ref(),
             &header.associated_data(file),
         )?;
-        let cut_off = || self.damaged(file, "an entry is cut off");
-        let mut entries = frames::split(decryptor.open(0, 0, rest)?).ok_or_else(cut_off)?;
+        let cut_off = || self.damage_error(file, "an entry is cut off");
+        let mut entries = frames::split_parts(decryptor.open(0, 0, rest)?).ok_or_else(cut_off)?;
         let format = Format::from_number(header.format);
         if format != Format::Plain {
-            let plain = format.unpack(&entries).map_err(|why| self.damaged(file, &why))?;
-            entries = frames::split(plain).ok_or_else(cut_off)?;
+            let plain = format.unpack(&entries).map_err(|why| self.damage_error(file, &why))?;
+            entries = frames::split_parts(plain).ok_or_else(cut_off)?;
         }
         let digest = header.state_digest.as_deref();
         let digest = digest.map(|digest| u128::from_str_radix(digest, 16).map(u128::to_be_bytes));
@@ -294,7 +294,7 @@ impl LogArchive {
             previous_term: header.previous_term,
             state_digest: digest
                 .transpose()
-                .map_err(|_| self.damaged(file, "its digest cannot be read"))?,
+                .map_err(|_| self.damage_error(file, "its digest cannot be read"))?,
             entries,
         })
     }
@@ -304,8 +304,8 @@ impl LogArchive {
         let name = file.name();
         let store = &self.place.store;
         let start = store.read(&self.directory, &name, Some(HEADER_BYTES_MAX));
-        let mut start = start.await?.ok_or_else(|| self.damaged(file, "it is missing"))?;
-        Ok(self.header(file, &mut start)?.encryption)
+        let mut start = start.await?.ok_or_else(|| self.damage_error(file, "it is missing"))?;
+        Ok(self.split_header(file, &mut start)?.encryption)
     }
 
     /// Fails if the header of a file shows that these keys cannot read it. Other damage is left to
@@ -344,9 +344,9 @@ impl LogArchive {
     }
 
     /// Splits the header off the content of a file, and decodes it.
-    fn header(&self, file: &LogFile, content: &mut Bytes) -> Result<Header, BackupError> {
-        let text = frames::take(content).ok_or_else(|| self.damaged(file, "it is cut off"))?;
-        let damaged = |error: serde_json::Error| self.damaged(file, &error.to_string());
+    fn split_header(&self, file: &LogFile, content: &mut Bytes) -> Result<Header, BackupError> {
+        let text = frames::take_part(content).ok_or_else(|| self.damage_error(file, "it is cut off"))?;
+        let damaged = |error: serde_json::Error| self.damage_error(file, &error.to_string());
         // A newer format may have other fields, so read only the format's number first.
         let value: serde_json::Value = serde_json::from_slice(&text).map_err(damaged)?;
         match value["format"].as_u64() {
@@ -359,7 +359,7 @@ impl LogArchive {
         }
     }
 
-    fn damaged(&self, file: &LogFile, what: &str) -> BackupError {
+    fn damage_error(&self, file: &LogFile, what: &str) -> BackupError {
         BackupError::DamagedLog {
             file: format!("{}/{}", self.directory, file.name()),
             what: what.to_owned(),

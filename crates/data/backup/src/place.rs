@@ -23,7 +23,7 @@ pub(crate) const RESERVATION_FILE: &str = "begun";
 /// Prefix of the names of all other files in a backup.
 pub(crate) const ROWS_PREFIX: &str = "rows-";
 /// The file with the [`Progress`](crate::Progress) of a backup.
-pub(crate) const PROGRESS: &str = "rows-progress";
+pub(crate) const PROGRESS_FILE: &str = "rows-progress";
 /// Prefix of the names of scheduled backups, which a cluster makes and deletes by itself.
 pub const SCHEDULED: &str = "scheduled-";
 /// Maximum length of a backup's name.
@@ -89,7 +89,7 @@ impl Place {
     }
 
     /// Copies the retry policy and the worker threads from another backup location.
-    pub fn configured_as(self, other: Option<&Place>) -> Self {
+    pub fn with_settings_of(self, other: Option<&Place>) -> Self {
         match other {
             Some(other) => self
                 .with_retries(other.store.retries.clone())
@@ -305,7 +305,7 @@ impl Place {
         check_name(name)?;
         self.delete_files(name, &[MANIFEST_FILE.into()]).await?;
         self.store.delete_partial(name, Duration::ZERO).await?;
-        for file in [RESERVATION_FILE, PROGRESS, KEY_CHECK_FILE] {
+        for file in [RESERVATION_FILE, PROGRESS_FILE, KEY_CHECK_FILE] {
             self.store.delete_versions(name, file).await?;
         }
         let mut files = self.files(name).await?;

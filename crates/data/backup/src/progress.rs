@@ -1,7 +1,7 @@
 //! How far a backup has come, so that another process can continue it.
 //!
 //! The writer stores this in the backup's directory from time to time. It is the manifest so far,
-//! the name under which a node keeps the state, and a bookmark behind the last stored row. The
+//! the name under which a node keeps the state, and a bookmark after the last stored row. The
 //! bookmark contains personal data, so the file is encrypted like the others. A file that cannot be
 //! used does no harm: the backup begins again.
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::{Key, Keys};
 use crate::manifest::{Encryption, Manifest, digest_text};
-use crate::place::{PROGRESS, Place};
+use crate::place::{PROGRESS_FILE, Place};
 use crate::write::Source;
 use crate::{BackupError, format, frames};
 
@@ -65,7 +65,7 @@ impl Progress {
         &self.bookmark
     }
 
-    /// Whether the rest of the backup can be read from this state.
+    /// Whether `source` is the state that this backup began with, so that it can be resumed.
     pub fn is_of(&self, source: &Source) -> bool {
         let (manifest, shard) = (&self.manifest, &self.manifest.shards[0]);
         self.kept_state().is_some()
@@ -101,14 +101,14 @@ impl Progress {
     }
 
     fn decode(name: &str, mut file: Bytes, key: Option<&Key>) -> Option<Self> {
-        let header: Header = serde_json::from_slice(&frames::take(&mut file)?).ok()?;
+        let header: Header = serde_json::from_slice(&frames::take_part(&mut file)?).ok()?;
         if hex::encode(blake3::hash(&file).as_bytes()) != header.blake3 {
             return None;
         }
         let keys = key.cloned().map(Keys::from).unwrap_or_default();
         let decryptor = keys.decryptor(String::new(), header.encryption.as_ref(), &associated_data(name));
         let mut rest = decryptor.ok()?.open(0, 0, file).ok()?;
-        let (manifest, kept_state): (Manifest, _) = serde_json::from_slice(&frames::take(&mut rest)?).ok()?;
+        let (manifest, kept_state): (Manifest, _) = serde_json::from_slice(&frames::take_part(&mut rest)?).ok()?;
         let fits =
             manifest.name == name && manifest.format == format::FORMAT_MAX && manifest.shards.len() == 1;
         fits.then_some(Progress {
@@ -120,14 +120,14 @@ impl Progress {
 }
 
 fn associated_data(name: &str) -> String {
-    format!("{name}/{PROGRESS}")
+    format!("{name}/{PROGRESS_FILE}")
 }
 
 impl Place {
     /// How far the incomplete backup with this name has come. `None`: it cannot be continued with
     /// this key, or some of its files are gone.
     pub async fn progress(&self, name: &str, key: Option<&Key>) -> Result<Option<Progress>, BackupError> {
-        let file = match self.store.read_newest(name, PROGRESS).await {
+        let file = match self.store.read_newest(name, PROGRESS_FILE).await {
             Err(error) if error.affects_one_backup() => None,
             other => other?,
         };

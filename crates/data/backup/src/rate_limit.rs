@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// How much a copy that has fallen behind may catch up at full speed: two files. The upload of a
 /// file then counts towards the pauses, but an outage is not followed by a long burst.
-const CREDIT_BYTES: f64 = (32 << 20) as f64;
+const BURST_BYTES_MAX: f64 = (32 << 20) as f64;
 
 /// The rate limit of one copy.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl RateLimiter {
 
     fn next_pause(&mut self, bytes: usize, elapsed: Duration) -> Duration {
         let time_for = |bytes: f64| Duration::from_secs_f64(bytes / self.bytes_per_second);
-        self.due = self.due.max(elapsed.saturating_sub(time_for(CREDIT_BYTES))) + time_for(bytes as f64);
+        self.due = self.due.max(elapsed.saturating_sub(time_for(BURST_BYTES_MAX))) + time_for(bytes as f64);
         self.due.saturating_sub(elapsed)
     }
 }

@@ -67,7 +67,7 @@ impl Reader {
 
     /// The number of the last file whose first row is not after `row`. Rows are sorted, so a binary
     /// search reads only about 15 of the files of a terabyte.
-    pub async fn file_with(&self, row: &Bytes) -> Result<usize, BackupError> {
+    pub async fn find_file_with_row(&self, row: &Bytes) -> Result<usize, BackupError> {
         let (mut found, mut behind) = (0, self.0.files.len());
         while behind - found > 1 {
             let middle = found.midpoint(behind);
@@ -88,7 +88,7 @@ impl Reader {
     pub(crate) async fn read_parts(self, number: usize) -> Result<Vec<Bytes>, BackupError> {
         let (place, file) = (&self.0.place, &self.0.files[number]);
         let Some(content) = place.store.read(&self.0.name, &file.name, None).await? else {
-            return Err(self.damaged(format!("the file {} is missing", file.name)));
+            return Err(self.damage_error(format!("the file {} is missing", file.name)));
         };
         let reader = self.clone();
         place.workers.run(move || reader.open(number, content)).await
@@ -97,23 +97,23 @@ impl Reader {
     fn open(&self, number: usize, content: Bytes) -> Result<Vec<Bytes>, BackupError> {
         let file = &self.0.files[number];
         if hex::encode(blake3::hash(&content).as_bytes()) != file.blake3 {
-            return Err(self.damaged(format!("the content of {} has changed", file.name)));
+            return Err(self.damage_error(format!("the content of {} has changed", file.name)));
         }
         let content = self
             .0
             .decryptor
             .open(number as u32, file.nonce.unwrap_or(0), content)?;
-        frames::split(content).ok_or_else(|| self.damaged("a file ends in the middle of a chunk".into()))
+        frames::split_parts(content).ok_or_else(|| self.damage_error("a file ends in the middle of a chunk".into()))
     }
 
     /// Decompresses a stored chunk.
     pub(crate) async fn unpack(&self, part: Bytes) -> Result<Bytes, BackupError> {
         let format = self.0.format;
         let chunk = self.0.place.workers.run(move || format.unpack(&[part])).await;
-        chunk.map_err(|why| self.damaged(why))
+        chunk.map_err(|why| self.damage_error(why))
     }
 
-    fn damaged(&self, what: String) -> BackupError {
+    fn damage_error(&self, what: String) -> BackupError {
         BackupError::Damaged {
             name: self.0.name.clone(),
             what,

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::BackupError;
 use crate::manifest::random_digits;
-use crate::place::{MANIFEST_FILE, PROGRESS, Place, RESERVATION_FILE, ROWS_PREFIX, check_name};
+use crate::place::{MANIFEST_FILE, PROGRESS_FILE, Place, RESERVATION_FILE, ROWS_PREFIX, check_name};
 
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.
@@ -132,7 +132,7 @@ impl Reservation<'_> {
         {
             files.retain(|file| file != RESERVATION_FILE);
             let _ = place.store.delete(name, &files).await;
-            let _ = place.store.delete_versions(name, PROGRESS).await;
+            let _ = place.store.delete_versions(name, PROGRESS_FILE).await;
         }
     }
 

@@ -92,8 +92,8 @@ pub async fn delete_expired(
     // backup.
     if is_restored || place.has_origin(cluster_id).await? {
         needed_from = needed_from.min(keep_from);
-        // Erasure receipts go by the age of the archived log, so the start record must not outlast
-        // the log.
+        // The start record has personal data, but erasure receipts only check the age of the
+        // archived log. So delete the record before the log.
         if let Err(error) = StartRecord::new(place, cluster_id).delete_before(keep_from).await {
             deletion.problems.push(error);
             return Ok(deletion);

@@ -1,4 +1,4 @@
-//! Some rows of one family in memory, so that the schema can read them.
+//! Holds rows of one column family in memory, so that the storage schema can decode them.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

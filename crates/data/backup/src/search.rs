@@ -76,8 +76,8 @@ async fn bisect(
         };
         let (first, last) = read(at).await?;
         count += 1;
-        // A slot that reaches the edge of a part continues in the neighbouring part, so no
-        // bisection is needed.
+        // If the only wanted prefix on one side is at the edge of this part, its rows can only
+        // continue in the adjacent part. So read that one next instead of bisecting.
         let (before, after) = (prefixes_until(wanted, first), prefixes_from(wanted, last));
         open.push((at + 1..parts.end, after, (after == [last]).then_some(at + 1)));
         open.push((

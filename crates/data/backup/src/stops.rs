@@ -86,7 +86,7 @@ impl StopRecords {
         let all = self.all().await?;
         let confirmed_for = |node: &NodeId| all.get(node).and_then(|stop| stop.confirmed_for.as_deref());
         let is_confirmed = |node: &NodeId| confirmed_for(node) == Some(restore);
-        Ok((last.voter_sets.iter()).all(|voters| holds_for_half(voters, is_confirmed)))
+        Ok((last.voter_sets.iter()).all(|voters| is_true_for_half_of_voters(voters, is_confirmed)))
     }
 
     /// Lets the nodes overwrite a shutdown record that another user has written.
@@ -97,7 +97,7 @@ impl StopRecords {
     /// The shutdown record with the highest log index, if the cluster cannot have acknowledged a
     /// later entry.
     pub(crate) async fn last(&self) -> Result<Option<StopRecord>, BackupError> {
-        Ok(final_stop(&self.all().await?).cloned())
+        Ok(final_shutdown_record(&self.all().await?).cloned())
     }
 
     async fn all(&self) -> Result<BTreeMap<NodeId, StopRecord>, BackupError> {
@@ -125,15 +125,15 @@ impl StopRecords {
 }
 
 /// Half of the voters are enough, because each majority includes one of them.
-fn holds_for_half(voters: &[NodeId], holds: impl Fn(&NodeId) -> bool) -> bool {
+fn is_true_for_half_of_voters(voters: &[NodeId], holds: impl Fn(&NodeId) -> bool) -> bool {
     voters.iter().filter(|node| holds(node)).count() * 2 >= voters.len()
 }
 
-fn final_stop(all: &BTreeMap<NodeId, StopRecord>) -> Option<&StopRecord> {
+fn final_shutdown_record(all: &BTreeMap<NodeId, StopRecord>) -> Option<&StopRecord> {
     let last = all.values().max_by_key(|stop| stop.log_index)?;
     let has_whole_log = |node: &NodeId| all.get(node).is_some_and(|stop| stop.is_whole_log);
     let has_ended = |voters: &Vec<NodeId>| {
-        voters.iter().all(|node| all.contains_key(node)) || holds_for_half(voters, has_whole_log)
+        voters.iter().all(|node| all.contains_key(node)) || is_true_for_half_of_voters(voters, has_whole_log)
     };
     last.voter_sets.iter().all(has_ended).then_some(last)
 }
@@ -164,7 +164,7 @@ mod tests {
                 };
                 (node, stop)
             };
-            final_stop(&stopped.iter().map(stop).collect()).map(|stop| stop.log_index)
+            final_shutdown_record(&stopped.iter().map(stop).collect()).map(|stop| stop.log_index)
         };
         let three: &[&[NodeId]] = &[&[1, 2, 3]];
         assert_eq!(end(three, &[]), None);

@@ -57,7 +57,7 @@ struct Backend {
     versions: Versioning,
 }
 
-/// How it is known whether a backup location keeps deleted files.
+/// How to tell whether a backup location keeps deleted files as old versions.
 #[derive(Clone, Copy)]
 #[cfg_attr(madsim, allow(dead_code))]
 enum Versioning {
@@ -71,7 +71,7 @@ enum Versioning {
 
 /// The properties of a bucket that its responses have revealed so far.
 #[derive(Default)]
-struct BucketTraits {
+struct ObservedBucketProperties {
     has_answered: AtomicBool,
     keeps_versions: AtomicBool,
     lacks_checksums: AtomicBool,
@@ -82,7 +82,7 @@ struct BucketTraits {
 #[derive(Clone)]
 pub(crate) struct Store {
     opened: Arc<Backend>,
-    learned: Arc<BucketTraits>,
+    learned: Arc<ObservedBucketProperties>,
     /// The backup location as the user wrote it.
     pub(crate) shown: String,
     pub(crate) retries: RetryPolicy,
@@ -245,8 +245,8 @@ impl Store {
         }
     }
 
-    /// Stores a file only if it is absent, and never without that condition. `false`: it exists
-    /// already, perhaps from an attempt whose answer was lost.
+    /// Stores a file with a conditional write, only if it is absent. `false`: it exists already,
+    /// perhaps from an attempt whose answer was lost.
     pub(crate) async fn create_if_absent(
         &self,
         directory: &str,

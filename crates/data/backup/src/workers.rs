@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 /// A piece of work that takes some milliseconds.
 pub type Work = Box<dyn FnOnce() + Send>;
 
-/// Threads for work that needs a processor. The default is the runtime's pool for blocking work.
+/// Threads for CPU-bound work. The default is the runtime's pool for blocking work.
 #[derive(Clone)]
 pub struct Workers(Arc<dyn Fn(Work) -> BoxFuture<'static, ()> + Send + Sync>);
 

@@ -16,7 +16,7 @@ use holdfast_markers::{crash_point, planted, reached, unlucky};
 use crate::format::{Format, PARTS_AT_ONCE};
 use crate::key::{Cipher, Key};
 use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, random_number};
-use crate::place::PROGRESS;
+use crate::place::PROGRESS_FILE;
 use crate::progress::Progress;
 use crate::reservation::Reservation;
 use crate::workers::Workers;
@@ -27,11 +27,11 @@ use crate::{BackupError, frames};
 const FILE_BYTES_RANGE: (u64, u64) = (64 << 10, 16 << 20);
 /// Number of files that are stored at the same time.
 const FILES_AT_ONCE: usize = 4;
-/// The progress file lists all files, so it is rewritten only once the number of new files reaches
-/// the total divided by this number.
-const PROGRESS_EVERY: usize = 100;
+/// The progress file is rewritten once at least 1 in this many files is new. It lists all files, so
+/// rewriting it after each one would be expensive.
+const PROGRESS_SAVE_DIVISOR: usize = 100;
 
-/// What the node said about the state that it is sending.
+/// The source node's description of the state that it sends for a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
     /// The time now, as RFC 3339.
@@ -115,7 +115,8 @@ impl<'r> Writer<'r> {
         };
         let progress = Progress {
             manifest,
-            // The first format has no random nonces, so it must not write a file twice.
+            // Format 1 cannot be resumed: it has no random nonces, so writing a file again would
+            // reuse a nonce.
             kept_state: source.kept_state.filter(|_| format != Format::Plain),
             bookmark: Bookmark::default(),
         };
@@ -144,7 +145,7 @@ impl<'r> Writer<'r> {
         &self.progress
     }
 
-    /// Stores the chunks behind the [bookmark](Progress::bookmark), and then the manifest, which
+    /// Stores the chunks after the [bookmark](Progress::bookmark), and then the manifest, which
     /// completes the backup. If the stream fails, this can be called again with the rest of a state
     /// that the progress [is of](Progress::is_of).
     ///
@@ -180,7 +181,7 @@ impl<'r> Writer<'r> {
             }
             let files = &mut self.progress.manifest.shards[0].files;
             files.push(file.content);
-            if self.progress.kept_state.is_some() && (files.len() - recorded) * PROGRESS_EVERY >= files.len()
+            if self.progress.kept_state.is_some() && (files.len() - recorded) * PROGRESS_SAVE_DIVISOR >= files.len()
             {
                 recorded = files.len();
                 self.save_progress().await?;
@@ -197,7 +198,7 @@ impl<'r> Writer<'r> {
         let content = place.workers.run(move || progress.encode(key.as_ref())).await;
         // If this write fails, a resumed backup merely continues from an earlier file.
         let store = place.store.fail_fast();
-        let _ = store.rewrite(name, PROGRESS, content.into()).await;
+        let _ = store.rewrite(name, PROGRESS_FILE, content.into()).await;
         Ok(())
     }
 
@@ -220,7 +221,7 @@ impl<'r> Writer<'r> {
         if self.progress.kept_state().is_some() {
             // The credentials may not allow deleting. The progress file is then deleted with the
             // backup.
-            let _ = place.store.fail_fast().delete(name, &[PROGRESS.into()]).await;
+            let _ = place.store.fail_fast().delete(name, &[PROGRESS_FILE.into()]).await;
         }
         Ok(manifest)
     }

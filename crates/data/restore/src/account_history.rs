@@ -42,7 +42,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::group_state::GroupState;
 use self::identifiers::Claim;
-pub(crate) use self::identifiers::claim_of;
+pub(crate) use self::identifiers::claim_key;
 pub(crate) use self::merge_group::MergeGroup;
 pub(crate) use self::steps::{Action, Step};
 use crate::support::damaged;
@@ -71,10 +71,10 @@ pub struct Author {
 /// Facts about an account that its last rows do not show.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct AccountNotes {
-    /// The number of the last successor's log that wrote the account's credentials, other than in a
-    /// merge. 0: none.
+    /// Which successor cluster last wrote the account's credentials, other than in a merge, as the
+    /// number of its log. 0: none did.
     written_in: usize,
-    /// The restrictions from before a successor created the id again.
+    /// The restrictions that the account had before a successor cluster reused its ID.
     before_creation: Vec<Restriction>,
     /// The restored credentials that the last row lacks only because the successor that wrote it
     /// never had them, each with its creation time.
@@ -94,7 +94,8 @@ pub(crate) struct RestorePoint {
 
 pub(crate) struct AccountHistory {
     scratch: Scratch,
-    /// The state that the entries follow. For a plan, only its meta family.
+    /// The restored state, which the log entries follow. When only a plan is written, it has only
+    /// the meta column family.
     restored: Arc<dyn View>,
     /// The time of the restored state.
     since: Millis,
@@ -119,7 +120,7 @@ pub(crate) struct AccountHistory {
     /// Each set of data keys, the newest last. A successor may reuse a key's id for a different
     /// key.
     rings: Vec<(Vec<WrappedKey>, Arc<Keyring>)>,
-    /// Why a data key did not open.
+    /// Why a data key could not be unwrapped.
     key_error: Option<String>,
 }
 
@@ -170,7 +171,7 @@ impl AccountHistory {
         Ok(())
     }
 
-    pub(crate) fn key_problem(&self) -> &str {
+    pub(crate) fn decryption_failure_reason(&self) -> &str {
         let otherwise = match self.root {
             Some(_) => "neither the restored state nor the archived log has their data key",
             None => "the configuration lacks their root key",
@@ -210,7 +211,7 @@ impl AccountHistory {
             read = RowView::new(view.clone(), realm.clone())
                 .opening(ring)
                 .get::<K>(id);
-            if !is_sealed(&read) {
+            if !is_decryption_failure(&read) {
                 break;
             }
         }
@@ -225,7 +226,7 @@ impl AccountHistory {
         id: &AccountId,
     ) -> Result<Option<K::Value>, EngineError> {
         match self.row::<K>(view, realm, id) {
-            read if is_sealed(&read) => Ok(None),
+            read if is_decryption_failure(&read) => Ok(None),
             read => Ok(Some(read?.unwrap_or_default())),
         }
     }

@@ -44,7 +44,7 @@ pub async fn archive_rest(
             ..last.clone()
         });
     let own = stops.read(survivor.node_id).await?.or(as_standby);
-    let is_stale = own.as_ref().is_some_and(|own| has_run_since(survivor, own));
+    let is_stale = own.as_ref().is_some_and(|own| has_run_since_shutdown(survivor, own));
     if is_stale {
         // The other voters may have failed to withdraw their records, too.
         stops.withdraw_before(survivor.applied_index, restore).await?;
@@ -89,7 +89,7 @@ async fn archive_whole_log(
         .map_err(local_error)?;
     let (view, state, ledger) = (whole.view(), whole.state(), Ledger::new(place, &id));
     ledger.complete(&*view, state.stamp.millis(), keys).await?;
-    complete_log(&archive, &*view, state, keys).await?;
+    archive_remaining_log(&archive, &*view, state, keys).await?;
     let end = archive.newest(Some(&end), 0).await?.unwrap_or(end);
     let last = survivor.last_log;
     if (end.last_term, end.last) < (last.term, last.index) || !ledger.has_all_of(&*view).await? {
@@ -113,12 +113,12 @@ async fn archive_whole_log(
 }
 
 /// Whether a node's directory has an entry that it lacked at this shutdown.
-fn has_run_since(survivor: &Survivor, stop: &StopRecord) -> bool {
+fn has_run_since_shutdown(survivor: &Survivor, stop: &StopRecord) -> bool {
     survivor.applied_index > stop.log_index || stop.is_whole_log && survivor.last_log.index > stop.log_index
 }
 
 /// Archives the entries of a survivor's log that follow the archive, if there is one.
-pub(crate) async fn complete_log(
+pub(crate) async fn archive_remaining_log(
     archive: &LogArchive,
     view: &dyn View,
     state: &State,

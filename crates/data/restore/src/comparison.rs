@@ -13,7 +13,7 @@ use holdfast_types::{
 use serde::Serialize;
 
 use crate::account_history::{
-    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_of, code_use_times,
+    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_key, code_use_times,
     covers_restriction, has_same_secret, is_still_accepted, last_code_use, latest_per_author,
 };
 use crate::sparing::Sparing;
@@ -37,7 +37,7 @@ pub enum Change {
     Added,
     /// Recovery codes were used.
     CodesUsed,
-    /// Credentials have changed, but cannot be opened.
+    /// Credentials have changed, but cannot be decrypted.
     CredentialsChanged,
     /// An identifier was removed.
     Removed,
@@ -93,8 +93,9 @@ pub enum Part {
 }
 
 impl Finding {
-    /// The change that makes the account as safe as it was. A new secret is not carried over, and
-    /// an account without its second factor is easier to enter, so those accounts are restricted.
+    /// The change that makes the restored account as safe as its last version. The account is also
+    /// restricted if it lacks a newer secret, which is not carried over, or would lose its last
+    /// second factor.
     pub fn repair(&self, now: Millis) -> Option<Reinstatement> {
         let outdated = Restriction {
             code: OUTDATED.into(),
@@ -401,7 +402,7 @@ impl<'t> AccountComparison<'t> {
         let removed = self.restored.identifiers.iter().filter_map(|one| {
             let attribution = Attribution::from_steps(
                 self.group
-                    .removal_step(&claim_of(&self.realm.value, one), &self.holders),
+                    .removal_step(&claim_key(&self.realm.value, one), &self.holders),
             )?;
             Some(self.finding(
                 Change::Removed,
@@ -446,7 +447,8 @@ impl<'t> AccountComparison<'t> {
             let mut olds = restored.iter();
             !olds.any(|old| succeeds(old, new) || has_same_secret(old, new))
         };
-        // A new phone is often added first, and the old one revoked afterwards.
+        // Any added credential counts as a replacement, because users often add a new device first,
+        // and revoke the old one afterwards.
         let is_replaced = |old: &Credential| last.iter().any(|new| succeeds(old, new) || is_added(&new));
         let is_factor = |one: &Credential| one.value.kind() != CredentialKind::PasswordHash;
         let unseen = self.history.notes(&self.realm.value, holder)?.unseen;

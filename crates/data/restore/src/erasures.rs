@@ -39,8 +39,8 @@ use self::final_states::{FinalStates, name_of, subjects};
 pub use self::losses::{Loss, losses};
 use self::realm_writer::{Edit, RealmWriter};
 
-/// The most decisions in one row of the audit log, or in one change of the ledger.
-const DECISIONS_AT_ONCE: usize = 500;
+/// The maximum number of operator decisions in one audit log row, or in one ledger write.
+const DECISIONS_PER_WRITE: usize = 500;
 /// The caller name under which a restore makes its changes.
 const CALLER: &str = "holdfast";
 
@@ -62,7 +62,7 @@ pub(crate) struct ErasureReplay<'e> {
     pub(crate) decisions: &'e [serde_json::Value],
     /// The clusters that the new one is a copy of.
     pub(crate) copy_of: &'e [String],
-    /// The keys of the state.
+    /// The data keys that decrypt the state's sealed rows.
     pub(crate) ring: &'e Arc<Keyring>,
     /// The time of the restore.
     pub(crate) now: Millis,
@@ -169,7 +169,8 @@ impl ErasureReplay<'_> {
             state.apply(Body::RaiseFeatureLevel { level }, then).await?;
         }
         let (all, mut edits) = (unpurged_realms(&*state.view())?, Vec::new());
-        // All merges are undone first, while the log clock has not passed their deadlines.
+        // Undo the merges first. The other edits advance the log clock, possibly past the deadline
+        // for undoing a merge.
         for realm in &all {
             let spared = subjects(&realm.value, self.spared);
             let mut final_states =
@@ -344,7 +345,7 @@ impl ErasureReplay<'_> {
                 self.exemptions,
                 &RowView::new(state.view(), realm.clone()),
             )?);
-            for some in spared.chunks(DECISIONS_AT_ONCE) {
+            for some in spared.chunks(DECISIONS_PER_WRITE) {
                 let entries =
                     ledger::append(&*state.view(), some.iter().map(|one| (Some(&realm.value), one)))?;
                 state.apply(Body::Mutate(entries), time).await?;
@@ -378,7 +379,7 @@ impl ErasureReplay<'_> {
             .then(|| entry(serde_json::json!({ "pause_ms": self.pause_ms }).to_string(), ""));
         let others = self.decisions.iter().map(|one| entry(one.to_string(), ""));
         let entries: Vec<AuditEntry> = spared.chain(gaps).chain(pause).chain(others).collect();
-        for (row, entries) in (0..).zip(entries.chunks(DECISIONS_AT_ONCE)) {
+        for (row, entries) in (0..).zip(entries.chunks(DECISIONS_PER_WRITE)) {
             let call = AuditedCall {
                 caller: CALLER.into(),
                 method: "restore".into(),

@@ -58,13 +58,13 @@ impl<'a> LaterChanges<'a> {
             .filter(|id| kin.lineage.relatives.get(*id) != Some(&false));
         let mut logs = vec![LogReader::after(kin, state, position)];
         let mut starts = Vec::new();
-        for descent in successors.filter_map(|id| preflight.generations.descent(id)) {
+        for descent in successors.filter_map(|id| preflight.generations.provenance(id)) {
             let parent = logs.iter().position(|log| log.cluster_id() == descent.from);
             let fork = parent.map_or(since, |log| logs[log].fork).min(descent.log_time);
             let index = descent.log_index;
             let parent = parent.filter(|log| *log > 0 || index > position.index);
             starts.push(parent.map(|log| RestorePoint { log, index }));
-            logs.push(LogReader::of_successor(kin, descent, fork));
+            logs.push(LogReader::for_successor(kin, descent, fork));
         }
         LaterChanges {
             preflight,
@@ -81,8 +81,8 @@ impl<'a> LaterChanges<'a> {
     }
 
     /// Marks the state as inexact: it may lack the last entries up to its position.
-    pub(crate) fn inexact(mut self) -> Self {
-        self.logs = self.logs.into_iter().map(LogReader::inexact).collect();
+    pub(crate) fn mark_inexact(mut self) -> Self {
+        self.logs = self.logs.into_iter().map(LogReader::mark_inexact).collect();
         self
     }
 
@@ -144,7 +144,8 @@ impl<'a> LaterChanges<'a> {
             Ok::<_, BackupError>(false)
         };
         match read.await {
-            // As with a damaged log file, continue: the restore may be the remedy for the damage.
+            // Only warn of a damaged start record, as of a damaged log file: the operator may be
+            // restoring because of that damage.
             Err(error) if !error.is_outage() => {
                 host.note(format!(
                     "warning: what cluster {id} began with is worked out from the logs: {error}"
@@ -157,7 +158,7 @@ impl<'a> LaterChanges<'a> {
 
     /// Stores the restrictions that the new cluster in `view` begins with, unless later changes may
     /// be missing.
-    async fn store_start(
+    async fn write_start_record(
         &mut self,
         view: Arc<dyn View>,
         is_known: bool,
@@ -176,7 +177,7 @@ impl<'a> LaterChanges<'a> {
         if !is_known || history.stored_starts < successors {
             return writer.abandon().await;
         }
-        Box::pin(history.store_start(&view, open_end, &mut writer)).await?;
+        Box::pin(history.write_start_record(&view, open_end, &mut writer)).await?;
         writer.finish().await
     }
 
@@ -201,7 +202,7 @@ impl<'a> LaterChanges<'a> {
         Ok(())
     }
 
-    /// Until when changes are known, and why some may be missing.
+    /// Up to which time the archived logs show the later changes, and why some may be missing.
     pub(crate) async fn coverage(&self) -> Result<Changes, BackupError> {
         let mut unknown = Vec::new();
         for (at, log) in self.logs.iter().enumerate() {
@@ -220,7 +221,7 @@ impl<'a> LaterChanges<'a> {
             let descents = self
                 .logs
                 .iter()
-                .filter_map(|one| self.preflight.generations.descent(one.cluster_id()));
+                .filter_map(|one| self.preflight.generations.provenance(one.cluster_id()));
             let taken = descents
                 .filter(|one| one.from == id)
                 .map(|one| one.log_index)
@@ -322,7 +323,7 @@ impl<'a> LaterChanges<'a> {
         Box::pin(self.report_differences(state, erasure_replay, &mut changes, host)).await?;
         if erasure_replay.is_some() {
             let is_known = changes.unknown.is_empty() && !has_news;
-            Box::pin(self.store_start(state.view(), is_known, &changes.ending, host)).await?;
+            Box::pin(self.write_start_record(state.view(), is_known, &changes.ending, host)).await?;
         }
         Box::pin(self.read_related_logs(state, erasure_replay, &mut changes, host)).await?;
         host.finish_findings(&changes)?;
@@ -370,7 +371,7 @@ impl<'a> LaterChanges<'a> {
                 let accounts = counted(sealed, "account", "accounts");
                 format!(
                     "the credentials of {accounts} cannot be compared: {}",
-                    history.key_problem()
+                    history.decryption_failure_reason()
                 )
             }));
         }

@@ -77,7 +77,7 @@ pub async fn restore(
             is_proven: true,
         });
     };
-    // The file with the last applied entry is read again, because its digest may prove the state.
+    // The file with the last applied entry is read again, because its digest may verify the state.
     let applied = restored.replayed().unwrap_or(position).index;
     if applied > position.index {
         reached!("restore.replay-resumed");
@@ -112,7 +112,7 @@ pub async fn restore(
 }
 
 /// How far the archived log reaches towards a point in time, judged by the names of its files.
-pub(crate) struct ArchiveReach {
+pub(crate) struct ReplayEstimate {
     /// The restored state will have no entry after this one.
     pub(crate) index: u64,
     /// The restored state will not be newer than this time.
@@ -124,7 +124,7 @@ pub(crate) struct ArchiveReach {
     pub(crate) expected_error: Option<BackupError>,
 }
 
-impl ArchiveReach {
+impl ReplayEstimate {
     /// Fails if the point in time cannot be reached, or the keys do not fit the first or the last
     /// file.
     pub(crate) async fn estimate(chosen: &ChosenBackup, keys: &Keys) -> Result<Self, BackupError> {
@@ -135,7 +135,7 @@ impl ArchiveReach {
         } = chosen;
         Reader::new(place, manifest, keys)?;
         let (shard, archive) = (manifest.shard()?, LogArchive::new(place, &manifest.cluster_id));
-        let mut reach = ArchiveReach {
+        let mut reach = ReplayEstimate {
             index: shard.log_index,
             time: shard.time().unwrap_or_default(),
             has_log: false,
@@ -218,7 +218,7 @@ async fn load(
     let mut restoration = begin(manifest, engine).await?;
     let first = match restoration.needed() {
         Needed::All => 0,
-        Needed::After(row) => reader.file_with(&row).await?,
+        Needed::After(row) => reader.find_file_with_row(&row).await?,
         Needed::Nothing => shard.files.len(),
     };
     if first > 0 {

@@ -15,7 +15,7 @@ use holdfast_types::{Family, Millis};
 use crate::support::SHARD;
 
 /// Receives the rows that the entries wrote.
-pub(crate) trait Sink {
+pub(crate) trait RowSink {
     /// The last version of a row of the meta family.
     fn meta(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
@@ -65,7 +65,7 @@ impl<'k> LogReader<'k> {
     }
 
     /// Marks the state as inexact: it may lack the last entries up to `last`.
-    pub(crate) fn inexact(self) -> Self {
+    pub(crate) fn mark_inexact(self) -> Self {
         LogReader {
             is_exact: false,
             ..self
@@ -73,7 +73,7 @@ impl<'k> LogReader<'k> {
     }
 
     /// Reads the whole log of a successor, that is, a cluster that has replaced the restored one.
-    pub(crate) fn of_successor(kin: &'k ClusterFamily, descent: &Provenance, fork: Millis) -> Self {
+    pub(crate) fn for_successor(kin: &'k ClusterFamily, descent: &Provenance, fork: Millis) -> Self {
         let start = LogPosition {
             term: descent.log_term,
             index: 0,
@@ -82,12 +82,12 @@ impl<'k> LogReader<'k> {
             cluster_id: descent.cluster_id.clone(),
             is_before_start: true,
             fork,
-            ..LogReader::after(kin, State::new(SHARD), start).inexact()
+            ..LogReader::after(kin, State::new(SHARD), start).mark_inexact()
         }
     }
 
     /// Reads the entries after `index` of another cluster that has served the same accounts.
-    pub(crate) fn of_relative(kin: &'k ClusterFamily, cluster_id: String, index: u64, fork: Millis) -> Self {
+    pub(crate) fn for_related_cluster(kin: &'k ClusterFamily, cluster_id: String, index: u64, fork: Millis) -> Self {
         // The term of the entry at `index` is not known.
         let last = LogPosition {
             term: u64::MAX,
@@ -97,7 +97,7 @@ impl<'k> LogReader<'k> {
             cluster_id,
             is_before_start: true,
             fork,
-            ..LogReader::after(kin, State::new(SHARD), last).inexact()
+            ..LogReader::after(kin, State::new(SHARD), last).mark_inexact()
         }
     }
 
@@ -163,7 +163,7 @@ impl<'k> LogReader<'k> {
     /// Gives the sink the rows of each entry in the listed files, up to a point in time.
     pub(crate) async fn read_into(
         &mut self,
-        sink: &mut impl Sink,
+        sink: &mut impl RowSink,
         until: PointInTime,
     ) -> Result<(), BackupError> {
         for (file, place) in std::mem::take(&mut self.files) {
@@ -185,7 +185,7 @@ impl<'k> LogReader<'k> {
     async fn read_file_entries(
         &mut self,
         content: LogContent,
-        sink: &mut impl Sink,
+        sink: &mut impl RowSink,
         until: PointInTime,
     ) -> Result<bool, BackupError> {
         let mut previous_term = content.previous_term;
@@ -250,7 +250,7 @@ impl<'k> LogReader<'k> {
     fn apply_command(
         &mut self,
         mut command: Command,
-        sink: &impl Sink,
+        sink: &impl RowSink,
     ) -> Result<Vec<SequencedRow>, BackupError> {
         match &mut command.body {
             Body::Sequenced(sequenced) => {
@@ -307,7 +307,7 @@ struct RowCollector<'s, S> {
     rows: Vec<SequencedRow>,
 }
 
-impl<S: Sink> Tables for RowCollector<'_, S> {
+impl<S: RowSink> Tables for RowCollector<'_, S> {
     type Error = GuardReadError;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, GuardReadError> {
@@ -325,6 +325,6 @@ impl<S: Sink> Tables for RowCollector<'_, S> {
         self.rows.push((family, key, None));
     }
 
-    /// Only old requests and old events are deleted in ranges.
+    /// Ignores range deletes, which only remove old request records and change events.
     fn delete_range(&mut self, _: Family, _: Bytes, _: Bytes) {}
 }

@@ -10,7 +10,7 @@ use holdfast_machine::{SequencedRow, State, layout};
 use holdfast_storage::engine::{Direction, EngineError, Row, View};
 use holdfast_types::{Family, Millis};
 
-use crate::log_reader::{LogReader, Sink};
+use crate::log_reader::{LogReader, RowSink};
 use crate::options::Origin;
 use crate::support::{SHARD, local_error};
 
@@ -67,7 +67,7 @@ impl Metadata {
     }
 
     /// The metadata at the wanted point in time. `self` is that of the backup or the survivor.
-    pub(crate) async fn at_target(&self, origin: &Origin, kin: &ClusterFamily) -> Result<Self, BackupError> {
+    pub(crate) async fn at_target_time(&self, origin: &Origin, kin: &ClusterFamily) -> Result<Self, BackupError> {
         let mut metadata = self.clone();
         if let Origin::Backup(chosen) = origin
             && let Some(until) = chosen.until
@@ -85,7 +85,7 @@ impl Metadata {
     }
 }
 
-impl Sink for Rows {
+impl RowSink for Rows {
     fn meta(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.get(Family::Meta, key)
     }

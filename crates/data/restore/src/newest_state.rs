@@ -7,9 +7,10 @@ use holdfast_backup::{
 };
 use holdfast_consensus::PointInTime;
 
-use crate::load::ArchiveReach;
+use crate::load::ReplayEstimate;
 
-/// An archive may be this far behind the ledger, or five intervals if that is more.
+/// The archived log may lag this far behind the ledger's heartbeat, or five heartbeat intervals if
+/// that is more.
 const TOLERATED_LAG_MIN: Duration = Duration::from_secs(30);
 
 /// Fails if the newest state is wanted, but the backup locations show a later one.
@@ -20,7 +21,7 @@ pub async fn require_newest(kin: &ClusterFamily, chosen: &ChosenBackup) -> Resul
     if chosen.until != Some(PointInTime::Newest) {
         return Ok(());
     }
-    let reach = ArchiveReach::estimate(chosen, &kin.keys).await?;
+    let reach = ReplayEstimate::estimate(chosen, &kin.keys).await?;
     require_no_successor(kin, chosen, &reach)?;
     require_no_later_activity(kin, chosen, &reach).await
 }
@@ -28,7 +29,7 @@ pub async fn require_newest(kin: &ClusterFamily, chosen: &ChosenBackup) -> Resul
 pub(crate) fn require_no_successor(
     kin: &ClusterFamily,
     chosen: &ChosenBackup,
-    reach: &ArchiveReach,
+    reach: &ReplayEstimate,
 ) -> Result<(), BackupError> {
     match kin
         .successors
@@ -52,7 +53,7 @@ pub(crate) fn require_no_successor(
 pub(crate) async fn require_no_later_activity(
     kin: &ClusterFamily,
     chosen: &ChosenBackup,
-    reach: &ArchiveReach,
+    reach: &ReplayEstimate,
 ) -> Result<(), BackupError> {
     let (id, all) = (&kin.lineage.cluster_id, Liveness::all(&kin.places).await?);
     let Some(own) = all.get(id).filter(|_| chosen.until == Some(PointInTime::Newest)) else {
@@ -95,7 +96,7 @@ pub(crate) async fn require_no_later_activity(
     }
 }
 
-fn not_newest_error(why: String, advice: &str, reach: &ArchiveReach) -> BackupError {
+fn not_newest_error(why: String, advice: &str, reach: &ReplayEstimate) -> BackupError {
     RefusalKind::State.because(
         format!("the state of {} is not the newest: {why}", time_text(reach.time)),
         format!(

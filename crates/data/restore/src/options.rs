@@ -45,7 +45,8 @@ pub struct RestoreOptions {
     pub new_place: Option<String>,
     /// `Some` if the new cluster archives its log, with the key that it uses, if any.
     pub archives_with: Option<Option<Key>>,
-    /// `None`: later restores must ask whether this cluster has served real users.
+    /// Whether the new cluster is a test copy or a replacement. `None`: later restores must ask the
+    /// operator.
     pub purpose: Option<Purpose>,
     /// The clusters to replace even if they still run.
     pub running: BTreeSet<String>,
@@ -111,7 +112,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// The node with this directory.
+    /// The origin for a stopped node whose data directory is open in `engine`.
     pub fn of_survivor(survivor: Survivor, engine: &dyn Engine) -> Self {
         Origin::Survivor {
             cluster_id: survivor.cluster_id.to_string(),

@@ -2,8 +2,8 @@
 //! lines of a mistake, or names its actor.
 //!
 //! The plan is made before the copy, so it knows the changes, but not the restored accounts. A line
-//! may therefore turn out to have no effect. Of the lines with one topic, the last that is not
-//! spared counts.
+//! may therefore turn out to have no effect. If several lines change the same thing, the last one
+//! that is not spared takes effect.
 
 mod lines;
 
@@ -16,7 +16,7 @@ use crate::options::{Purpose, RestoreHost};
 use crate::preflight::Preflight;
 use crate::report::Changes;
 use crate::sparing::{
-    PlanLine, TOPIC_ERASED, UNDELETED, VERB_ALWAYS, VERB_NAME, VERB_REPEAT, VERB_SPARE, plan_line_error,
+    PlanLine, TOPIC_ERASED, UNDELETED, VERB_ALWAYS, VERB_ONLY_WITH_REPLACE, VERB_REPEAT, VERB_SPARE, plan_line_error,
     topic,
 };
 use crate::support::local_error;
@@ -39,7 +39,7 @@ impl Preflight<'_> {
             "# What happened after the restored point in time in cluster {} and its successors.\n\
              # To take a mistake back, change the first word of its lines to `{VERB_SPARE}`, and restore with --with-plan FILE.\n\
              # Of the lines about one thing, the last that is not spared counts.\n\
-             # `{VERB_ALWAYS}` cannot be spared. `{VERB_NAME}` is re-applied only with --replace. Deleting a line spares nothing.",
+             # `{VERB_ALWAYS}` cannot be spared. `{VERB_ONLY_WITH_REPLACE}` is re-applied only with --replace. Deleting a line spares nothing.",
             self.origin.cluster_id()
         )
         .map_err(local_error)?;
@@ -47,13 +47,13 @@ impl Preflight<'_> {
             let verb = match topic(&line.what).as_deref() {
                 None => VERB_ALWAYS,
                 Some(topic)
-                    if sparing.covers(&line)
+                    if sparing.spares_line(&line)
                         || (topic == TOPIC_ERASED && self.options.spared.contains(&line.name)) =>
                 {
                     VERB_SPARE
                 }
                 Some(topic) if [TOPIC_ERASED, UNDELETED].contains(&topic) || replaces => VERB_REPEAT,
-                Some(_) => VERB_NAME,
+                Some(_) => VERB_ONLY_WITH_REPLACE,
             };
             count += 1;
             writeln!(out, "{verb} {line}").map_err(local_error)
@@ -93,13 +93,14 @@ impl Preflight<'_> {
                 unseen.remove(&author.actor);
                 has_actor = true;
             }
-            if !sparing.covers(&line) {
+            if !sparing.spares_line(&line) {
                 shared += u64::from(has_actor);
                 nameless += u64::from(line.authors.is_empty() && !sparing.actors.is_empty());
             }
             Ok(())
         };
-        // A restriction may have ended since the plan was made.
+        // Pass time 0 to include expired restrictions: one may have expired since the plan was
+        // made.
         Box::pin(self.visit_plan_lines(host, Millis(0), find)).await?;
         if let Some(((name, ..), number)) = unknown.iter().min_by_key(|(_, number)| **number) {
             return Err(plan_line_error(

@@ -12,7 +12,7 @@ use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::Millis;
 use serde_json::{Value, json};
 
-use crate::load::ArchiveReach;
+use crate::load::ReplayEstimate;
 use crate::metadata::Metadata;
 use crate::newest_state::{require_no_later_activity, require_no_successor};
 use crate::options::{Origin, Purpose, RestoreHost, RestoreOptions};
@@ -51,7 +51,7 @@ impl<'o> Preflight<'o> {
             .family(origin.cluster_id(), &options.relatives)
             .await?;
         let mut reach = match &origin {
-            Origin::Backup(chosen) => Some(ArchiveReach::estimate(chosen, &kin.keys).await?),
+            Origin::Backup(chosen) => Some(ReplayEstimate::estimate(chosen, &kin.keys).await?),
             Origin::Survivor { .. } => None,
         };
         if let (Origin::Backup(chosen), Some(reach)) = (&origin, &mut reach) {
@@ -76,7 +76,7 @@ impl<'o> Preflight<'o> {
             decisions: Vec::new(),
         };
         let later = preflight
-            .ledgers(StateScope::EarlierMeta(latest), &preflight.metadata.meta)
+            .read_ledgers(StateScope::EarlierMeta(latest), &preflight.metadata.meta)
             .await?;
         if let Some(purpose) = options.purpose {
             Box::pin(preflight.check_purpose(purpose, &later)).await?;
@@ -127,16 +127,16 @@ impl<'o> Preflight<'o> {
         self.kin
             .successors
             .iter()
-            .filter_map(|id| self.generations.descent(id))
+            .filter_map(|id| self.generations.provenance(id))
     }
 
     /// Reads the ledgers. Fails if erasures may be missing, unless the operator has accepted that.
-    pub(crate) async fn ledgers(
+    pub(crate) async fn read_ledgers(
         &self,
         known: StateScope,
         view: &dyn View,
     ) -> Result<LaterErasures, BackupError> {
-        let (mut later, options) = (Box::pin(self.kin.ledgers(known, view)).await?, self.options);
+        let (mut later, options) = (Box::pin(self.kin.read_ledgers(known, view)).await?, self.options);
         if let Some(gap) = self
             .kin
             .gaps
@@ -177,7 +177,7 @@ impl<'o> Preflight<'o> {
             _ if matches!(self.origin, Origin::Survivor { .. }) => Ok(()),
             // The keys may have changed between the backup and the point in time.
             Err(_) if options.root.keys.is_some() => {
-                let then = self.metadata.at_target(&self.origin, &self.kin).await?;
+                let then = self.metadata.at_target_time(&self.origin, &self.kin).await?;
                 DataKeys::open(&then.meta, options, is_needed).await.map(drop)
             }
             tried => tried.map(drop),
@@ -191,7 +191,7 @@ impl<'o> Preflight<'o> {
         );
         let answers = self.kin.lineage.decisions(&stages);
         let is_open = |id: &&String| {
-            let is_told = self.kin.joined.contains(*id) || self.generations.mentions(id);
+            let is_told = self.kin.joined.contains(*id) || self.generations.is_named_by_a_restore(id);
             !is_told && !answers.contains_key(*id) && !stages.ancestors.contains(id)
         };
         if let Some(other) = later.related.iter().find(is_open) {
@@ -208,7 +208,7 @@ impl<'o> Preflight<'o> {
             ));
         }
         let mut originals = BTreeSet::from_iter(stages.copy_of.clone());
-        originals.extend(self.generations.originals(&own).unwrap_or_default());
+        originals.extend(self.generations.originals_of_copy(&own).unwrap_or_default());
         match purpose {
             Purpose::Copy => {
                 originals.extend(stages.ancestors.iter().chain(&self.kin.joined).cloned());
@@ -228,7 +228,7 @@ impl<'o> Preflight<'o> {
             })?;
             let place = self
                 .new_place
-                .insert(place.configured_as(self.kin.places.first()));
+                .insert(place.with_settings_of(self.kin.places.first()));
             place.require_unused_by_originals(&self.copy_of).await?;
         }
         Ok(())
@@ -254,7 +254,7 @@ impl<'o> Preflight<'o> {
         // A restore without `--replace` or `--copy` may have taken over from a related successor,
         // so those are fenced too.
         let is_replacement =
-            |id: &&String| self.generations.descent(id).is_some() && self.generations.originals(id).is_none();
+            |id: &&String| self.generations.provenance(id).is_some() && self.generations.originals_of_copy(id).is_none();
         let replacements = later.related.iter().filter(is_replacement);
         for old in stages
             .ancestors
@@ -377,7 +377,7 @@ impl<'o> Preflight<'o> {
             self.options.new_id(),
             self.new_place.as_ref().map(Place::location),
         );
-        let Some(earlier) = self.generations.earlier_attempt(&id) else {
+        let Some(earlier) = self.generations.provenance_of_earlier_attempt(&id) else {
             return Ok(());
         };
         // Later restores learn from the first attempt's record what was spared.
@@ -407,7 +407,7 @@ impl<'o> Preflight<'o> {
 
     /// The record of the new cluster's generation and origin. `None`: the restore has neither
     /// `--replace` nor `--copy`.
-    pub(crate) fn descent(
+    pub(crate) fn provenance(
         &self,
         position: LogPosition,
         log_time: Millis,

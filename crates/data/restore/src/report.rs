@@ -92,7 +92,7 @@ pub struct ArchiveEnd {
 }
 
 impl Changes {
-    /// The sentence that says until when changes are known.
+    /// A sentence for the operator that says up to which time changes are known.
     pub fn end(&self) -> String {
         format!(
             "nothing is known of changes after {}",

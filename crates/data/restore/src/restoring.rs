@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::erasures::{ErasureReplay, Exemption};
 use crate::later_changes::LaterChanges;
-use crate::load::{self, ArchiveReach, RestoreStep, restore};
+use crate::load::{self, ReplayEstimate, RestoreStep, restore};
 use crate::options::{Origin, Purpose, RestoreHost};
 use crate::preflight::Preflight;
 use crate::report::{ErasureReport, Report};
@@ -65,7 +65,7 @@ impl<'o> Preflight<'o> {
         let (options, mut fence) = (self.options, None);
         if options.purpose == Some(Purpose::Replace) {
             self.later_generations()
-                .try_for_each(|later| options.sparing.require_decision(later))?;
+                .try_for_each(|later| options.sparing.require_sparing_decision(later))?;
         }
         if !self.replaces.is_empty() && !options.without_fence {
             let possible = self.generations.fence(&self.replaces, &options.new_id()).await?;
@@ -102,7 +102,7 @@ impl Restore<'_> {
         let mut later_changes = self.later_changes(&copied);
         Box::pin(later_changes.read_new_files(host)).await?;
         let pending = Box::pin(self.read_erasures(&later_changes, host)).await?;
-        let descent = self.preflight.descent(
+        let descent = self.preflight.provenance(
             copied.position,
             copied.state.stamp.millis(),
             &pending.later,
@@ -208,7 +208,7 @@ impl Restore<'_> {
         let Some(chosen) = self.preflight.origin.newest() else {
             return Ok(false);
         };
-        if ArchiveReach::estimate(chosen, &self.preflight.kin.keys)
+        if ReplayEstimate::estimate(chosen, &self.preflight.kin.keys)
             .await?
             .index
             <= copied.position.index
@@ -234,11 +234,11 @@ impl Restore<'_> {
         host: &mut dyn RestoreHost,
     ) -> Result<PendingErasures, BackupError> {
         let (options, view) = (self.preflight.options, &later_changes.view);
-        let mut later = self.preflight.ledgers(StateScope::All, &**view).await?;
+        let mut later = self.preflight.read_ledgers(StateScope::All, &**view).await?;
         let mut spared = options.spared.clone();
         let (kept, exemptions) = options
             .sparing
-            .drop_spared(view, later_changes.history(), &mut later)?;
+            .remove_spared_entries(view, later_changes.history(), &mut later)?;
         spared.extend(kept);
         let is_needed = self.preflight.needs_secrets(&later) || !spared.is_empty();
         let pending = PendingErasures {

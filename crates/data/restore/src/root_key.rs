@@ -16,7 +16,8 @@ use crate::options::{RestoreHost, RestoreOptions};
 const ROOT_KEY_HINT: &str = "name the old cluster's root key in [root_key] or [previous_root_key]; if it is lost for good, \
                       restore with a new root key and --give-up-secrets --reason TEXT, which keeps the accounts";
 
-/// Opens the keys as a node would. During a rotation, the proposed keys include the present ones.
+/// Unwraps the data keys with the root keys, as a node would. During a rotation, the proposed keys
+/// include the present ones.
 ///
 /// # Errors
 /// If the root keys do not fit, or cannot be reached.
@@ -38,7 +39,7 @@ pub async fn open_keys(root: &RootKeys, stored: &Keys) -> Result<Keyring, RootKe
 }
 
 /// A refusal for a root key error. It is retryable if that error is transient.
-fn refusal(what: &str, error: &RootKeyError, advice: &str) -> BackupError {
+fn root_key_refusal(what: &str, error: &RootKeyError, advice: &str) -> BackupError {
     let obstacle = if error.may_pass() {
         RefusalKind::Outage
     } else {
@@ -97,7 +98,7 @@ impl DataKeys {
         })
     }
 
-    /// Makes new keys, unless those of the state may still be opened.
+    /// Creates new keys to replace lost ones. Fails if the state's keys may still be recoverable.
     async fn replace_lost_keys(stored: &Keys, options: &RestoreOptions) -> Result<Self, BackupError> {
         let root = options.root.keys.as_ref().ok_or_else(|| {
             RefusalKind::Input.because(
@@ -111,7 +112,7 @@ impl DataKeys {
                 return Err(RefusalKind::Input.because(why, "run the command again without this option"));
             }
             Err(error) if error.may_pass() => {
-                return Err(refusal(
+                return Err(root_key_refusal(
                     "--give-up-secrets: this may only be an outage",
                     &error,
                     "",
@@ -121,7 +122,7 @@ impl DataKeys {
             // for the previous root key, so its error may be only a configuration mistake.
             Err(error) if options.root.has_previous => {
                 let what = "--give-up-secrets: [previous_root_key] may only need a new token or path";
-                return Err(refusal(
+                return Err(root_key_refusal(
                     what,
                     &error,
                     "fix that section, or remove it if its key is lost",
@@ -132,7 +133,7 @@ impl DataKeys {
         let receipt_key = ReceiptKey::new(&options.new_id(), DataKey::random());
         let data_key = DataKey::random();
         let wrapped = root.wrap(&[receipt_key.seed().clone(), data_key.clone()]).await;
-        let wrapped = wrapped.map_err(|error| refusal("--give-up-secrets", &error, ""))?;
+        let wrapped = wrapped.map_err(|error| root_key_refusal("--give-up-secrets", &error, ""))?;
         Ok(DataKeys {
             new: Some((NewKeys { receipt_key, wrapped }, data_key)),
             ..DataKeys::default()

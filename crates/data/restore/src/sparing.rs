@@ -19,8 +19,8 @@ pub(crate) const VERB_REPEAT: &str = "repeat";
 /// The first word of a line that cannot be spared.
 pub(crate) const VERB_ALWAYS: &str = "always";
 /// The first word of a line that only a restore with `--replace` re-applies.
-pub(crate) const VERB_NAME: &str = "name";
-/// The topic of both a deletion and its purge, which are one decision.
+pub(crate) const VERB_ONLY_WITH_REPLACE: &str = "name";
+/// A deletion and its purge share this [`topic`], because the operator spares both or neither.
 pub(crate) const TOPIC_ERASED: &str = "erased";
 pub(crate) const UNDELETED: &str = "undeleted";
 
@@ -86,7 +86,8 @@ pub(crate) fn topic(what: &str) -> Option<String> {
     match what.split_once(':').unwrap_or((what, "")) {
         ("deleted" | "purged", "") => Some(TOPIC_ERASED.into()),
         ("credentials" | "identifiers" | "merged" | UNDELETED, "") => Some(what.into()),
-        // A plan cannot tell whether a restriction of the restored state was shortened.
+        // These share a topic, because a plan is made without the restored accounts, and so cannot
+        // tell a shortened restriction from a new one.
         ("restricted" | "shortened" | "lifted", code) => Some(format!("restriction:{code}")),
         _ => None,
     }
@@ -143,7 +144,7 @@ impl Sparing {
                     sparing.lines.insert((name.to_owned(), topic, time), number);
                 }
                 (VERB_SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
-                (VERB_REPEAT | VERB_ALWAYS | VERB_NAME, _) => {}
+                (VERB_REPEAT | VERB_ALWAYS | VERB_ONLY_WITH_REPLACE, _) => {}
                 _ => {
                     return Err(wrong(format!(
                         "it begins with `{verb}`, not with `{VERB_REPEAT}` or `{VERB_SPARE}`"
@@ -164,7 +165,7 @@ impl Sparing {
 
     /// Fails if the restore of a later generation spared changes, and the operator has not decided
     /// about them again.
-    pub(crate) fn require_decision(&self, later: &Provenance) -> Result<(), BackupError> {
+    pub(crate) fn require_sparing_decision(&self, later: &Provenance) -> Result<(), BackupError> {
         let actors = later.spared_actors.difference(&self.actors);
         let spared: Vec<String> = actors
             .map(|actor| format!("the changes of the actor {}", json!(actor)))
@@ -183,7 +184,7 @@ impl Sparing {
         ))
     }
 
-    pub(crate) fn covers(&self, line: &PlanLine) -> bool {
+    pub(crate) fn spares_line(&self, line: &PlanLine) -> bool {
         let is_of_actors =
             !line.authors.is_empty() && line.authors.iter().all(|one| self.actors.contains(&one.actor));
         line.key()
@@ -200,7 +201,7 @@ impl Sparing {
         let mut steps = history.steps(realm, id)?;
         for step in steps.iter_mut().filter(|_| !self.is_empty()) {
             step.is_spared =
-                PlanLine::from_step(name_of(realm, Some(id)), step).is_some_and(|line| self.covers(&line));
+                PlanLine::from_step(name_of(realm, Some(id)), step).is_some_and(|line| self.spares_line(&line));
         }
         Ok(steps)
     }

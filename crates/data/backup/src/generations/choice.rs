@@ -72,7 +72,7 @@ impl Generations {
         let chosen = self
             .choose_in_location(home.as_ref().unwrap_or(place), &wanted)
             .await;
-        match (chosen, self.descent(&cluster_id).filter(|one| !one.is_copy)) {
+        match (chosen, self.provenance(&cluster_id).filter(|one| !one.is_copy)) {
             (Err(BackupError::Invalid(why)), Some(descent)) => {
                 Err(no_usable_backup(descent, gaps.first().unwrap_or(&why)))
             }
@@ -92,7 +92,7 @@ impl Generations {
     ) -> Result<Option<(String, Vec<String>)>, BackupError> {
         let (mut heads, mut gaps) = (BTreeSet::new(), Vec::new());
         for root in self.root_clusters(place).await? {
-            let line = self.succession(&root).await?;
+            let line = self.follow_successors(&root).await?;
             heads.insert(line.newest_id().clone());
             gaps.extend(line.gaps.last().cloned());
         }
@@ -103,7 +103,7 @@ impl Generations {
         while let Some(PointInTime::Time(time)) = moment
             && seen.insert(newest.clone())
             && let Some(descent) = self
-                .descent(&newest)
+                .provenance(&newest)
                 .filter(|one| time < one.time && !one.is_copy)
         {
             let mut replaced = descent.replaces.clone();
@@ -130,7 +130,8 @@ impl Generations {
         Ok(Some((newest, gaps)))
     }
 
-    /// The clusters in a backup location from which restores may lead to the newest generation.
+    /// The clusters in a backup location whose chains of successors are followed to find the newest
+    /// generation. Test copies are left out, unless there is no other cluster.
     async fn root_clusters(&self, place: &Place) -> Result<BTreeSet<String>, BackupError> {
         let mut roots = backed_up_ids(place).await?;
         for (id, member) in &self.members {

@@ -17,13 +17,15 @@ pub struct ClusterFamily {
     pub lineage: Lineage,
     /// The backup keys for the files of these clusters.
     pub keys: Keys,
-    /// The clusters that have replaced the state's own, in order.
+    /// The successive replacements of the cluster that had the restored state, oldest first.
     pub successors: Vec<String>,
-    /// The newest successor of the state's cluster, and of each relative whose erasures count.
+    /// The last cluster of each chain of successors. One chain begins at the state's cluster, and
+    /// one at each related cluster whose erasures are re-applied.
     pub heads: BTreeSet<String>,
-    /// The clusters on those chains of successors, and those whose chains lead into one.
+    /// All clusters on the chains that end in `heads`, and all that one of them has replaced,
+    /// directly or not.
     pub joined: BTreeSet<String>,
-    /// Why parts of those chains could not be read.
+    /// Why parts of the chains of successors could not be read.
     pub gaps: Vec<String>,
 }
 
@@ -37,11 +39,11 @@ impl Generations {
         cluster_id: &str,
         relatives: &BTreeMap<String, bool>,
     ) -> Result<ClusterFamily, BackupError> {
-        let own = self.succession(cluster_id).await?;
+        let own = self.follow_successors(cluster_id).await?;
         let successors = own.clusters[1..].to_vec();
         let mut lines = vec![own];
         for (relative, _) in relatives.iter().filter(|(_, counts)| **counts) {
-            lines.push(self.succession(relative).await?);
+            lines.push(self.follow_successors(relative).await?);
         }
         let mut stored: BTreeMap<_, _> = self.test_copies().into_iter().map(|id| (id, false)).collect();
         for old in lines.iter().flat_map(|line| &line.clusters) {
@@ -90,14 +92,14 @@ impl ClusterFamily {
     /// # Errors
     /// If a backup location cannot be reached, or the state cannot be read.
     pub async fn later_erasures(&self, view: &dyn View) -> Result<LaterErasures, BackupError> {
-        let mut later = self.ledgers(StateScope::All, view).await?;
+        let mut later = self.read_ledgers(StateScope::All, view).await?;
         later.gaps.extend(self.gaps.iter().cloned());
         Ok(later)
     }
 
     /// Like [`ClusterFamily::later_erasures`], but does not report the gaps in the chains of
     /// successors.
-    pub async fn ledgers(&self, known: StateScope, view: &dyn View) -> Result<LaterErasures, BackupError> {
+    pub async fn read_ledgers(&self, known: StateScope, view: &dyn View) -> Result<LaterErasures, BackupError> {
         LaterErasures::read_missing_entries(known, &self.places, &self.lineage, view, &self.keys).await
     }
 }

@@ -31,7 +31,7 @@ impl OldCluster {
         format!("{DIRECTORY_PREFIX}{}", self.cluster_id)
     }
 
-    fn file(&self, kind: &str) -> String {
+    fn file_name(&self, kind: &str) -> String {
         format!("{}-{kind}", self.number)
     }
 
@@ -76,7 +76,7 @@ pub struct FenceConfirmations {
 }
 
 /// How the wait for an old cluster's last writes has ended.
-enum WaitEnd {
+enum FenceWaitOutcome {
     Confirmed,
     Stopped,
     TimedOut,
@@ -103,14 +103,14 @@ impl Generations {
         if let Some(member) = self.members.get(cluster_id) {
             return Ok(Some(member.place.clone()));
         }
-        // A successor without a backup location uses its predecessor's, so that the chain can
-        // continue.
+        // A successor without a backup location is fenced in its predecessor's location, so that
+        // later restores can still follow the chain of successors.
         let is_its_fence = |one: &Provenance| one.cluster_id == cluster_id && one.place.is_none();
         let mut olds = self.members.iter();
         if let Some((_, old)) = olds.find(|(old, _)| self.successor(old).is_some_and(is_its_fence)) {
             return Ok(Some(old.place.clone()));
         }
-        for place in self.places.iter().filter(|_| self.descent(cluster_id).is_none()) {
+        for place in self.places.iter().filter(|_| self.provenance(cluster_id).is_none()) {
             if place.knows(cluster_id).await? {
                 return Ok(Some(place.clone()));
             }
@@ -192,7 +192,7 @@ impl Fence {
             time: now,
         };
         for old in &self.olds {
-            let name = (&*old.directory(), &*old.file("claim"));
+            let name = (&*old.directory(), &*old.file_name("claim"));
             let stored = file::write_once(&old.place, name, &mark, &self.keys).await?;
             if stored.value().is_none_or(|one| one.cluster_id != self.new_id) {
                 return Err(old.claim_error(stored.value()));
@@ -206,10 +206,10 @@ impl Fence {
         for old in &self.olds {
             let directory = old.directory();
             let stored =
-                file::write_once(&old.place, (&directory, &old.file("ready")), descent, &self.keys).await?;
+                file::write_once(&old.place, (&directory, &old.file_name("ready")), descent, &self.keys).await?;
             let lift =
-                file::read::<FenceMarker>(&old.place, &directory, &old.file("lift"), &self.keys).await?;
-            if lift.exists() || stored.proven().is_none_or(|one| one.cluster_id != self.new_id) {
+                file::read::<FenceMarker>(&old.place, &directory, &old.file_name("lift"), &self.keys).await?;
+            if lift.exists() || stored.trusted_value().is_none_or(|one| one.cluster_id != self.new_id) {
                 return Err(RefusalKind::State.because(
                     format!(
                         "the claim on cluster {} was lifted or changed during this restore",
@@ -225,8 +225,8 @@ impl Fence {
     /// Corrects the restored state in the files of [`Fence::raise`], if it has changed.
     pub async fn revise(&self, descent: &Provenance) -> Result<(), BackupError> {
         for old in &self.olds {
-            let name = (&*old.directory(), &*old.file("ready"));
-            revision::record(&old.place, name, descent, &self.keys).await?;
+            let name = (&*old.directory(), &*old.file_name("ready"));
+            revision::revise_if_changed(&old.place, name, descent, &self.keys).await?;
         }
         Ok(())
     }
@@ -260,9 +260,9 @@ impl Fence {
                 rest.as_secs() + 1
             ));
             match self.await_stop(life, Instant::now() + rest).await? {
-                WaitEnd::Confirmed => last_writes.confirmed.extend([id.clone()]),
-                WaitEnd::Stopped => {}
-                WaitEnd::TimedOut => last_writes.warnings.push(format!(
+                FenceWaitOutcome::Confirmed => last_writes.confirmed.extend([id.clone()]),
+                FenceWaitOutcome::Stopped => {}
+                FenceWaitOutcome::TimedOut => last_writes.warnings.push(format!(
                     "cluster {id} still runs, and has not confirmed the fence; stop it, because the new cluster lacks \
                      what it does from now on"
                 )),
@@ -271,7 +271,7 @@ impl Fence {
         Ok(last_writes)
     }
 
-    async fn await_stop(&self, mut life: Liveness, mut silent_at: Instant) -> Result<WaitEnd, BackupError> {
+    async fn await_stop(&self, mut life: Liveness, mut silent_at: Instant) -> Result<FenceWaitOutcome, BackupError> {
         let give_up = Instant::now() + life.timeout() * 3;
         let archive = LogArchive::new(&life.place, &life.cluster_id);
         let (mut fenced_at, mut newest) = (None, None);
@@ -285,18 +285,18 @@ impl Fence {
                 newest = archive.newest(newest.as_ref(), 0).await?;
                 if newest.as_ref().is_none_or(|file| file.time > fenced_at) {
                     reached!("fence.confirmed");
-                    return Ok(WaitEnd::Confirmed);
+                    return Ok(FenceWaitOutcome::Confirmed);
                 }
             }
             if life.stop().is_some() || Instant::now() >= silent_at {
-                return Ok(WaitEnd::Stopped);
+                return Ok(FenceWaitOutcome::Stopped);
             }
             sleep(POLL_PAUSE).await;
             if life.refresh().await? {
                 silent_at = Instant::now() + life.timeout();
             }
         }
-        Ok(WaitEnd::TimedOut)
+        Ok(FenceWaitOutcome::TimedOut)
     }
 }
 
@@ -338,7 +338,7 @@ impl Generations {
             .cloned()
             .unwrap_or_default();
         if last.ready.exists() {
-            self.require_unused(lifting, &new_id).await?;
+            self.require_successor_unused(lifting, &new_id).await?;
         }
         let mark = FenceMarker {
             cluster_id: new_id.clone(),
@@ -359,7 +359,7 @@ impl Generations {
             }
         }
         for old in olds {
-            let name = (&*old.directory(), &*old.file("lift"));
+            let name = (&*old.directory(), &*old.file_name("lift"));
             if let Some(why) = file::write_once(&old.place, name, &mark, &self.keys)
                 .await?
                 .distrust_reason()
@@ -371,8 +371,8 @@ impl Generations {
     }
 
     /// Fails unless the successor has never run, or the operator calls it a test.
-    async fn require_unused(&mut self, lifting: &LiftRequest, new_id: &str) -> Result<(), BackupError> {
-        let line = self.succession(&lifting.cluster_id).await?;
+    async fn require_successor_unused(&mut self, lifting: &LiftRequest, new_id: &str) -> Result<(), BackupError> {
+        let line = self.follow_successors(&lifting.cluster_id).await?;
         if let Some(third) = line.clusters.get(2) {
             return Err(RefusalKind::State.because(
                 format!("cluster {new_id} has replaced this one, and was itself replaced by {third}"),

@@ -27,7 +27,7 @@ impl<T> Record<T> {
         !matches!(self, Record::Absent)
     }
 
-    pub(super) fn proven(&self) -> Option<&T> {
+    pub(super) fn trusted_value(&self) -> Option<&T> {
         self.value().filter(|_| self.distrust_reason().is_none())
     }
 
@@ -151,7 +151,7 @@ mod tests {
         let ready: Record<Provenance> = decode("generations-1", "1-ready", stored, &keys(&["a"]));
         let again = encode("generations-1", "1-ready", ready.value().unwrap(), &keys(&["a"]));
         assert_eq!(String::from_utf8_lossy(&again), String::from_utf8_lossy(stored));
-        assert_eq!(ready.proven().unwrap().generation, 2);
+        assert_eq!(ready.trusted_value().unwrap().generation, 2);
         let mark = FenceMarker {
             cluster_id: "2".into(),
             time: Millis(3),
@@ -167,7 +167,7 @@ mod tests {
         let content = encode("d", "1-lift", &7, &keys(&["a", "b"]));
         let is_proven = |directory, content: &[u8], digits| {
             decode::<u8>(directory, "1-lift", content, &keys(digits))
-                .proven()
+                .trusted_value()
                 .is_some()
         };
         assert!(is_proven("d", &content, &["c", "b"]) && is_proven("d", &content, &[]));

@@ -13,10 +13,10 @@ use crate::manifest::random_digits;
 use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, StopRecord, StopRecords};
 
 /// The heartbeat interval assumed for a release that did not record its own, in seconds.
-const DEFAULT_INTERVAL_S: u64 = 60;
+const DEFAULT_HEARTBEAT_INTERVAL_S: u64 = 60;
 /// The shortest time without a heartbeat after which a cluster counts as stopped. A command waits
 /// for that long.
-const TIMEOUT_MIN: Duration = Duration::from_secs(7);
+const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(7);
 /// The pause between two polls of the backup location while a command waits.
 pub(super) const POLL_PAUSE: Duration = Duration::from_millis(300);
 
@@ -104,7 +104,7 @@ impl Liveness {
         for place in places {
             all.extend(Liveness::read(place, cluster_id).await?);
         }
-        // A copy of a backup location has newer file times, but no later log clock.
+        // Compare log clocks first, because copying a backup location makes its file times newer.
         Ok(all
             .into_iter()
             .max_by_key(|one| (one.log_clock(), std::cmp::Reverse(one.written))))
@@ -159,12 +159,12 @@ impl Liveness {
     /// The interval of the leader's heartbeats.
     pub fn interval(&self) -> Duration {
         let noted = self.end.as_ref().and_then(|end| end.interval_s);
-        Duration::from_secs(noted.unwrap_or(DEFAULT_INTERVAL_S))
+        Duration::from_secs(noted.unwrap_or(DEFAULT_HEARTBEAT_INTERVAL_S))
     }
 
     /// After this long without a heartbeat, the cluster counts as stopped.
     pub fn timeout(&self) -> Duration {
-        TIMEOUT_MIN.max(self.interval() * 3)
+        HEARTBEAT_TIMEOUT_MIN.max(self.interval() * 3)
     }
 
     /// How much longer the cluster counts as running, if no further heartbeat arrives.
@@ -186,11 +186,12 @@ impl Liveness {
         Ok(is_new && self.stop.is_none())
     }
 
-    /// Whether the cluster may still run. Waits for a heartbeat if a few seconds decide that.
+    /// Whether the cluster may still run. If its heartbeat times out within a few seconds, waits to
+    /// see whether another one arrives.
     pub(super) async fn may_run(&mut self) -> Result<bool, BackupError> {
         self.refresh().await?;
         let (rest, began) = (self.time_left(self.place.probe().await?.now), Instant::now());
-        if rest > TIMEOUT_MIN {
+        if rest > HEARTBEAT_TIMEOUT_MIN {
             return Ok(true);
         }
         while began.elapsed() < rest {

@@ -57,7 +57,7 @@ impl Generations {
             self.require_later_backup(cluster_id).await?;
         }
         let log_files = archive.files().await?.len();
-        if log_files > 0 && self.originals(cluster_id).is_none() {
+        if log_files > 0 && self.originals_of_copy(cluster_id).is_none() {
             self.require_no_earlier_backup(cluster_id, even_if_last).await?;
         }
         Ok(Removal {
@@ -80,7 +80,7 @@ impl Generations {
         let (mut next, mut seen) = (vec![cluster_id.to_owned()], BTreeSet::new());
         while let Some(id) = next.pop() {
             let descent = self.members.get(&id).and_then(|one| one.origin.value());
-            let olds = descent.or(self.descent(&id)).map(|one| one.replaces.clone());
+            let olds = descent.or(self.provenance(&id)).map(|one| one.replaces.clone());
             for (old, location) in olds
                 .into_iter()
                 .flatten()
@@ -114,7 +114,7 @@ impl Generations {
     }
 
     async fn require_later_backup(&mut self, cluster_id: &str) -> Result<(), BackupError> {
-        let (line, role) = (self.succession(cluster_id).await?, self.role(cluster_id, false));
+        let (line, role) = (self.follow_successors(cluster_id).await?, self.role(cluster_id, false));
         let why = match role {
             Role::Copy => return Ok(()),
             Role::Replaced(_) => {

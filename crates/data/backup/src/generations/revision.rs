@@ -81,7 +81,7 @@ impl RevisedRecord {
 }
 
 /// Adds a revision to a file, unless the file already describes the state in `descent`.
-pub(super) async fn record(
+pub(super) async fn revise_if_changed(
     place: &Place,
     (directory, name): (&str, &str),
     descent: &Provenance,
@@ -97,12 +97,12 @@ pub(super) async fn record(
     }
     let name = format!("{name}.{}", stored.number + 1);
     let content = file::encode(directory, &name, &revision, keys);
-    // The location of a copy need not support conditional writes.
+    // Use `create`, because a test copy's backup location may not support conditional writes.
     place.store.create(directory, &name, content.into()).await?;
     place.store.grant_access(directory).await?;
     match file::read::<Revision>(place, directory, &name, keys)
         .await?
-        .proven()
+        .trusted_value()
     {
         Some(written) if *written == revision => Ok(()),
         _ => Err(RefusalKind::State.because(
@@ -137,15 +137,15 @@ mod tests {
             revised.unwrap()
         };
 
-        let mut descent = read().await.descent.proven().unwrap().clone();
+        let mut descent = read().await.descent.trusted_value().unwrap().clone();
         for (log_index, number) in [(40, 0), (55, 1), (55, 1), (40, 2)] {
             descent.log_index = log_index;
-            record(&place, (directory, "1-ready"), &descent, &keys)
+            revise_if_changed(&place, (directory, "1-ready"), &descent, &keys)
                 .await
                 .unwrap();
             let revised = read().await;
             assert_eq!(
-                (revised.descent.proven(), revised.number),
+                (revised.descent.trusted_value(), revised.number),
                 (Some(&descent), number)
             );
         }
@@ -156,6 +156,6 @@ mod tests {
         fs::write(path.join("1-ready.3"), sample).unwrap();
         let revised = read().await;
         assert!(revised.distrust_reason.is_some());
-        assert_eq!(revised.descent.proven(), Some(&descent));
+        assert_eq!(revised.descent.trusted_value(), Some(&descent));
     }
 }

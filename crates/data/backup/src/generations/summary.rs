@@ -52,7 +52,7 @@ impl Generations {
         let mut ids = backed_up_ids(place).await?;
         ids.extend(lives.keys().chain(self.members.keys()).cloned());
         let summary = |cluster_id: String| {
-            let (descent, life) = (self.descent(&cluster_id), lives.get(&cluster_id));
+            let (descent, life) = (self.provenance(&cluster_id), lives.get(&cluster_id));
             let parent = life.and_then(|life| life.ancestors().last());
             Summary {
                 generation: self.generation(&cluster_id),
@@ -70,7 +70,7 @@ impl Generations {
 
     pub(super) fn role(&self, cluster_id: &str, lacks_purpose: bool) -> Role {
         let tests: BTreeSet<_> = self
-            .fences()
+            .fencing_successors()
             .flat_map(|one| &one.relatives)
             .filter(|(_, counts)| !**counts)
             .collect();
@@ -83,7 +83,7 @@ impl Generations {
             Role::Replaced(Box::new(new.clone()))
         } else if let Some(claim) = open.and_then(|last| last.claim.value()) {
             Role::Claimed(claim.cluster_id.clone())
-        } else if self.originals(cluster_id).is_some() || tests.iter().any(|(id, _)| *id == cluster_id) {
+        } else if self.originals_of_copy(cluster_id).is_some() || tests.iter().any(|(id, _)| *id == cluster_id) {
             Role::Copy
         } else if lacks_purpose {
             Role::Unknown

@@ -18,14 +18,14 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
-use super::{END_FILE, EndMarker, Ledger, entry_stamp, has_entry, missing_ranges, origin, unreadable};
+use super::{END_FILE, EndMarker, Ledger, entry_stamp, has_entry, missing_ranges, origin_fingerprint, state_read_error};
 use crate::log_archive::{LogContent, LogFile};
 use crate::{BackupError, Fault, Format, Key, Keys};
 
 /// The most ledger files that one copy verifies.
-const READS_PER_COPY: usize = 16;
+const FILES_VERIFIED_PER_COPY: usize = 16;
 /// The most file names that one copy lists, on average. This is one page of a bucket's listing.
-const NAMES_PER_COPY: usize = 1_000;
+const NAMES_LISTED_PER_COPY: usize = 1_000;
 
 /// Copies the ledger to the backup location, and tracks which of its files were verified.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub struct LedgerCopier {
 }
 
 impl LedgerCopier {
-    /// A writer that is called at this interval. The interval is stored, so that a restore can tell
+    /// A copier that is called at this interval. The interval is stored, so that a restore can tell
     /// whether the cluster still runs.
     pub fn new(interval: Duration) -> Self {
         LedgerCopier {
@@ -61,7 +61,7 @@ impl LedgerCopier {
         log_clock: Millis,
         key: Option<&Key>,
     ) -> Result<u64, BackupError> {
-        let stages = ledger::stages(view).map_err(unreadable)?.value;
+        let stages = ledger::stages(view).map_err(state_read_error)?.value;
         let (inherited, recorded) = (stages.inherited, stages.recorded);
         let copying = CopyRun {
             ledger,
@@ -70,7 +70,7 @@ impl LedgerCopier {
             log_clock,
             key,
         };
-        let (before, end) = (copying.stored_end().await?, copying.new_end(self.interval_s)?);
+        let (before, end) = (copying.stored_end_marker().await?, copying.new_end_marker(self.interval_s)?);
         if let Some(before) = &before {
             if before.has_other_origin(end.origin.as_ref()) || before.ancestors != end.ancestors {
                 self.first_lost = Some(1);
@@ -82,8 +82,8 @@ impl LedgerCopier {
         }
         // A failure to complete an ancestor's ledger must not keep newer entries out of this
         // cluster's ledger.
-        let completed = copying.complete_ancestors().await;
-        // After a failure, the next copy lists the files.
+        let completed = copying.backfill_ancestor_ledgers().await;
+        // Reset the countdown, so that the next copy lists the files if this one fails.
         let mut until_listing = std::mem::take(&mut self.copies_until_listing);
         let runs = match &before {
             Some(before) if until_listing > 0 => {
@@ -98,10 +98,10 @@ impl LedgerCopier {
                     .filter(|file| file.last > proven)
                     .max_by_key(|file| file.last)
                 {
-                    copying.require_own_entries(newest).await?;
+                    copying.require_entries_match_state(newest).await?;
                 }
                 let runs = missing_ranges(&files, inherited, end.last);
-                until_listing = files.len() / NAMES_PER_COPY;
+                until_listing = files.len() / NAMES_LISTED_PER_COPY;
                 if self.unchecked.is_empty() {
                     self.unchecked = files;
                 }
@@ -114,7 +114,7 @@ impl LedgerCopier {
             self.repaired
                 .extend((first <= recorded).then_some((first, last.min(recorded))));
         }
-        copying.write_end(&end).await?;
+        copying.write_end_marker(&end).await?;
         self.verify_next_files(&copying).await?;
         (self.first_lost, self.copies_until_listing) = (None, until_listing);
         completed.map(|()| end.last)
@@ -137,7 +137,7 @@ impl LedgerCopier {
         }
         self.copies_until_listing = 1;
         let copied = self.copy(ledger, view, log_clock, key).await;
-        // A node with more entries may have stopped at the same time.
+        // Ignore the error if another node, stopping at the same time, has copied these entries.
         match copied.is_err() && ledger.has_all_of(view).await? {
             true => Ok(()),
             false => copied.map(drop),
@@ -160,7 +160,7 @@ impl LedgerCopier {
 
     async fn verify_next_files(&mut self, copying: &CopyRun<'_>) -> Result<(), BackupError> {
         let mut entries = 0;
-        for _ in 0..READS_PER_COPY {
+        for _ in 0..FILES_VERIFIED_PER_COPY {
             let Some(file) = self
                 .unchecked
                 .last()
@@ -194,15 +194,15 @@ impl Ledger {
             Ok(None) | Err(BackupError::LedgerGap(_)) => return Ok(false),
             Err(error) => return Err(error),
         };
-        let last = ledger::last(view).map_err(unreadable)?;
+        let last = ledger::last(view).map_err(state_read_error)?;
         let has_last = end.last > last || (end.last == last && entry_stamp(view, last)? == end.last_stamp);
-        Ok(has_last && !end.has_other_origin(origin(view)?.as_ref()))
+        Ok(has_last && !end.has_other_origin(origin_fingerprint(view)?.as_ref()))
     }
 
     /// Adds the ledger entries that are in `view`, a state of this ledger's cluster, but that the
     /// cluster had not copied yet. Its successor cannot do that if it uses another backup location.
     pub async fn complete(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {
-        let last = ledger::last(view).map_err(unreadable)?;
+        let last = ledger::last(view).map_err(state_read_error)?;
         let Some(end) = self.end().await?.filter(|end| end.last < last) else {
             return Ok(());
         };
@@ -210,7 +210,7 @@ impl Ledger {
         let copying = CopyRun {
             ledger: self,
             view,
-            stages: ledger::stages(view).map_err(unreadable)?.value,
+            stages: ledger::stages(view).map_err(state_read_error)?.value,
             log_clock,
             key: own_key.or(keys.keys.first()),
         };
@@ -224,7 +224,7 @@ enum FileIntegrity {
     Intact,
     /// The file is intact, but was written before a key was configured.
     Unencrypted,
-    /// The file has an earlier key, or is in cold storage.
+    /// The file is encrypted with an earlier key, or is in cold storage.
     Unreadable,
     Damaged,
 }
@@ -240,15 +240,15 @@ struct CopyRun<'c> {
 
 impl CopyRun<'_> {
     /// The stored end marker. `None`: it is missing or damaged.
-    async fn stored_end(&self) -> Result<Option<EndMarker>, BackupError> {
+    async fn stored_end_marker(&self) -> Result<Option<EndMarker>, BackupError> {
         match self.ledger.end().await {
             Err(BackupError::LedgerGap(_)) => Ok(None),
             other => other,
         }
     }
 
-    fn new_end(&self, interval_s: Option<u64>) -> Result<EndMarker, BackupError> {
-        let last = ledger::last(self.view).map_err(unreadable)?;
+    fn new_end_marker(&self, interval_s: Option<u64>) -> Result<EndMarker, BackupError> {
+        let last = ledger::last(self.view).map_err(state_read_error)?;
         let mut fork_stamps = self.stages.forks.clone();
         for fork in fork_stamps.values_mut() {
             *fork = entry_stamp(self.view, *fork)?;
@@ -259,7 +259,7 @@ impl CopyRun<'_> {
             last,
             last_stamp: entry_stamp(self.view, last)?,
             time_ms: self.log_clock.0,
-            origin: origin(self.view)?,
+            origin: origin_fingerprint(self.view)?,
             repeated: self.stages.repeated.clone(),
             forks: self.stages.forks.clone(),
             fork_stamps,
@@ -271,7 +271,7 @@ impl CopyRun<'_> {
     }
 
     /// Adds the entries of the restored state that the ledgers of earlier clusters lack.
-    async fn complete_ancestors(&self) -> Result<(), BackupError> {
+    async fn backfill_ancestor_ledgers(&self) -> Result<(), BackupError> {
         for (ancestor, fork) in &self.stages.forks {
             if *fork > self.stages.recorded {
                 let earlier = CopyRun {
@@ -287,21 +287,21 @@ impl CopyRun<'_> {
 
     /// Continues an ancestor's ledger up to this entry, if it has this state's history.
     async fn complete(&self, last: u64) -> Result<(), BackupError> {
-        let before = match self.stored_end().await {
+        let before = match self.stored_end_marker().await {
             Ok(Some(before)) if before.last < last => before,
             Err(error) if !error.affects_one_backup() => return Err(error),
             // The ancestor's ledger is complete, or else a restore that needs it will report the
             // gap.
             _ => return Ok(()),
         };
-        if before.has_other_origin(origin(self.view)?.as_ref())
+        if before.has_other_origin(origin_fingerprint(self.view)?.as_ref())
             || entry_stamp(self.view, before.last)? != before.last_stamp
         {
             return Ok(());
         }
         let files = self.ledger.archive().files().await?;
         for file in files.iter().filter(|file| file.last > before.last) {
-            match self.require_own_entries(file).await {
+            match self.require_entries_match_state(file).await {
                 // The ledger is ahead of the state, or has another history.
                 Err(BackupError::Erasures(_)) => return Ok(()),
                 other => other?,
@@ -311,7 +311,7 @@ impl CopyRun<'_> {
             self.write_range(first, last).await?;
         }
         let last_stamp = entry_stamp(self.view, last)?;
-        self.write_end(&EndMarker {
+        self.write_end_marker(&EndMarker {
             last,
             last_stamp,
             ..before
@@ -319,14 +319,14 @@ impl CopyRun<'_> {
         .await
     }
 
-    async fn write_end(&self, end: &EndMarker) -> Result<(), BackupError> {
+    async fn write_end_marker(&self, end: &EndMarker) -> Result<(), BackupError> {
         let text = serde_json::to_vec(end).expect("it is valid JSON");
         let Ledger { place, directory } = self.ledger;
         place.store.rewrite(directory, END_FILE, text.into()).await
     }
 
     /// Fails unless the file has entries of this state.
-    async fn require_own_entries(&self, file: &LogFile) -> Result<(), BackupError> {
+    async fn require_entries_match_state(&self, file: &LogFile) -> Result<(), BackupError> {
         let integrity = self.verify_file(file).await?;
         if matches!(integrity, FileIntegrity::Intact | FileIntegrity::Unencrypted) {
             return Ok(());
@@ -412,7 +412,7 @@ impl CopyRun<'_> {
         let content = LogContent {
             previous_term: 0,
             state_digest: None,
-            entries: entries.collect::<Result<_, _>>().map_err(unreadable)?,
+            entries: entries.collect::<Result<_, _>>().map_err(state_read_error)?,
         };
         let archive = self.ledger.archive();
         archive.write(file, &content, Format::Compressed, self.key).await

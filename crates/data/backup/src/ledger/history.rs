@@ -21,7 +21,7 @@ pub struct LedgerHistory {
 }
 
 impl LedgerHistory {
-    pub(super) fn of_ledger(cluster: &str, end: &EndMarker) -> Arc<Self> {
+    pub(super) fn from_end_marker(cluster: &str, end: &EndMarker) -> Arc<Self> {
         // A restore by release 0.3.0 stored no fork point, so `inherited` serves as an upper bound.
         let fork = |ancestor: &String| end.forks.get(ancestor).copied().unwrap_or(end.inherited);
         let line = end
@@ -36,7 +36,7 @@ impl LedgerHistory {
         })
     }
 
-    pub(super) fn of_state(cluster: &str, stages: &Stages) -> Arc<Self> {
+    pub(super) fn from_stages(cluster: &str, stages: &Stages) -> Arc<Self> {
         let end = EndMarker {
             ancestors: stages.ancestors.clone(),
             inherited: stages.inherited,
@@ -44,7 +44,7 @@ impl LedgerHistory {
             forks: stages.forks.clone(),
             ..EndMarker::default()
         };
-        LedgerHistory::of_ledger(cluster, &end)
+        LedgerHistory::from_end_marker(cluster, &end)
     }
 
     /// The history of the same cluster after a rollback: it diverges after the ledger entry

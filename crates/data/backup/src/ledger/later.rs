@@ -13,7 +13,7 @@ use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_types::{Erasure, Millis, Stamp};
 
 use super::reading::{LedgerCopies, LedgerReader, ReadEntries};
-use super::{Ledger, LedgerHistory, origin, unreadable};
+use super::{Ledger, LedgerHistory, origin_fingerprint, state_read_error};
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
 
@@ -66,11 +66,11 @@ pub struct LaterErasures {
     pub gaps: Vec<String>,
     /// The related clusters that have erasures, but for which the [`Lineage`] has no decision.
     pub undecided: Vec<String>,
-    /// Clusters in the [`Lineage`] about which there is nothing to decide.
+    /// Clusters that the [`Lineage`] names, but that no ledger shows to be related.
     unrelated: Vec<String>,
     /// Whether entries are missing only because their file is not encrypted.
     has_unencrypted: bool,
-    /// By cluster, the last entry that the state or `entries` has.
+    /// For each cluster, the number of its last ledger entry that the state or `entries` has.
     pub repeated: BTreeMap<String, u64>,
     /// The related clusters whose erasures are not re-applied.
     pub left_out: Vec<String>,
@@ -130,13 +130,13 @@ impl LaterErasures {
         view: &dyn View,
         keys: &Keys,
     ) -> Result<Self, BackupError> {
-        let (stages, origin) = (ledger::stages(view).map_err(unreadable)?.value, origin(view)?);
+        let (stages, origin) = (ledger::stages(view).map_err(state_read_error)?.value, origin_fingerprint(view)?);
         let answers = lineage.decisions(&stages);
         let left_out = answers.iter().filter(|(_, counts)| !**counts);
         let mut later = LaterErasures {
             repeated: stages.repeated.clone(),
             left_out: left_out.map(|(cluster, _)| cluster.clone()).collect(),
-            own: LedgerHistory::of_state(&lineage.cluster_id, &stages),
+            own: LedgerHistory::from_stages(&lineage.cluster_id, &stages),
             ..LaterErasures::default()
         };
         let reading = LedgerReader {
@@ -159,14 +159,15 @@ impl LaterErasures {
         for cluster in lost.iter().filter(|one| **one != lineage.cluster_id) {
             found.remove(cluster);
             unused.remove(cluster);
-            if reading.erasures_count(cluster) != Some(false) {
+            if reading.reapplies_erasures_of(cluster) != Some(false) {
                 later.gaps.push(format!(
                     "cluster {cluster} has used the backup location and may be a relative, but its ledger was not found"
                 ));
             }
         }
         later.add_relatives(&reading, &found, &mut unused).await?;
-        // A backup from before the first realm does not show all relatives.
+        // Related clusters are recognized by the default realm. A backup from before that realm
+        // existed cannot show that a cluster is unrelated.
         if known == StateScope::All || reading.origin.is_some() {
             later.unrelated.extend(unused.into_keys());
         }
@@ -184,7 +185,7 @@ impl LaterErasures {
         unused: &mut BTreeMap<String, bool>,
     ) -> Result<(), BackupError> {
         for (cluster, copies) in found {
-            let (is_named, counts) = (unused.remove(cluster).is_some(), reading.erasures_count(cluster));
+            let (is_named, counts) = (unused.remove(cluster).is_some(), reading.reapplies_erasures_of(cluster));
             if counts == Some(false) {
                 continue;
             }
@@ -205,11 +206,12 @@ impl LaterErasures {
                 }
             }
             if counts.is_some() {
-                read.history = Some(LedgerHistory::of_ledger(cluster, &end));
+                read.history = Some(LedgerHistory::from_end_marker(cluster, &end));
                 self.add(cluster, read);
             } else if read.gaps.is_empty() && read.entries.iter().all(|one| one.erasure == Erasure::Replaced)
             {
-                // The relative may still run, so the new cluster watches its ledger.
+                // The related cluster has erased nothing, but may still run. Record where its
+                // ledger ends, so that the new cluster can watch for later entries.
                 self.repeated.insert(cluster.clone(), read.last);
             } else {
                 self.undecided.push(cluster.clone());
@@ -232,7 +234,7 @@ impl LaterErasures {
             else {
                 continue;
             };
-            let history = LedgerHistory::of_ledger(cluster, end);
+            let history = LedgerHistory::from_end_marker(cluster, end);
             let shared = self.own.last_shared_entry(&history).max(end.inherited);
             if shared >= *repeated || self.left_out.contains(cluster) {
                 continue;

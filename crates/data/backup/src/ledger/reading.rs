@@ -12,7 +12,7 @@ use holdfast_types::{Erasure, Millis, Stamp};
 
 use super::{
     DIRECTORY, END_FILE, EndMarker, Ledger, LedgerHistory, Lineage, StateScope, entry_stamp, has_entry,
-    unreadable,
+    state_read_error,
 };
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
@@ -87,7 +87,7 @@ pub(super) struct LedgerReader<'r> {
 
 impl LedgerReader<'_> {
     /// Whether the erasures of this cluster are re-applied. `None`: there is no decision.
-    pub(super) fn erasures_count(&self, cluster: &str) -> Option<bool> {
+    pub(super) fn reapplies_erasures_of(&self, cluster: &str) -> Option<bool> {
         self.answers.get(cluster).copied()
     }
 
@@ -132,7 +132,7 @@ impl LedgerReader<'_> {
 
     /// The gaps that `relative` reveals in the ledgers of other related clusters that were rolled
     /// back.
-    async fn fork_gaps(
+    async fn gaps_from_rollbacks(
         &self,
         relative: &str,
         found: &BTreeMap<String, LedgerCopies>,
@@ -141,15 +141,15 @@ impl LedgerReader<'_> {
         let Some(end) = found.get(relative).and_then(|copies| copies.ends.first()) else {
             return Ok(gaps);
         };
-        // The relative was a test, or an earlier restore has already checked it.
-        if self.erasures_count(relative) == Some(false) || self.stages.repeated.contains_key(relative) {
+        // Skip a related cluster that was a test copy, or that an earlier restore has checked.
+        if self.reapplies_erasures_of(relative) == Some(false) || self.stages.repeated.contains_key(relative) {
             return Ok(gaps);
         }
         for (source, &stamp) in &end.fork_stamps {
             let (Some(&number), Some(copies)) = (end.forks.get(source), found.get(source)) else {
                 continue;
             };
-            if self.erasures_count(source) == Some(false)
+            if self.reapplies_erasures_of(source) == Some(false)
                 || copies.ends.iter().all(|end| number <= end.inherited)
                 || entry_stamp(self.view, number)? == stamp
             {
@@ -210,7 +210,8 @@ impl LedgerReader<'_> {
         Ok((found, lost))
     }
 
-    /// Reads the ledger of the state's own cluster. Its relatives show how long it must be.
+    /// Reads the ledger of the state's own cluster. The ledgers of `relatives` reveal entries that
+    /// it has lost.
     pub(super) async fn read_own_ledger(
         &self,
         copies: &LedgerCopies,
@@ -218,7 +219,7 @@ impl LedgerReader<'_> {
     ) -> Result<ReadEntries, BackupError> {
         let (cluster, last) = (
             &self.lineage.cluster_id,
-            ledger::last(self.view).map_err(unreadable)?,
+            ledger::last(self.view).map_err(state_read_error)?,
         );
         if self.known != StateScope::All {
             let last = match self.known {
@@ -244,7 +245,7 @@ impl LedgerReader<'_> {
             }
         }
         if has_forked {
-            read.history = Some(LedgerHistory::of_state(cluster, &self.stages).forked_after(certain));
+            read.history = Some(LedgerHistory::from_stages(cluster, &self.stages).forked_after(certain));
         } else {
             // A gap among the entries that the state already has does not matter.
             if !read.gaps.is_empty() {
@@ -254,10 +255,10 @@ impl LedgerReader<'_> {
         }
         read.gaps.extend(self.truncation_gap(copies));
         for (relative, of_relative) in relatives {
-            read.gaps.extend(self.fork_gaps(relative, relatives).await?);
+            read.gaps.extend(self.gaps_from_rollbacks(relative, relatives).await?);
             let fork = |end: &EndMarker| Some((*end.forks.get(cluster)?, *end.fork_stamps.get(cluster)?));
             if let Some((number, stamp)) = of_relative.ends.iter().find_map(fork)
-                && self.erasures_count(relative) != Some(false)
+                && self.reapplies_erasures_of(relative) != Some(false)
                 && entry_stamp(self.view, number)? != stamp
                 && !read.entries.iter().any(|entry| entry.stamp.0 == stamp)
             {
@@ -265,7 +266,8 @@ impl LedgerReader<'_> {
                     "cluster {relative} has taken over erasures that the ledger of cluster {cluster} lacks"
                 ));
             }
-            // Even a test copy shows how far this cluster's own entries went.
+            // The ledger must reach the last entry that any related cluster has inherited from it,
+            // even if that cluster is a test copy.
             let inherited = of_relative
                 .ends
                 .iter()
@@ -337,7 +339,7 @@ impl LedgerReader<'_> {
         if copies.ends.is_empty() && read.gaps == copies.gaps {
             let realms: Vec<_> = realm::all(self.view)
                 .collect::<Result<_, _>>()
-                .map_err(unreadable)?;
+                .map_err(state_read_error)?;
             let is_ours = |entry: &Entry| realms.iter().any(|realm| entry.is_of(&realm.value));
             return Ok(read.entries.iter().any(is_ours).then_some(read));
         }
@@ -364,7 +366,7 @@ impl LedgerReader<'_> {
             match ledger.read(file, self.keys).await {
                 Err(error) if error.fault().is_some() && !error.affects_one_backup() => return Err(error),
                 Err(_) if matches!(cause, Some(BackupError::Unencrypted(_))) => {}
-                // Another file may have the same entries.
+                // Do not report a gap yet, because an overlapping file may have the same entries.
                 Err(error) => cause = Some(error),
                 Ok(found) => {
                     read.add_gap(cluster, last + 1, file.first - 1, cause.take());

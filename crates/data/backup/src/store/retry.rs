@@ -123,8 +123,8 @@ impl Backoff<'_> {
             Some(Fault::Unreachable) => CONNECT_TIMEOUT,
             _ => return false,
         };
-        // The start of the last attempt counts, because an attempt may hang until long after the
-        // outage.
+        // Compare the limit with the start of the last attempt, not its end. An attempt may hang
+        // until the outage is over, and a retry would then succeed.
         if self.last >= limit {
             return false;
         }

@@ -28,7 +28,7 @@ fn version_name(number: u64) -> String {
     format!("{number:020}")
 }
 
-fn number(file: &ObjectMeta) -> Option<u64> {
+fn version_number(file: &ObjectMeta) -> Option<u64> {
     file.location.filename()?.parse().ok()
 }
 
@@ -55,7 +55,8 @@ impl Store {
         };
         self.write(&versions, &version_name(next), content.into()).await?;
         if next.is_multiple_of(VERSIONS_PER_PRUNE) {
-            // The newer versions are still locked. A later cleanup deletes them.
+            // Ignore errors: the retention policy still locks recent versions. A later cleanup
+            // deletes them.
             drop(self.delete_versions_before(&versions, next).await);
         }
         Ok(())
@@ -85,7 +86,7 @@ impl Store {
 
     async fn delete_versions_before(&self, versions: &str, kept: u64) -> Result<(), BackupError> {
         let mut older = self
-            .list(versions, None, |file| number(file).filter(|one| *one > kept))
+            .list(versions, None, |file| version_number(file).filter(|one| *one > kept))
             .await?;
         older.sort_unstable();
         let oldest_first: Vec<String> = older.into_iter().rev().map(version_name).collect();
@@ -99,10 +100,10 @@ impl Store {
         let looked_at = if self.is_bucket() { 100 } else { usize::MAX };
         let newest = |client: Client| async move {
             let files: Vec<ObjectMeta> = client.list(Some(prefix)).take(looked_at).try_collect().await?;
-            Ok(files.iter().filter_map(number).min())
+            Ok(files.iter().filter_map(version_number).min())
         };
         match self.retry(&format!("list {versions}"), None, newest).await {
-            // Credentials that only write could not have made a second version either.
+            // Write-only credentials cannot list versions, but cannot have created any either.
             Err(error) if error.fault() == Some(Fault::Denied) => Ok(None),
             other => other,
         }

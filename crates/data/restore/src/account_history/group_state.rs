@@ -58,7 +58,7 @@ impl GroupState {
         all
     }
 
-    /// Applies a step as it really happened, spared or not.
+    /// Applies a step as it really happened, even if the operator has excluded (spared) it.
     pub(crate) fn apply_step(&mut self, owner: &AccountId, step: &Step) {
         if let Action::Write {
             restrictions,
@@ -94,7 +94,7 @@ impl GroupState {
     }
 
     /// Undoes the merge of an account if it is older than the step with this number.
-    pub(crate) fn separate(&mut self, id: &AccountId, number: u64) {
+    pub(crate) fn undo_merge_up_to(&mut self, id: &AccountId, number: u64) {
         let Some((survivor, _)) = self.member(id).merge.take_if(|(_, made)| *made <= number) else {
             return;
         };

@@ -47,9 +47,9 @@ impl RestrictionDiff<'_> {
         let maybe_lifted = self.lifted_codes(guessed);
         // The entry has changed some restriction. If there is only one candidate, the entry made
         // that change, not the restore.
-        let is_unambiguous = self.changed().count() == 1 && maybe_lifted.is_empty();
+        let is_unambiguous = self.changed_restrictions().count() == 1 && maybe_lifted.is_empty();
         let (mut has_set, mut named) = (false, 0);
-        for (new, mut authors) in self.newly_set() {
+        for (new, mut authors) in self.newly_set_restrictions() {
             let names_other_actor = authors.is_empty() && !new.actor.is_empty();
             if names_other_actor || (!is_unambiguous && guessed.contains(new)) {
                 authors.clear();

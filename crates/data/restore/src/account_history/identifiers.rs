@@ -18,16 +18,16 @@ use crate::support::damaged;
 /// The key of an identifier's claim.
 pub(crate) type Claim = Vec<u8>;
 
-pub(crate) fn claim_of(realm: &Realm, identifier: &Identifier) -> Claim {
+pub(crate) fn claim_key(realm: &Realm, identifier: &Identifier) -> Claim {
     let (_, key) = schema::key(realm, &RowKey::Claim(identifier.canonical.clone()));
     key.to_vec()
 }
 
-fn claims(realm: &Realm, account: &Account) -> BTreeSet<Claim> {
+fn claim_keys(realm: &Realm, account: &Account) -> BTreeSet<Claim> {
     account
         .identifiers
         .iter()
-        .map(|one| claim_of(realm, one))
+        .map(|one| claim_key(realm, one))
         .collect()
 }
 
@@ -46,7 +46,7 @@ impl AccountHistory {
             account::key(&realm.value, id),
             envelope::decode(row).map_err(damaged)?.body,
         );
-        let after = claims(&realm.value, &account::decode(id.clone(), record)?);
+        let after = claim_keys(&realm.value, &account::decode(id.clone(), record)?);
         let mut ever = match self.view().get(Family::Search, &key)? {
             Some(json) => serde_json::from_slice(&json).map_err(damaged)?,
             None => self.restored_claims(realm, id)?,
@@ -68,6 +68,6 @@ impl AccountHistory {
     /// The claims of the account or its survivor in the restored state.
     fn restored_claims(&self, realm: &SharedRealm, id: &AccountId) -> Result<BTreeSet<Claim>, EngineError> {
         let found = self.survivor(Some(&self.restored), realm, id)?;
-        Ok(found.map_or_else(BTreeSet::new, |(account, _)| claims(&realm.value, &account)))
+        Ok(found.map_or_else(BTreeSet::new, |(account, _)| claim_keys(&realm.value, &account)))
     }
 }

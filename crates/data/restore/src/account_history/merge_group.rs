@@ -125,7 +125,7 @@ impl MergeGroup {
             };
             for (id, step) in &steps {
                 if step.log <= replaced && matches!(step.action, Action::Unmerge(_)) {
-                    next.separate(id, step.number);
+                    next.undo_merge_up_to(id, step.number);
                 }
             }
             next.inherit_restrictions(&at(&starts_by_log, replaced, u64::MAX));

@@ -14,7 +14,7 @@ use super::{
     AccountHistory, AccountNotes, Action, Author, Claim, SharedRealm, code_use_times, has_same_secret,
     is_still_accepted,
 };
-use crate::log_reader::Sink;
+use crate::log_reader::RowSink;
 use crate::support::damaged;
 
 /// The rows and events of one account in one log entry. An entry has only the last version of each
@@ -45,7 +45,7 @@ fn is_merge(event: &ChangeEvent) -> bool {
     matches!(event.kind, ChangeKind::Merged | ChangeKind::MergeUndone)
 }
 
-fn author((event, time): &(ChangeEvent, Millis)) -> Author {
+fn author_of_event((event, time): &(ChangeEvent, Millis)) -> Author {
     Author {
         time: *time,
         caller: event.caller.as_ref().map(|caller| caller.as_str().to_owned()),
@@ -101,7 +101,8 @@ impl AccountHistory {
                 .events
                 .iter()
                 .any(|(event, _)| event.kind == ChangeKind::Purged);
-            // A successor may have given the realm number to another realm, whose slots differ.
+            // A successor cluster may have reused the realm number for another realm. The account's
+            // key then differs from its key in the restored realm.
             let is_same = |realm: &&SharedRealm| {
                 writes
                     .key
@@ -114,7 +115,7 @@ impl AccountHistory {
             self.store_lifecycle(realm, id, writes)?;
             if !is_purged {
                 self.store_account(realm, id, writes)?;
-                self.note_identifiers(realm, id, writes, &claims)?;
+                self.store_identifier_changes(realm, id, writes, &claims)?;
                 kept.push((realm, id, writes));
             }
         }
@@ -151,11 +152,11 @@ impl AccountHistory {
                 // After a merge, the account no longer counts as new: it may share restrictions
                 // with an older one.
                 ChangeKind::Merged => self.put(Family::Claim, account::key(realm, id), Bytes::new())?,
-                ChangeKind::Undeleted => self.add_step(realm, id, Action::Undelete, vec![author(event)])?,
+                ChangeKind::Undeleted => self.add_step(realm, id, Action::Undelete, vec![author_of_event(event)])?,
                 // A purge at the end of a grace period has no author.
                 ChangeKind::Purged if event.0.request_id.is_none() => {}
                 ChangeKind::DeletionRequested | ChangeKind::Purged => {
-                    self.add_step(realm, id, Action::Erase, vec![author(event)])?;
+                    self.add_step(realm, id, Action::Erase, vec![author_of_event(event)])?;
                 }
                 _ => {}
             }
@@ -186,7 +187,7 @@ impl AccountHistory {
         let restricting = writes
             .events_changing("restrictions")
             .filter(|(event, _)| !is_merge(event) && event.request_id.is_some());
-        let authors = Vec::from_iter(restricting.map(author));
+        let authors = Vec::from_iter(restricting.map(author_of_event));
         self.store_restrictions(realm, (before.as_ref(), &after), &authors, writes.has_merge())?;
         for event in writes.events_changing("merged_into") {
             // The event of an imported merge does not name the survivor, so take it from the row.
@@ -207,10 +208,10 @@ impl AccountHistory {
                     &realm.value,
                     id,
                     Action::Unmerge(survivor.clone()),
-                    vec![author(event)],
+                    vec![author_of_event(event)],
                 )?;
             } else {
-                self.store_merge(&realm.value, (id, survivor), author(event))?;
+                self.store_merge(&realm.value, (id, survivor), author_of_event(event))?;
             }
         }
         let row = Action::Write {
@@ -220,7 +221,7 @@ impl AccountHistory {
         self.add_step(&realm.value, id, row, Vec::new())
     }
 
-    fn note_identifiers(
+    fn store_identifier_changes(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
@@ -233,7 +234,7 @@ impl AccountHistory {
             return Ok(());
         };
         let decided = changes.into_iter().filter(|(event, _)| !is_merge(event));
-        self.store_identifiers(realm, (id, row), claims, decided.map(author).collect())
+        self.store_identifiers(realm, (id, row), claims, decided.map(author_of_event).collect())
     }
 
     fn store_merge(
@@ -255,7 +256,7 @@ impl AccountHistory {
         Ok(())
     }
 
-    fn is_merged_again(
+    fn repeats_restored_merge(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
@@ -345,7 +346,7 @@ impl AccountHistory {
         };
         // A realm's purge has deleted the row, or a successor has redone a merge that the restored
         // state has.
-        if row.is_empty() && (writes.events.is_empty() || self.is_merged_again(realm, id, writes)?) {
+        if row.is_empty() && (writes.events.is_empty() || self.repeats_restored_merge(realm, id, writes)?) {
             return Ok(());
         }
         self.note_unseen_credentials(realm, id)?;
@@ -357,7 +358,7 @@ impl AccountHistory {
             self.update_notes(&realm.value, id, |notes| notes.written_in = self.log)?;
         }
         if writes.events.is_empty() {
-            // A login or a new data key has written the row.
+            // Without an event, the write is only a login or a re-encryption, so no step is added.
             return self.put(Family::Credential, key, row);
         }
         let before = self.credentials(None, realm, id)?;
@@ -387,7 +388,7 @@ impl AccountHistory {
             let uses = before.iter().map(|one| (one.id.to_string(), code_use_times(one)));
             used.extend(uses.filter(|(id, times)| ids.contains(id) && !times.is_empty()));
         }
-        let authors = Vec::from_iter(writes.events_changing("credentials").map(author));
+        let authors = Vec::from_iter(writes.events_changing("credentials").map(author_of_event));
         if authors.is_empty() {
             return Ok(());
         }
@@ -402,7 +403,7 @@ impl AccountHistory {
     }
 }
 
-impl Sink for AccountHistory {
+impl RowSink for AccountHistory {
     fn meta(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let view = self.view_with_row(Family::Meta, key)?;
         view.map_or(Ok(None), |view| view.get(Family::Meta, key))

@@ -69,7 +69,7 @@ impl RestrictionDiff<'_> {
     /// Compares with the restrictions in a successor's start record. A restriction that its restore
     /// has re-applied becomes a step without an author.
     fn diff_with_start_record(&mut self, start: Vec<Restriction>) -> Result<(), EngineError> {
-        for reapplied in self.changed().filter(|one| start.contains(one)) {
+        for reapplied in self.changed_restrictions().filter(|one| start.contains(one)) {
             self.add_step(&reapplied.code, Some(reapplied), false, Vec::new())?;
         }
         (self.old, self.is_old_known) = (start, true);
@@ -77,7 +77,7 @@ impl RestrictionDiff<'_> {
     }
 
     fn store(&self) -> Result<(), EngineError> {
-        for (new, own_authors) in self.newly_set() {
+        for (new, own_authors) in self.newly_set_restrictions() {
             match own_authors.is_empty() {
                 true => self.store_set_step(new, self.authors.to_vec())?,
                 false => self.store_set_step(new, own_authors)?,
@@ -90,7 +90,7 @@ impl RestrictionDiff<'_> {
     }
 
     /// The restrictions that are new or different after the entry.
-    pub(super) fn changed(&self) -> impl Iterator<Item = &Restriction> {
+    pub(super) fn changed_restrictions(&self) -> impl Iterator<Item = &Restriction> {
         let after = self.account.restrictions.iter();
         after.filter(|new| !self.old.contains(new))
     }
@@ -98,8 +98,8 @@ impl RestrictionDiff<'_> {
     /// The changed restrictions that this log entry may have set, each with the entry's authors
     /// whose actor the restriction names. A restriction without such an author may instead come
     /// from a merge or from the restored state.
-    pub(super) fn newly_set(&self) -> impl Iterator<Item = (&Restriction, Vec<Author>)> {
-        self.changed().filter_map(|new| {
+    pub(super) fn newly_set_restrictions(&self) -> impl Iterator<Item = (&Restriction, Vec<Author>)> {
+        self.changed_restrictions().filter_map(|new| {
             let own = Vec::from_iter(self.authors.iter().filter(|by| by.actor == new.actor).cloned());
             let is_restored = !self.is_old_known && new.create_time < self.history.since;
             let is_inherited = own.is_empty() && (self.has_merge || is_restored);

@@ -1,4 +1,5 @@
-//! The later changes of an account, as single steps. The operator can spare each step by itself.
+//! The later changes of an account, as single steps. The operator can spare each step, which
+//! excludes it from being re-applied.
 
 use std::ops::Bound;
 use std::sync::atomic::Ordering;

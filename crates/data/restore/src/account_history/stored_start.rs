@@ -101,7 +101,7 @@ impl AccountHistory {
 
     /// Writes the start record of the new cluster, whose state is `view`. `open_end` becomes the
     /// record's first entry.
-    pub(crate) async fn store_start(
+    pub(crate) async fn write_start_record(
         &self,
         view: &Arc<dyn View>,
         open_end: Option<IncompleteLogEnd>,

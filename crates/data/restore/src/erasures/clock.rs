@@ -10,14 +10,14 @@ use super::{ErasureReplay, ReplayFailure};
 
 impl ErasureReplay<'_> {
     /// The latest time that a correct clock can show.
-    fn time_max(&self) -> Millis {
+    fn latest_plausible_time(&self) -> Millis {
         self.now.plus(CLOCK_SKEW_MS_MAX)
     }
 
     /// Replaces a time in the future with the present, so that it does not move the log clock
     /// forward.
     pub(super) fn plausible_time(&self, time: Millis) -> Millis {
-        if time > self.time_max() { self.now } else { time }
+        if time > self.latest_plausible_time() { self.now } else { time }
     }
 
     /// Undoes an unconfirmed clock leap that has moved the state into the future. The new cluster
@@ -26,7 +26,7 @@ impl ErasureReplay<'_> {
         let (own, mut record) = (state.state().stamp, schema::clock::read(&*state.view())?);
         let (by_ms, since) = (record.value.unconfirmed_ms, Stamp(record.value.since_stamp));
         let time = own.millis().minus(by_ms);
-        let is_wrong = own.millis() > self.time_max() && time <= self.time_max();
+        let is_wrong = own.millis() > self.latest_plausible_time() && time <= self.latest_plausible_time();
         let Some(next) = own.era().next().filter(|_| is_wrong) else {
             return Ok(());
         };
@@ -44,7 +44,7 @@ impl ErasureReplay<'_> {
     pub(super) async fn advance_past_ledger(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         let own = state.state().stamp;
         let newest = self.later.entries.iter().map(|entry| entry.stamp).max();
-        let Some(newest) = newest.filter(|newest| *newest > own.next(self.time_max())) else {
+        let Some(newest) = newest.filter(|newest| *newest > own.next(self.latest_plausible_time())) else {
             return Ok(());
         };
         let correction = Correction {

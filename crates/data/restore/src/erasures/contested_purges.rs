@@ -26,8 +26,8 @@ pub(super) struct ContestedPurges {
 }
 
 impl ContestedPurges {
-    /// Adds the next entry in the order of time. An entry that is not new is already in the
-    /// restored state.
+    /// Adds the next entry in the order of time. `is_new` is false if the restored state already
+    /// has it.
     pub(super) fn apply_entry(
         &mut self,
         subject: Subject,

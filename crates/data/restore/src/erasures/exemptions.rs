@@ -13,10 +13,10 @@ use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountState, Deletion, Erasure, RealmNumber};
 
 use super::final_states::{FinalStates, Subject, name_of};
-use super::losses::has_data;
+use super::losses::has_personal_data;
 use super::unpurged_realms;
 
-/// An account or a realm that has escaped a purge or a deletion.
+/// An account or a realm whose purge or deletion the operator has excluded in the restore plan.
 pub(crate) struct Exemption {
     pub(crate) name: String,
     realm: RealmNumber,
@@ -50,7 +50,7 @@ impl StatesBeforeSparing {
             let still = erased_subjects(&after);
             for (subject, is_purged) in erased_subjects(&before) {
                 let person = subject.as_ref().map(|one| after.last_survivor(one).clone());
-                if still.get(&subject) >= Some(&is_purged) || !has_data(&rows, &after, &person)? {
+                if still.get(&subject) >= Some(&is_purged) || !has_personal_data(&rows, &after, &person)? {
                     continue;
                 }
                 let changed = after

@@ -117,7 +117,8 @@ fn subject_of(erasure: &Erasure) -> Option<Subject> {
 #[derive(Default)]
 pub(super) struct FinalStates {
     pub(super) all: BTreeMap<Subject, FinalState>,
-    /// The survivor of each account that ends up merged, without a dispute.
+    /// The survivor of each account that ends up merged, unless related clusters disagree about the
+    /// merge.
     pub(super) survivors: BTreeMap<AccountId, AccountId>,
     /// The accounts that were merged into each last survivor.
     parts: BTreeMap<AccountId, Vec<AccountId>>,
@@ -376,7 +377,7 @@ impl FinalStates {
 
     /// Records that the restore has undone a merge. That copies the survivor's restored holds to
     /// the account, so those that were lifted later must be lifted there too.
-    pub(super) fn separate(&mut self, merged: &AccountId, survivor: &AccountId) {
+    pub(super) fn record_undone_merge(&mut self, merged: &AccountId, survivor: &AccountId) {
         let holds = self
             .all
             .get(&Some(survivor.clone()))

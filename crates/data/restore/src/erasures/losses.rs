@@ -43,20 +43,20 @@ pub fn losses(view: &Arc<dyn View>, later: &LaterErasures) -> Result<BTreeMap<St
         let rows = RowView::new(view.clone(), realm.clone());
         for subject in final_states.all.keys() {
             losses.extend(
-                loss(&rows, &final_states, subject)?.map(|loss| (name_of(&realm.value, subject), loss)),
+                loss_of_subject(&rows, &final_states, subject)?.map(|loss| (name_of(&realm.value, subject), loss)),
             );
         }
     }
     Ok(losses)
 }
 
-fn loss(rows: &RowView, final_states: &FinalStates, subject: &Subject) -> Result<Option<Loss>, EngineError> {
+fn loss_of_subject(rows: &RowView, final_states: &FinalStates, subject: &Subject) -> Result<Option<Loss>, EngineError> {
     let Some(final_state) = final_states.all.get(subject) else {
         return Ok(None);
     };
     let stored = match subject {
         None => rows.realm().deletion,
-        Some(_) if !has_data(rows, final_states, subject)? => return Ok(None),
+        Some(_) if !has_personal_data(rows, final_states, subject)? => return Ok(None),
         Some(account) => rows.account_header(account)?.and_then(|row| row.value.deletion),
     };
     let pending = final_state.change.deletion.unwrap_or(stored);
@@ -71,7 +71,7 @@ fn loss(rows: &RowView, final_states: &FinalStates, subject: &Subject) -> Result
 }
 
 /// Whether the state has more than a tombstone of this person.
-pub(super) fn has_data(
+pub(super) fn has_personal_data(
     rows: &RowView,
     final_states: &FinalStates,
     subject: &Subject,
@@ -122,7 +122,7 @@ fn stays_merged(
 
 /// The accounts and realms on whose erasure two clusters disagree, each with the reason. The
 /// operator must spare them.
-fn conflicts(
+fn conflicting_erasures(
     rows: &RowView,
     final_states: &FinalStates,
     later: &LaterErasures,
@@ -190,10 +190,10 @@ impl ErasureReplay<'_> {
             let final_states =
                 FinalStates::read(&**view, &realm.value, self.later, [&spared[..], &[None]].concat())?;
             let rows = RowView::new(view.clone(), realm.clone());
-            let loses_realm = !spared.contains(&None) && loss(&rows, &final_states, &None)?.is_some();
-            let conflicts = conflicts(&rows, &final_states, self.later)?;
+            let loses_realm = !spared.contains(&None) && loss_of_subject(&rows, &final_states, &None)?.is_some();
+            let conflicts = conflicting_erasures(&rows, &final_states, self.later)?;
             for (subject, why) in &conflicts {
-                if (!loses_realm || subject.is_none()) && has_data(&rows, &final_states, subject)? {
+                if (!loses_realm || subject.is_none()) && has_personal_data(&rows, &final_states, subject)? {
                     wrong.insert(name_of(&realm.value, subject), *why);
                 }
             }
@@ -206,13 +206,13 @@ impl ErasureReplay<'_> {
                     .get(subject)
                     .is_some_and(|final_state| final_state.change.deletion.is_some());
                 match subject {
-                    _ if !has_data(&rows, &final_states, subject)? => None,
+                    _ if !has_personal_data(&rows, &final_states, subject)? => None,
                     _ if loses_realm => wrong.insert(name, REALM_DELETED_HINT),
                     _ if conflicts.contains_key(subject) => wrong.remove(&name),
                     Some(account) if final_states.survivors.contains_key(account) => {
                         wrong.insert(name, MERGED_HINT)
                     }
-                    _ if was_deleted || loss(&rows, &final_states, subject)?.is_some() => wrong.remove(&name),
+                    _ if was_deleted || loss_of_subject(&rows, &final_states, subject)?.is_some() => wrong.remove(&name),
                     _ => wrong.insert(name, NOT_ERASED_HINT),
                 };
             }

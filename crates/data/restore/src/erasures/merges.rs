@@ -41,14 +41,15 @@ pub(super) struct Merges {
     events: BTreeMap<AccountId, Vec<MergeEvent>>,
     /// By survivor, all accounts that were ever merged into it.
     ever_merged: BTreeMap<AccountId, BTreeSet<AccountId>>,
-    /// The merged accounts of the disputed merges.
+    /// The merged accounts whose merge is disputed: a cluster without the merge has a ledger entry
+    /// about one of the two accounts.
     pub(super) disputed: BTreeSet<AccountId>,
     /// The accounts whose merge a new entry undoes.
     pub(super) undone: BTreeSet<AccountId>,
 }
 
 /// The accounts that an entry treats as separate, unmerged accounts.
-fn accounts_of(erasure: &Erasure) -> &[AccountId] {
+fn accounts_treated_as_unmerged(erasure: &Erasure) -> &[AccountId] {
     match erasure {
         Erasure::Purged { account, .. }
         | Erasure::Merged { account, .. }
@@ -86,7 +87,7 @@ impl Merges {
             merges.add(entry, history, *is_earlier);
         }
         for (entry, history, is_earlier) in read {
-            for account in accounts_of(&entry.erasure) {
+            for account in accounts_treated_as_unmerged(&entry.erasure) {
                 let mut found = merges.note_disputes(entry, history, account);
                 // Also dispute the merges that an earlier restore skipped: the state lacks them,
                 // and no new ledger entry has them.
@@ -143,9 +144,10 @@ impl Merges {
             .chain([account])
         {
             let there = self
-                .merge_in(history, merged, entry.stamp)
+                .merge_in_history(history, merged, entry.stamp)
                 .and_then(|one| one.survivor.clone());
-            // Undoing a merge says that these are two people, so the merge counts in no cluster.
+            // Stop at the last unmerge. It shows that these are two people, so earlier merges count
+            // in no cluster.
             let newest_first = self.events.get_mut(merged).into_iter().flatten().rev();
             for merge in newest_first.take_while(|one| one.survivor.is_some()) {
                 let is_concerned = merged == account || merge.survivor.as_ref() == Some(account);
@@ -167,13 +169,13 @@ impl Merges {
         at: Stamp,
         later: &LaterErasures,
     ) -> bool {
-        let own = self.merge_in(&later.own, account, Stamp(u64::MAX));
-        self.merge_in(history, account, at)
+        let own = self.merge_in_history(&later.own, account, Stamp(u64::MAX));
+        self.merge_in_history(history, account, at)
             .is_some_and(|merge| merge.is_earlier && own.is_none_or(|own| own.survivor != merge.survivor))
     }
 
     /// The merge that an account had in a history at this time.
-    fn merge_in(&self, history: &LedgerHistory, account: &AccountId, at: Stamp) -> Option<&MergeEvent> {
+    fn merge_in_history(&self, history: &LedgerHistory, account: &AccountId, at: Stamp) -> Option<&MergeEvent> {
         let last = self
             .events
             .get(account)?
@@ -197,7 +199,7 @@ impl Merges {
         while let Some(survivor) = waiting.pop() {
             for merged in self.ever_merged.get(survivor).into_iter().flatten() {
                 let into = self
-                    .merge_in(history, merged, at)
+                    .merge_in_history(history, merged, at)
                     .and_then(|one| one.survivor.as_ref());
                 // Imported merges may form a cycle.
                 if into == Some(survivor) && parts.insert(merged.clone()) {

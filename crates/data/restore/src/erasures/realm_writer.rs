@@ -107,7 +107,7 @@ impl<'r> RealmWriter<'r> {
                     .await?
                 {
                     self.finish_item_move(&merged).await?;
-                    final_states.separate(&merged, &survivor);
+                    final_states.record_undone_merge(&merged, &survivor);
                     repeated.separated += 1;
                 } else if !is_merged_in_the_end {
                     self.require_both_or_neither_erased(final_states, merged, survivor)?;
@@ -240,7 +240,8 @@ impl<'r> RealmWriter<'r> {
         Ok(())
     }
 
-    /// Whether `key` stands for a whole purpose, to which `holder` has consented after this time.
+    /// Whether `key` is the wildcard key ID of a purpose to which `holder` has consented after
+    /// `time`.
     fn has_later_consent(
         &self,
         holder: &AccountId,

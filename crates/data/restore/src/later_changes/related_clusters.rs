@@ -41,7 +41,7 @@ impl LaterChanges<'_> {
                 continue;
             }
             let (index, fork) = mark.map_or((0, self.since), |mark| (mark.index, Millis(mark.fork_ms)));
-            let mut log = LogReader::of_relative(kin, id.clone(), index, fork);
+            let mut log = LogReader::for_related_cluster(kin, id.clone(), index, fork);
             has_news |= log.list_files().await?;
             if is_named && !log.is_archived {
                 log.problems

@@ -31,11 +31,11 @@ impl Preflight<'_> {
         now: Millis,
         mut take: impl FnMut(PlanLine) -> Result<(), BackupError>,
     ) -> Result<Changes, BackupError> {
-        let then = Box::pin(self.metadata.at_target(&self.origin, &self.kin)).await?;
-        let later = self.ledgers(StateScope::Meta, &then.meta).await?;
+        let then = Box::pin(self.metadata.at_target_time(&self.origin, &self.kin)).await?;
+        let later = self.read_ledgers(StateScope::Meta, &then.meta).await?;
         let mut later_changes = LaterChanges::after(self, (Arc::new(then.meta), then.state, then.position));
         if then.log_end.is_some() {
-            later_changes = later_changes.inexact();
+            later_changes = later_changes.mark_inexact();
         }
         Box::pin(later_changes.read_new_files(host)).await?;
         let mut coverage = later_changes.coverage().await?;

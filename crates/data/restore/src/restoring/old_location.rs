@@ -6,7 +6,7 @@ use holdfast_backup::{BackupError, Ledger, LogArchive};
 use holdfast_machine::State;
 use holdfast_storage::engine::View;
 
-use crate::archive_directory::complete_log;
+use crate::archive_directory::archive_remaining_log;
 use crate::options::{Origin, RestoreHost};
 use crate::preflight::Preflight;
 
@@ -33,7 +33,7 @@ impl Preflight<'_> {
         // Only a surviving node has entries that the archive lacks. If they were not archived, a
         // later restore would not even see a gap.
         match &self.origin {
-            Origin::Survivor { .. } => complete_log(&LogArchive::new(&home, id), view, state, keys).await,
+            Origin::Survivor { .. } => archive_remaining_log(&LogArchive::new(&home, id), view, state, keys).await,
             Origin::Backup(_) => Ok(()),
         }
     }

@@ -85,7 +85,7 @@ pub(crate) fn erasure_lines(
 impl Sparing {
     /// Removes the entries from `later` that only spared steps have caused. Returns the names that
     /// must also be spared as a whole, and the accounts that the removal has already exempted.
-    pub(crate) fn drop_spared(
+    pub(crate) fn remove_spared_entries(
         &self,
         view: &Arc<dyn View>,
         history: Option<&AccountHistory>,
@@ -144,7 +144,7 @@ impl Sparing {
         let count = lines
             .iter()
             .rev()
-            .take_while(|(line, _)| self.covers(line))
+            .take_while(|(line, _)| self.spares_line(line))
             .count();
         let (before, spared) = lines.split_at(lines.len() - count);
         let is_deleted = match (before.last(), spared) {

@@ -34,7 +34,7 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
     Ok(Clients {
         client: settings.client(builder.build())?,
         basic_client: None,
-        // Every answer names a generation, also in a bucket without versions.
+        // Responses cannot reveal versioning: Google always reports an object generation.
         versions: settings.versioning_or(Versioning::RuledOut),
         credentials_hint: "",
     })
