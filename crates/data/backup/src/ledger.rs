@@ -49,7 +49,8 @@ pub(crate) struct EndMarker {
     last_stamp: u64,
     /// The log clock.
     pub(crate) time_ms: u64,
-    /// The fingerprint of the default realm, see [`origin_fingerprint`]. Release 0.3.0 did not write it.
+    /// The fingerprint of the default realm, see [`origin_fingerprint`]. Release 0.3.0
+    /// did not write it.
     #[serde(default)]
     origin: Option<String>,
     /// For each related cluster, the last of its ledger entries that this cluster has inherited.
@@ -81,7 +82,8 @@ pub(crate) struct EndMarker {
 }
 
 impl EndMarker {
-    /// Whether the ledger is known to belong to an unrelated cluster, given a state's [`origin_fingerprint`].
+    /// Whether the ledger is known to belong to an unrelated cluster, given a state's
+    /// [`origin_fingerprint`].
     fn has_other_origin(&self, origin: Option<&String>) -> bool {
         self.origin
             .as_ref()
