@@ -330,7 +330,7 @@ impl Report {
             .filter(|pending| pending.index == result.index)
         else {
             return Err(Error::internal(format!(
-                "received a second result for line {}",
+                "received an unexpected result for record {}",
                 result.index
             )));
         };

@@ -63,7 +63,7 @@ pub struct History {
 pub const PERSON_ID_PREFIX: &str = "person.";
 
 /// Whether an account belongs to the login, item or privacy workload. Only that workload's judge
-/// checks it.
+/// checks it. The id `-` stands for the realm, or for an account that the request does not name.
 pub fn has_dedicated_judge(account: &str) -> bool {
     [LOGIN_ACCOUNT_PREFIX, ITEM_ACCOUNT_PREFIX, PERSON_ID_PREFIX, "-"]
         .iter()
