@@ -131,7 +131,7 @@ impl RebuildPolicy {
             let aside = self.aside.clone();
             let measuring = tokio::task::spawn_blocking(move || trim_damaged_data(&aside, free_bytes_min));
             match measuring.await {
-                Ok(Ok(damaged)) => running.keeps_damaged_data(damaged),
+                Ok(Ok(damaged)) => running.report_damaged_data(damaged),
                 Ok(Err(error)) => tracing::warn!(%error, "cannot measure or delete the damaged data"),
                 // The process is ending.
                 Err(_) => return,
@@ -176,7 +176,7 @@ fn adopt_rebuilt_id(config: &mut Config, stored: Option<&str>) -> Vec<NodeId> {
             id = present,
             "this node was rebuilt after its data was damaged, so it has another id than in its configuration"
         );
-        config.renumber(present);
+        config.change_node_id(present);
     }
     former_ids
 }

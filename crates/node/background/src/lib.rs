@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_node_base::budget::{self, Conditions, Controller, Lane};
+use holdfast_node_base::budget::{self, ControllerInputs, Controller, Throttle};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::metric_definitions::BULK_WIDTH;
@@ -29,68 +29,69 @@ use holdfast_node_transport::Health;
 use holdfast_node_write::{feature_level, sequencer};
 use tokio::task::JoinHandle;
 
-/// Pause between two sweeps for due purges and restrictions.
+/// The pause between two scans for purges that are due and for account restrictions that have
+/// ended.
 const DUE_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause between two trims of history.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause between two rounds of a background task whose results requests wait for.
+/// The pause between two rounds of a background task, if client requests wait for that task.
 const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The function that runs one round (iteration) of a background task.
 type RoundFn = for<'a> fn(&'a Observer, &'a Task) -> BoxFuture<'a, Result<(), Failure>>;
 /// A background task: its name in status and metrics, the nodes that run it, the pause after a
-/// round, the lane of its steps, and the round.
-type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Lane, RoundFn);
+/// round, the throttle of its steps, and the round.
+type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Throttle, RoundFn);
 
 #[rustfmt::skip]
 const TASKS: &[TaskSpec] = &[
-    ("default_realm", Leader, SHORT_INTERVAL, Lane::deferrable,
+    ("default_realm", Leader, SHORT_INTERVAL, Throttle::deferrable,
         |_, task| bootstrap::create_default_realm(&task.writer).boxed()),
-    ("log_clock", Leader, SHORT_INTERVAL, Lane::deferrable,
+    ("log_clock", Leader, SHORT_INTERVAL, Throttle::deferrable,
         |_, task| log_clock::advance(&task.writer).boxed()),
-    ("due_changes", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
+    ("due_changes", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
         |parts, task| due::execute_all(&parts.calls, task).boxed()),
-    ("session_expiry", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
+    ("session_expiry", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
         |parts, task| due::expire_sessions(&parts.calls, task).boxed()),
-    ("realm_purges", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
-        |_, task| realms::purge_due(task).boxed()),
-    ("retention", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
+    ("realm_purges", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
+        |_, task| realms::purge_due_realms(task).boxed()),
+    ("retention", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
         |_, task| privacy::retaining::apply_rules(task).boxed()),
-    ("search_indexes", Leader, TICK, Lane::deferrable,
+    ("search_indexes", Leader, TICK, Throttle::deferrable,
         |_, task| indexing::build_indexes(task).boxed()),
-    ("request_expiry", Leader, expiry::EXPIRE_INTERVAL, Lane::with_deadline,
+    ("request_expiry", Leader, expiry::EXPIRE_INTERVAL, Throttle::with_deadline,
         |_, task| expiry::expire(task).boxed()),
-    ("change_log_trim", Leader, TRIM_INTERVAL, Lane::with_deadline,
+    ("change_log_trim", Leader, TRIM_INTERVAL, Throttle::with_deadline,
         |_, task| retention::trim_changes(task).boxed()),
-    ("audit_log_trim", Leader, TRIM_INTERVAL, Lane::with_deadline,
+    ("audit_log_trim", Leader, TRIM_INTERVAL, Throttle::with_deadline,
         |_, task| retention::trim_audit_log(task).boxed()),
-    ("roster", Leader, TICK, Lane::deferrable,
+    ("roster", Leader, TICK, Throttle::deferrable,
         |parts, _| roster::record_members(&parts.members).boxed()),
-    ("leader_zone", Leader, TICK, Lane::deferrable,
-        |parts, _| zones::move_to_preferred(&parts.members).boxed()),
-    ("leader_handover", Leader, TICK, Lane::deferrable,
+    ("leader_zone", Leader, TICK, Throttle::deferrable,
+        |parts, _| zones::transfer_to_preferred_zone(&parts.members).boxed()),
+    ("leader_handover", Leader, TICK, Throttle::deferrable,
         |parts, _| reachability::hand_over_if_unreachable(&parts.members).boxed()),
-    ("rebuilt_nodes", Leader, TICK, Lane::deferrable,
+    ("rebuilt_nodes", Leader, TICK, Throttle::deferrable,
         |parts, _| rebuilding::reintegrate(&parts.members).boxed()),
-    ("upgrade", Leader, DUE_INTERVAL, Lane::deferrable,
+    ("upgrade", Leader, DUE_INTERVAL, Throttle::deferrable,
         |_, task| feature_level::finalize_if_due(&task.writer).boxed()),
-    ("upgrade_counts", Leader, DUE_INTERVAL, Lane::deferrable,
+    ("upgrade_counts", Leader, DUE_INTERVAL, Throttle::deferrable,
         |_, task| upgrades::count_accounts(task).boxed()),
-    ("upgrade_passkeys", Leader, TICK, Lane::deferrable,
-        |_, task| upgrades::claim_passkeys(task).boxed()),
-    ("keys", Leader, TICK, Lane::with_deadline,
+    ("upgrade_passkeys", Leader, TICK, Throttle::deferrable,
+        |_, task| upgrades::backfill_passkey_lookups(task).boxed()),
+    ("keys", Leader, TICK, Throttle::with_deadline,
         |parts, task| privacy::keys::advance_rotation(&parts.privacy, task).boxed()),
-    ("sealing", Leader, TICK, Lane::with_deadline,
+    ("sealing", Leader, TICK, Throttle::with_deadline,
         |parts, task| privacy::visit::scan_rows(&parts.privacy, task).boxed()),
-    ("log_redaction", Leader, TICK, Lane::with_deadline,
+    ("log_redaction", Leader, TICK, Throttle::with_deadline,
         |parts, task| privacy::rounds::order_compaction(&parts.privacy, task).boxed()),
-    ("pass_confirmation", Leader, TICK, Lane::deferrable,
+    ("pass_confirmation", Leader, TICK, Throttle::deferrable,
         |parts, _| privacy::rounds::mark_compacted_erasures(&parts.privacy).boxed()),
-    ("pass", EveryNode, TICK, Lane::with_long_steps,
+    ("pass", EveryNode, TICK, Throttle::with_long_steps,
         |parts, task| privacy::compaction::run(&parts.privacy, task).boxed()),
-    ("log_reach", EveryNode, DUE_INTERVAL, Lane::deferrable,
+    ("log_reach", EveryNode, DUE_INTERVAL, Throttle::deferrable,
         |parts, task| logs::measure(parts, task).boxed()),
-    ("scrubbing", EveryNode, TICK, Lane::deferrable,
+    ("scrubbing", EveryNode, TICK, Throttle::deferrable,
         |_, task| scrubbing::scrub(task).boxed()),
 ];
 
@@ -102,14 +103,14 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     let mut tasks = Vec::new();
     let mut spawn =
         |what, task: BoxFuture<'static, ()>| tasks.push(tokio::spawn(node.fatal.clone().guard(what, task)));
-    for &(name, runs_on, pause, lane, round) in TASKS {
-        let (parts, task) = (parts.clone(), parts.duties.add(name, runs_on, lane(), writer));
+    for &(name, runs_on, pause, throttle, round) in TASKS {
+        let (parts, task) = (parts.clone(), parts.duties.add(name, runs_on, throttle(), writer));
         spawn(
             name,
             async move { task.repeat(pause, || round(&parts, &task)).await }.boxed(),
         );
     }
-    spawn("the number of voters", standbys::maintain(calls.clone()).boxed());
+    spawn("the number of voters", standbys::maintain_voter_count(calls.clone()).boxed());
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
     spawn("the budget", adjust_budget(shard.clone()).boxed());
     spawn(
@@ -120,7 +121,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     spawn("measuring", measuring::measure(parts.clone()).boxed());
     spawn(
         "telling its health",
-        health::keep_up_to_date(parts.clone(), health.clone()).boxed(),
+        health::update_periodically(parts.clone(), health.clone()).boxed(),
     );
     spawn("comparing members", polling::run(members.clone()).boxed());
     spawn("checking its id", node_id::recheck_id(shard.clone()).boxed());
@@ -144,7 +145,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     if node.tls.is_some() {
         spawn(
             "reading certificates",
-            certificates::keep_up_to_date(shard.clone()).boxed(),
+            certificates::reload_periodically(shard.clone()).boxed(),
         );
     }
     if node.config.backup.is_some() {
@@ -167,17 +168,17 @@ async fn await_recovery(shard: Arc<Shard>) {
 
 /// Adjusts the concurrency limit for bulk work once per controller period.
 async fn adjust_budget(shard: Arc<Shard>) {
-    let mut steering = Controller::default();
+    let mut controller = Controller::default();
     loop {
         let applied = shard.group.applied_index();
-        tokio::time::sleep(budget::PERIOD).await;
-        let conditions = Conditions {
+        tokio::time::sleep(budget::CONTROL_PERIOD).await;
+        let conditions = ControllerInputs {
             backlog: shard.engine.backlog(),
-            // Even an idle cluster applies a few entries per period, for its clock and its audit
-            // log.
+            // A few applied entries per period do not count as writes: even an idle cluster has
+            // them, for its clock and its audit log.
             follows_changes: !shard.leadership().is_me && shard.group.applied_index() > applied + 2,
         };
-        steering.adjust_width(&shard.node.budget, conditions);
-        metrics::gauge!(BULK_WIDTH).set(shard.node.budget.width());
+        controller.adjust_concurrency(&shard.node.budget, conditions);
+        metrics::gauge!(BULK_WIDTH).set(shard.node.budget.concurrency());
     }
 }

@@ -31,12 +31,13 @@ const IMPORT_DIVISOR: u32 = 4;
 const PARTIAL_RESPONSE_DIVISOR: u32 = 2;
 /// A partial response up to this size needs no reservation, so large ones cannot block small reads.
 pub const SMALL_PARTIAL_RESPONSE_BYTES: usize = 16 << 10;
-/// The minimum limit of concurrent row fetches. It keeps a disk busy even with a small budget.
+/// The limit of concurrent row fetches is never lower than this, so that the disk stays busy even
+/// with a small memory budget.
 const FETCHED_ROWS_MIN: usize = 256;
 
 /// A kind of work that needs a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Work {
+pub enum WorkKind {
     /// A unary call that changes nothing.
     Read,
     /// A unary call that changes something.
@@ -45,32 +46,32 @@ pub enum Work {
     Stream,
     /// A change stream, for as long as it runs. These are cheap, so they have a higher limit.
     Watch,
-    /// Work that needs only memory: a batch, whose calls have their own permits, or an item of an
-    /// import that another node has admitted. If items counted as mutations, the imports of other
-    /// nodes would take the permits of all mutations.
+    /// Work that reserves memory but takes no concurrency slot: a batch, whose calls have their own
+    /// permits, or an item of an import that another node has admitted. If items counted as
+    /// mutations, the imports of other nodes would take the permits of all mutations.
     Item,
 }
 
-impl Work {
+impl WorkKind {
     /// The permit that a method needs. `None`: no permit, so that operators can always act.
-    pub const fn of(method: &Method) -> Option<Work> {
+    pub const fn of(method: &Method) -> Option<WorkKind> {
         match method.permit {
-            methods::Permit::Read => Some(Work::Read),
-            methods::Permit::Write => Some(Work::Write),
-            methods::Permit::Stream => Some(Work::Stream),
-            methods::Permit::Watch => Some(Work::Watch),
-            methods::Permit::Memory => Some(Work::Item),
+            methods::Permit::Read => Some(WorkKind::Read),
+            methods::Permit::Write => Some(WorkKind::Write),
+            methods::Permit::Stream => Some(WorkKind::Stream),
+            methods::Permit::Watch => Some(WorkKind::Watch),
+            methods::Permit::Memory => Some(WorkKind::Item),
             methods::Permit::None | methods::Permit::Unspecified => None,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
-            Work::Read => "read",
-            Work::Write => "write",
-            Work::Stream => "stream",
-            Work::Watch => "watch",
-            Work::Item => "item",
+            WorkKind::Read => "read",
+            WorkKind::Write => "write",
+            WorkKind::Stream => "stream",
+            WorkKind::Watch => "watch",
+            WorkKind::Item => "item",
         }
     }
 }
@@ -79,7 +80,7 @@ impl Work {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Overloaded;
 
-/// The node's permits.
+/// The pools of permits that limit a node's concurrent work.
 #[derive(Debug)]
 pub struct Admission {
     reads: Arc<Semaphore>,
@@ -131,13 +132,13 @@ impl Admission {
     }
 
     /// Admits work of `bytes`, or fails immediately if no permit is free.
-    pub fn admit(&self, work: Work, bytes: usize) -> Result<Permit, Overloaded> {
+    pub fn admit(&self, work: WorkKind, bytes: usize) -> Result<Permit, Overloaded> {
         let counted = match work {
-            Work::Read => Some(&self.reads),
-            Work::Write => Some(&self.writes),
-            Work::Stream => Some(&self.streams),
-            Work::Watch => Some(&self.watches),
-            Work::Item => None,
+            WorkKind::Read => Some(&self.reads),
+            WorkKind::Write => Some(&self.writes),
+            WorkKind::Stream => Some(&self.streams),
+            WorkKind::Watch => Some(&self.watches),
+            WorkKind::Item => None,
         };
         let kibibytes = self.cost_kib(bytes);
         let count = counted.map(|counted| counted.clone().try_acquire_owned());
@@ -201,7 +202,7 @@ impl Admission {
     ///
     /// # Errors
     /// `Overloaded` if the memory is not free. Waiting for it could deadlock two partial responses.
-    pub fn grow(&self, draft: &mut ResponseReservation, bytes: usize) -> Result<(), Failure> {
+    pub fn grow_reservation(&self, draft: &mut ResponseReservation, bytes: usize) -> Result<(), Failure> {
         let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let wanted = bytes
             .div_ceil(1024)
@@ -211,7 +212,7 @@ impl Admission {
         }
         let more = u32::try_from(wanted - held).unwrap_or(u32::MAX);
         let Ok(more) = self.drafts.clone().try_acquire_many_owned(more) else {
-            metrics::counter!(ADMISSION_REFUSED_TOTAL, "work" => Work::Read.name()).increment(1);
+            metrics::counter!(ADMISSION_REFUSED_TOTAL, "work" => WorkKind::Read.name()).increment(1);
             let why = "this node is already building as many large answers as its memory allows; back off and \
                        retry, or ask for less at once";
             return Err(Failure::new(Reason::Overloaded, why));
@@ -243,10 +244,10 @@ impl Admission {
     /// The permits in use and their limit, for each kind of work that is counted.
     pub fn in_flight(&self, limits: &LimitsSection) -> [(&'static str, usize, usize); 4] {
         [
-            (Work::Read, limits.max_in_flight_reads, &self.reads),
-            (Work::Write, limits.max_in_flight_writes, &self.writes),
-            (Work::Stream, limits.max_streams, &self.streams),
-            (Work::Watch, limits.max_watches, &self.watches),
+            (WorkKind::Read, limits.max_in_flight_reads, &self.reads),
+            (WorkKind::Write, limits.max_in_flight_writes, &self.writes),
+            (WorkKind::Stream, limits.max_streams, &self.streams),
+            (WorkKind::Watch, limits.max_watches, &self.watches),
         ]
         .map(|(work, limit, permits)| (work.name(), limit - permits.available_permits(), limit))
     }
@@ -264,14 +265,14 @@ mod tests {
             ..LimitsSection::default()
         };
         let admission = Admission::new(&limits);
-        let first = admission.admit(Work::Write, 100).unwrap();
-        let _second = admission.admit(Work::Write, 100).unwrap();
-        assert_eq!(admission.admit(Work::Write, 100).unwrap_err(), Overloaded);
+        let first = admission.admit(WorkKind::Write, 100).unwrap();
+        let _second = admission.admit(WorkKind::Write, 100).unwrap();
+        assert_eq!(admission.admit(WorkKind::Write, 100).unwrap_err(), Overloaded);
         // Reads have their own permits, so writes cannot use them up.
-        assert!(admission.admit(Work::Read, 100).is_ok());
+        assert!(admission.admit(WorkKind::Read, 100).is_ok());
         assert_eq!(admission.in_flight(&limits)[1], ("write", 2, 2));
         drop(first);
-        assert!(admission.admit(Work::Write, 100).is_ok());
+        assert!(admission.admit(WorkKind::Write, 100).is_ok());
     }
 
     #[test]
@@ -282,14 +283,14 @@ mod tests {
         };
         let admission = Admission::new(&limits);
         let held: Vec<_> = (0..100)
-            .map_while(|_| admission.admit(Work::Read, 1024 * 1024).ok())
+            .map_while(|_| admission.admit(WorkKind::Read, 1024 * 1024).ok())
             .collect();
         // Of the 16 MiB in total, each message of 1 MiB takes 2 MiB and 1 KiB. So the eighth does
         // not fit.
         assert_eq!(held.len(), 7);
-        assert!(admission.admit(Work::Write, 4 * 1024 * 1024).is_err());
+        assert!(admission.admit(WorkKind::Write, 4 * 1024 * 1024).is_err());
         drop(held);
-        assert!(admission.admit(Work::Write, 4 * 1024 * 1024).is_ok());
+        assert!(admission.admit(WorkKind::Write, 4 * 1024 * 1024).is_ok());
     }
 
     #[tokio::test]
@@ -303,7 +304,7 @@ mod tests {
         let large = admission.reserve_for_import(limits.max_message_bytes).await;
         assert!(admission.try_reserve_for_import(1).is_none());
         drop(large);
-        assert!(admission.admit(Work::Write, limits.max_message_bytes).is_ok());
+        assert!(admission.admit(WorkKind::Write, limits.max_message_bytes).is_ok());
     }
 
     #[tokio::test]
@@ -316,7 +317,7 @@ mod tests {
         let jobs: Vec<_> = std::iter::from_fn(|| admission.try_reserve_for_import(512 << 10)).collect();
         let mut next = std::pin::pin!(admission.reserve_for_import(512 << 10));
         assert!(futures::poll!(&mut next).is_pending());
-        assert!(admission.admit(Work::Write, 4 << 20).is_ok());
+        assert!(admission.admit(WorkKind::Write, 4 << 20).is_ok());
         drop(jobs);
         assert!(futures::poll!(&mut next).is_ready());
     }
@@ -331,19 +332,19 @@ mod tests {
         let mut drafts: Vec<_> = (0..2).map(|_| ResponseReservation::default()).collect();
         for bytes in [1 << 20, 4 << 20, 2 << 20] {
             for draft in &mut drafts {
-                admission.grow(draft, bytes).unwrap();
+                admission.grow_reservation(draft, bytes).unwrap();
             }
         }
         let mut next = ResponseReservation::default();
-        admission.grow(&mut next, SMALL_PARTIAL_RESPONSE_BYTES).unwrap();
+        admission.grow_reservation(&mut next, SMALL_PARTIAL_RESPONSE_BYTES).unwrap();
         let refusal = admission
-            .grow(&mut next, SMALL_PARTIAL_RESPONSE_BYTES + 1)
+            .grow_reservation(&mut next, SMALL_PARTIAL_RESPONSE_BYTES + 1)
             .unwrap_err();
         assert_eq!(refusal.reason(), Reason::Overloaded);
-        assert!(admission.admit(Work::Write, 4 << 20).is_ok());
+        assert!(admission.admit(WorkKind::Write, 4 << 20).is_ok());
         drop(drafts);
         // A single partial response may exceed the whole pool.
-        admission.grow(&mut next, 100 << 20).unwrap();
+        admission.grow_reservation(&mut next, 100 << 20).unwrap();
     }
 
     #[test]
@@ -353,8 +354,8 @@ mod tests {
             ..LimitsSection::default()
         };
         let admission = Admission::new(&limits);
-        let items: Vec<_> = (0..100).map(|_| admission.admit(Work::Item, 100)).collect();
+        let items: Vec<_> = (0..100).map(|_| admission.admit(WorkKind::Item, 100)).collect();
         assert!(items.iter().all(Result::is_ok));
-        assert!(admission.admit(Work::Write, 100).is_ok());
+        assert!(admission.admit(WorkKind::Write, 100).is_ok());
     }
 }

@@ -1,18 +1,18 @@
 //! One budget for all background work: maintenance tasks, imports, erasure compaction, backups and
 //! exports.
 //!
-//! Such *bulk work* runs in steps, and each step takes a [`Turn`]. The budget is a *width*: the
-//! average number of steps of one kind that may run concurrently. At 0.25, a step is followed by a
-//! pause of three times its length. Steps that write also get smaller, because requests queue
-//! behind them.
+//! Such *bulk work* runs in steps, and each step takes a [`StepPermit`]. The budget is a
+//! *concurrency* (`holdfast_bulk_width` in metrics): the average number of steps of one kind that
+//! may run concurrently. At 0.25, a step is followed by a pause of three times its length. Steps
+//! that write also get smaller, because requests queue behind them.
 //!
-//! The width is unlimited on an idle node. `controller` lowers it when request latency rises, or
-//! when compaction falls behind. Each kind of work has a [`Lane`] with a minimum width, so none
-//! starves. Steps run on dedicated threads. An *urgent* step is exempt from the budget: requests
-//! have caused it, so it gets their priority.
+//! The concurrency is unlimited on an idle node. `controller` lowers it when request latency rises,
+//! or when compaction falls behind. Each kind of work has a [`Throttle`] with a minimum
+//! concurrency, so none starves. Steps run on dedicated threads. An *urgent* step is exempt from
+//! the budget: requests have caused it, so it gets their priority.
 
 mod controller;
-mod lane;
+mod throttle;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,12 +23,12 @@ use holdfast_markers::sizes::STEP_ACCOUNTS;
 use parking_lot::Mutex;
 
 use self::controller::Latencies;
-pub use self::controller::{Conditions, Controller, PERIOD};
-use self::lane::BusyTime;
-pub use self::lane::{Lane, Turn};
+pub use self::controller::{ControllerInputs, Controller, CONTROL_PERIOD};
+use self::throttle::BusyTime;
+pub use self::throttle::{Throttle, StepPermit};
 pub use crate::host::yield_cpu;
 use crate::host::{self, Threads};
-use crate::lifecycle::Tasks;
+use crate::lifecycle::TaskTracker;
 
 /// The fraction of the cores that exports may use while the node serves requests. Sending their
 /// rows costs more CPU time outside the steps, and delays requests before their latency is
@@ -53,12 +53,12 @@ pub fn is_urgent() -> bool {
 /// The scheduling class of a computation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Priority {
-    /// Low thread priority, and throttled together with all exports.
+    /// Runs at low thread priority, under the throttle that all exports share.
     Lowest,
-    /// Low thread priority, and throttled together with scheduled backups.
+    /// Runs at low thread priority, under the throttle for scheduled backups.
     Scheduled,
-    /// Low thread priority, not throttled here: the computation needs no [`Turn`], or its caller
-    /// already has one.
+    /// Runs at low thread priority without waiting for a throttle: it needs none, or its caller has
+    /// already waited.
     Low,
     /// The same priority as a request.
     Normal,
@@ -66,51 +66,51 @@ pub enum Priority {
 
 /// The node's budget for bulk work, and the threads that run that work.
 pub struct Budget {
-    /// The current width (the allowed concurrency of bulk steps), as the bits of an `f64`.
-    width: AtomicU64,
+    /// The currently allowed concurrency of bulk steps, as the bits of an `f64`.
+    concurrency: AtomicU64,
     /// The time spent in all steps of bulk work.
     used: Mutex<BusyTime>,
     latencies: Latencies,
     cores: usize,
-    exports: Lane,
-    backups: Lane,
+    exports: Throttle,
+    backups: Throttle,
     /// The throttle that all imports share.
-    pub imports: Lane,
+    pub imports: Throttle,
     threads: Threads,
 }
 
 impl Budget {
     /// Starts the threads. `worker_threads` is the setting with this name. Computations in progress
     /// count as `tasks`, so that a shutdown waits for them.
-    pub fn start(worker_threads: usize, tasks: Tasks) -> Self {
+    pub fn start(worker_threads: usize, tasks: TaskTracker) -> Self {
         let cores = host::cores(worker_threads);
         Budget {
-            width: f64::INFINITY.to_bits().into(),
+            concurrency: f64::INFINITY.to_bits().into(),
             used: Mutex::new(BusyTime::new()),
             latencies: Latencies::new(),
             cores,
-            exports: Lane::deferrable().cap(cores as f64 * EXPORT_CORE_RATIO),
-            backups: Lane::with_deadline(),
-            imports: Lane::deferrable(),
+            exports: Throttle::deferrable().cap(cores as f64 * EXPORT_CORE_RATIO),
+            backups: Throttle::with_deadline(),
+            imports: Throttle::deferrable(),
             threads: Threads::start(cores, tasks),
         }
     }
 
     /// How many steps of one kind may run concurrently, on average. Infinite on an idle node.
-    pub fn width(&self) -> f64 {
-        f64::from_bits(self.width.load(Ordering::Relaxed))
+    pub fn concurrency(&self) -> f64 {
+        f64::from_bits(self.concurrency.load(Ordering::Relaxed))
     }
 
     /// How many accounts the next step of bulk work should write.
     pub fn step_accounts(&self) -> usize {
         let (at_one, [least, most]) = STEP_ACCOUNTS;
-        ((self.width() * at_one) as usize).clamp(least, most)
+        ((self.concurrency() * at_one) as usize).clamp(least, most)
     }
 
-    /// The thread priority for a step that holds a [`Turn`]. On an idle node, it need not yield to
-    /// other processes.
+    /// The thread priority for a step of bulk work that the throttle has admitted. It is not
+    /// lowered on an idle node, so that the step need not yield to other processes.
     pub fn priority(&self) -> Priority {
-        if self.width().is_finite() && !is_urgent() {
+        if self.concurrency().is_finite() && !is_urgent() {
             Priority::Low
         } else {
             Priority::Normal
@@ -143,12 +143,12 @@ impl Budget {
         // the task.
         let budget = self.clone();
         let step = async move {
-            let lane = if priority == Priority::Scheduled {
+            let throttle = if priority == Priority::Scheduled {
                 &budget.backups
             } else {
                 &budget.exports
             };
-            let _turn = budget.turn(lane).await;
+            let _step_permit = budget.acquire_step_permit(throttle).await;
             budget.threads.run(priority, state, compute).await
         };
         let (task, result) = step.remote_handle();

@@ -79,8 +79,9 @@ impl ClockGuard {
             _ if 2 * agreeing == 1 + ahead_ms.len() => return,
             _ => {
                 ahead_ms.sort_unstable();
-                // With an even number of peers, take the middle value that is nearer to this clock:
-                // a single wrong peer must not unseat a good node.
+                // With an even number of peers, the median is the middle offset that is nearer to
+                // zero. So one peer's wrong clock cannot make a node with a correct clock give up
+                // leadership.
                 let upper = ahead_ms[ahead_ms.len() / 2];
                 let lower = ahead_ms[(ahead_ms.len() - 1) / 2];
                 -(if upper.abs() < lower.abs() { upper } else { lower })
@@ -92,7 +93,7 @@ impl ClockGuard {
     }
 
     /// Whether this node may timestamp a log entry at `now` when the log clock shows `log_clock`.
-    pub fn may_stamp(&self, now: Millis, log_clock: Millis) -> bool {
+    pub fn may_timestamp_entry(&self, now: Millis, log_clock: Millis) -> bool {
         let believed = match self.last_confirmation() {
             None => now <= log_clock.plus(STEP_MS_MAX),
             Some((then, at)) => {
@@ -105,13 +106,13 @@ impl ClockGuard {
         if !believed {
             reached!("clock.jumped");
         }
-        believed && self.trusted()
+        believed && self.is_offset_tolerable()
     }
 
     /// Estimates the cluster's time from the local time `now`, without the log. The estimate does
     /// not go back if the local clock was set back after a quorum agreed with it.
     pub fn estimate(&self, now: Millis) -> Millis {
-        if !self.trusted() {
+        if !self.is_offset_tolerable() {
             return Millis(now.0.saturating_add_signed(-self.offset_ms()));
         }
         let steady = self
@@ -121,17 +122,17 @@ impl ClockGuard {
     }
 
     /// Why this node may not timestamp log entries. `None`: it may.
-    pub fn fault(&self, now: Millis, log_clock: Millis) -> Option<String> {
+    pub fn timestamp_refusal(&self, now: Millis, log_clock: Millis) -> Option<String> {
         let offset_ms = self.offset_ms();
-        if self.may_stamp(now, log_clock) {
+        if self.may_timestamp_entry(now, log_clock) {
             None
-        } else if !self.trusted() {
+        } else if !self.is_offset_tolerable() {
             let side = if offset_ms > 0 { "ahead of" } else { "behind" };
             Some(format!(
                 "its clock is {} {side} its peers' clocks",
                 span_text(offset_ms.unsigned_abs())
             ))
-        } else if self.confirmed() {
+        } else if self.is_confirmed_by_quorum() {
             Some("its clock has jumped, and no majority agrees with the new time".to_owned())
         } else {
             Some("no majority has agreed with its clock yet".to_owned())
@@ -139,7 +140,7 @@ impl ClockGuard {
     }
 
     /// Whether a quorum has agreed with this clock since the start.
-    pub fn confirmed(&self) -> bool {
+    pub fn is_confirmed_by_quorum(&self) -> bool {
         self.last_confirmation().is_some()
     }
 
@@ -154,7 +155,7 @@ impl ClockGuard {
     }
 
     /// Whether the offset from the peers is small enough to timestamp entries and to lead.
-    pub fn trusted(&self) -> bool {
+    pub fn is_offset_tolerable(&self) -> bool {
         self.offset_ms().abs() <= self.offset_ms_max
     }
 }
@@ -191,7 +192,7 @@ mod tests {
         for (ahead, offset, trusted) in table {
             guard.record_round(clock_reading(Millis(0)), ahead.to_vec(), 3);
             assert_eq!(
-                (guard.offset_ms(), guard.trusted()),
+                (guard.offset_ms(), guard.is_offset_tolerable()),
                 (offset, trusted),
                 "{ahead:?}"
             );
@@ -232,19 +233,19 @@ mod tests {
     fn the_log_clock_does_not_leap_before_a_quorum_agrees() {
         let guard = ClockGuard::new(500);
         let (log_clock, years_later) = (Millis(1_000_000), Millis(100_000_000_000));
-        assert!(guard.may_stamp(log_clock.plus(1_000), log_clock));
-        assert!(!guard.may_stamp(years_later, log_clock));
+        assert!(guard.may_timestamp_entry(log_clock.plus(1_000), log_clock));
+        assert!(!guard.may_timestamp_entry(years_later, log_clock));
         guard.record_round(clock_reading(years_later), vec![9_000], 3);
         assert!(
-            !guard.may_stamp(years_later, log_clock),
+            !guard.may_timestamp_entry(years_later, log_clock),
             "the one peer that answered does not agree"
         );
         guard.record_round(clock_reading(years_later), vec![20], 3);
-        assert!(guard.may_stamp(years_later, log_clock));
+        assert!(guard.may_timestamp_entry(years_later, log_clock));
         let alone = ClockGuard::new(500);
         alone.record_round(clock_reading(years_later), vec![], 1);
         assert!(
-            alone.may_stamp(years_later, log_clock),
+            alone.may_timestamp_entry(years_later, log_clock),
             "a cluster of one has no peers to ask"
         );
     }
@@ -254,13 +255,13 @@ mod tests {
         let guard = ClockGuard::new(500);
         let (log_clock, now) = (Millis(1_000_000), Millis(1_000_100));
         guard.record_round(clock_reading(now), vec![20, -3], 3);
-        assert!(guard.may_stamp(now.plus(200), log_clock));
-        assert!(!guard.may_stamp(now.plus(15 * 60_000), log_clock));
-        assert!(!guard.may_stamp(now.plus(2_000), log_clock));
-        assert!(!guard.may_stamp(now.minus(2_000), log_clock));
+        assert!(guard.may_timestamp_entry(now.plus(200), log_clock));
+        assert!(!guard.may_timestamp_entry(now.plus(15 * 60_000), log_clock));
+        assert!(!guard.may_timestamp_entry(now.plus(2_000), log_clock));
+        assert!(!guard.may_timestamp_entry(now.minus(2_000), log_clock));
         // The clock was corrected, and the peers agree with it.
         guard.record_round(clock_reading(now.plus(2_000)), vec![20, -3], 3);
-        assert!(guard.may_stamp(now.plus(2_100), log_clock));
+        assert!(guard.may_timestamp_entry(now.plus(2_100), log_clock));
     }
 
     #[test]
@@ -271,7 +272,7 @@ mod tests {
         // All peers were asked before the jump, but the round ends after it.
         let jumped = now.plus(18 * 60_000);
         guard.record_round(began, vec![20, -3, 5, 1], 5);
-        assert!(!guard.may_stamp(jumped, log_clock));
-        assert!(guard.may_stamp(now.plus(100), log_clock));
+        assert!(!guard.may_timestamp_entry(jumped, log_clock));
+        assert!(guard.may_timestamp_entry(now.plus(100), log_clock));
     }
 }

@@ -29,7 +29,7 @@ impl Deadline {
         given.map_or_else(|| Self::after(default), |given| Self::of_caller(given, most))
     }
 
-    /// The deadline for a caller whose timeout is `given`, with the same margin and cap.
+    /// Like [`Self::of_call`], for a caller whose timeout is `given`.
     pub fn of_caller(given: Duration, most: Duration) -> Self {
         Self::after(given.saturating_sub(response_margin(given)).min(most))
     }
@@ -47,18 +47,18 @@ impl Deadline {
     }
 
     /// The remaining time; zero once it has passed.
-    pub fn left(self) -> Duration {
+    pub fn remaining(self) -> Duration {
         self.at.saturating_duration_since(Instant::now())
     }
 
     /// Whether the deadline has passed.
-    pub fn passed(self) -> bool {
-        self.left().is_zero()
+    pub fn has_passed(self) -> bool {
+        self.remaining().is_zero()
     }
 
     /// The timeout for forwarding this call. It leaves time to relay the other node's response.
     pub fn forward_timeout(self) -> Duration {
-        let left = self.left();
+        let left = self.remaining();
         left.saturating_sub(response_margin(left))
     }
 
@@ -76,8 +76,8 @@ fn response_margin(budget: Duration) -> Duration {
     (budget / 10).min(Duration::from_millis(50))
 }
 
-/// The time after which the transport answers a call with this `grpc-timeout` itself: after the
-/// handler's deadline, but before the caller gives up.
+/// How long the transport waits for the handler before it fails a call with this `grpc-timeout`.
+/// That is after the handler's deadline, but before the caller gives up.
 pub fn transport_timeout(given: Duration) -> Duration {
     given.saturating_sub(response_margin(given) / 2)
 }
@@ -125,13 +125,13 @@ mod tests {
     async fn answers_are_due_before_the_caller_leaves() {
         let mut metadata = MetadataMap::new();
         let (default, most) = (Duration::from_secs(5), Duration::from_secs(60));
-        let unset = Deadline::of_call(&metadata, default, most).left();
+        let unset = Deadline::of_call(&metadata, default, most).remaining();
         assert!(unset > Duration::from_secs(4) && unset <= default);
         metadata.insert("grpc-timeout", "100m".parse().unwrap());
         let short = Deadline::of_call(&metadata, default, most);
-        assert!(short.left() <= Duration::from_millis(90));
+        assert!(short.remaining() <= Duration::from_millis(90));
         assert!(short.forward_timeout() <= Duration::from_millis(81));
         metadata.insert("grpc-timeout", "9H".parse().unwrap());
-        assert!(Deadline::of_call(&metadata, default, most).left() <= most);
+        assert!(Deadline::of_call(&metadata, default, most).remaining() <= most);
     }
 }

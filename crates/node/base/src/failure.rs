@@ -95,7 +95,7 @@ impl Failure {
     }
 
     /// Converts the failure for another node, keeping internal reasons.
-    pub fn for_node(self) -> Status {
+    pub fn into_peer_status(self) -> Status {
         match self {
             Failure::Local(problem) => problem.to_status(),
             Failure::Remote(status) => *status,
@@ -138,10 +138,10 @@ impl From<Rejection> for Failure {
     }
 }
 
-/// For clients. Other nodes get [`Failure::for_node`].
+/// For clients. Other nodes get [`Failure::into_peer_status`].
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Self {
-        failure.for_client(false).for_node()
+        failure.for_client(false).into_peer_status()
     }
 }
 
@@ -156,7 +156,7 @@ mod tests {
         for problem in [not_leader(), stranger()] {
             let there = Failure::Remote(Box::new(problem.to_status()));
             for failure in [Failure::from(problem.clone()), there] {
-                assert_eq!(failure.clone().for_node().code(), problem.code());
+                assert_eq!(failure.clone().into_peer_status().code(), problem.code());
                 let view = ErrorView::of(&Status::from(failure)).unwrap();
                 assert_eq!(view.known_reason(), Reason::NoLeader);
                 assert_eq!(
@@ -171,7 +171,7 @@ mod tests {
     fn the_outcome_of_a_request_that_may_have_run_before_is_unknown() {
         let failure = Failure::no_leader("none is known");
         assert!(!failure.may_have_applied());
-        let outcome = |failure: &Failure| ErrorView::of(&failure.clone().for_node()).unwrap().outcome;
+        let outcome = |failure: &Failure| ErrorView::of(&failure.clone().into_peer_status()).unwrap().outcome;
         assert_eq!(
             outcome(&failure.clone().for_client(false)),
             OutcomeView::NotApplied

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::deadline::Deadline;
 
-/// A node's phases, in order. Only a drain can be undone.
+/// A node's phases, in order. A node can go back only from `Draining` to `Serving`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// The node is replaying the log entries that were acknowledged before it started.
@@ -96,7 +96,7 @@ impl Lifecycle {
 
 /// Counts running tasks, so that a shutdown can wait for them.
 #[derive(Debug, Clone)]
-pub struct Tasks {
+pub struct TaskTracker {
     running: Arc<watch::Sender<usize>>,
 }
 
@@ -106,15 +106,15 @@ pub struct TaskGuard {
     running: Arc<watch::Sender<usize>>,
 }
 
-impl Default for Tasks {
+impl Default for TaskTracker {
     fn default() -> Self {
-        Tasks {
+        TaskTracker {
             running: Arc::new(watch::channel(0).0),
         }
     }
 }
 
-impl Tasks {
+impl TaskTracker {
     /// Counts a task until the guard is dropped.
     pub fn enter(&self) -> TaskGuard {
         // Waiters only care about the count reaching zero, so nobody is woken here.
@@ -144,7 +144,7 @@ impl Tasks {
     /// Waits until no task runs, but not beyond the deadline. Returns how many are left.
     pub async fn idle(&self, deadline: Deadline) -> usize {
         let mut running = self.running.subscribe();
-        let waited = tokio::time::timeout(deadline.left(), running.wait_for(|running| *running == 0)).await;
+        let waited = tokio::time::timeout(deadline.remaining(), running.wait_for(|running| *running == 0)).await;
         if matches!(waited, Ok(Ok(_))) {
             0
         } else {
@@ -200,7 +200,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stop_waits_for_work_until_its_deadline() {
-        let tasks = Tasks::default();
+        let tasks = TaskTracker::default();
         let (finish, finished) = tokio::sync::oneshot::channel::<()>();
         tasks.spawn(async move {
             let _ = finished.await;

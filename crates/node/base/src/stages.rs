@@ -20,7 +20,7 @@ const SPANS_MAX: usize = 100;
 pub enum Stage {
     /// Validation and admission.
     Prepare,
-    /// Waiting for a leader, or for the next attempt.
+    /// Waiting for a leader to be elected, or pausing before a retry.
     Leader,
     /// Forwarded to the leader, which executes the request.
     Forward,
@@ -68,7 +68,8 @@ impl Stage {
     }
 }
 
-/// One uninterrupted stay in a stage. It becomes a span if the request is exported.
+/// One uninterrupted period that a request spends in a stage. It becomes a span if the request's
+/// trace is exported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StageSpan {
     /// The stage that the request was in.
@@ -220,7 +221,7 @@ impl Timeline {
     }
 
     /// The time spent in each stage so far, indexed by `Stage as usize`.
-    pub fn spent(&self) -> [Duration; Stage::ALL.len()] {
+    pub fn time_per_stage(&self) -> [Duration; Stage::ALL.len()] {
         let times = self.0.lock();
         let mut spent = times.spent;
         spent[times.stage as usize] += times.since.elapsed();
@@ -267,7 +268,7 @@ mod tests {
             tokio::spawn(continued).await.unwrap();
         };
         timeline.clone().scope(work).await;
-        let spent = timeline.spent();
+        let spent = timeline.time_per_stage();
         assert!(spent[Stage::Latch as usize] >= pause);
         assert!(
             spent[Stage::Commit as usize] >= pause,

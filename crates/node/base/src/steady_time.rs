@@ -18,35 +18,38 @@ use tokio::time::Instant;
 
 /// The largest difference from the wall clocks that the steady time follows, in milliseconds.
 pub const STEP_MS_MAX: u64 = 60_000;
-/// After the wall clocks were set back, the steady time runs slower by one part in this many until
-/// they catch up. So a small step back extends a lifetime by at most that fraction. Forward steps
-/// may accumulate at the same rate.
+/// After the wall clocks were set back, the steady time slows down by `1 / SLEW_DIVISOR` until they
+/// catch up. So a small step back extends a lifetime by at most that fraction. Forward steps may
+/// accumulate at the same rate.
 const SLEW_DIVISOR: u64 = 100;
 
 /// One reading of the steady time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Reading {
+pub struct SteadyTimeReading {
     /// The wall-clock time with large jumps filtered out.
     pub time: Millis,
-    /// How far the wall clocks are ahead of `time` after an ignored jump. Negative: behind.
+    /// How far the wall clocks are ahead of `time`, because `time` has not followed their jump.
+    /// Negative if they are behind.
     pub apart_ms: i64,
-    /// Whether the monotonic clock of this node or of a peer confirms `time`.
+    /// Whether the monotonic clock of this node or of a peer confirms `time`. It does not after all
+    /// nodes have restarted.
     pub is_witnessed: bool,
 }
 
-impl Reading {
-    /// The size of an ignored forward jump: how far the wall clocks are ahead of `time`.
+impl SteadyTimeReading {
+    /// How far the wall clocks are ahead of `time`, after a forward jump that `time` did not
+    /// follow.
     pub fn leap_ms(self) -> u64 {
         self.apart_ms.max(0).unsigned_abs()
     }
 
-    /// The size of an ignored backward jump: how far the wall clocks are behind `time`.
+    /// How far the wall clocks are behind `time`, after a backward jump that `time` did not follow.
     pub fn backward_jump_ms(self) -> u64 {
         self.apart_ms.min(0).unsigned_abs()
     }
 
-    /// Whether an unknown time has passed since the last entry, so the log clock cannot decide
-    /// expiry.
+    /// Whether an outage of unknown length followed the last log entry. That entry's time (the log
+    /// clock) then cannot tell what has expired.
     pub fn is_after_outage(self) -> bool {
         !self.is_witnessed && self.apart_ms > 0
     }
@@ -58,13 +61,16 @@ pub struct SteadyTime(Mutex<Option<TimeAnchor>>);
 
 #[derive(Debug, Clone, Copy)]
 struct TimeAnchor {
-    /// The steady time at the instant `at`, as a timestamp in the log clock's current era.
+    /// The steady time at the instant `at`, as a log timestamp in the current era (the period since
+    /// the log clock was last set back).
     stamp: Stamp,
     at: Instant,
     is_witnessed: bool,
-    /// The sum of the recent forward adjustments of the time, in milliseconds.
+    /// How far the steady time has recently stepped forward to follow the wall clocks, in
+    /// milliseconds.
     stepped_ms: u64,
-    /// When the wall clocks began to be ignored, on the monotonic clock and the log clock.
+    /// When the steady time stopped following the wall clocks, by the monotonic clock and by the
+    /// log clock.
     apart_since: Option<(Instant, Stamp)>,
 }
 
@@ -90,11 +96,12 @@ impl TimeAnchor {
         self.stamp.millis().plus(self.elapsed_ms()).max(log.millis())
     }
 
-    fn read(&self, wall: Option<Millis>, log: Stamp) -> Reading {
+    fn read(&self, wall: Option<Millis>, log: Stamp) -> SteadyTimeReading {
         let steady = self.extrapolate(log);
         let near = steady.minus(STEP_MS_MAX)..=steady.plus(STEP_MS_MAX.saturating_sub(self.stepped_ms));
         let follows_any_jump = planted!("leap-followed") || planted!("jumped-clock-believed");
-        // A cluster with an empty log has no data that a jump could expire.
+        // With an empty log, always follow the wall clock: there is no data that a clock jump could
+        // expire.
         let is_followed = |wall: &Millis| near.contains(wall) || log == Stamp(0) || follows_any_jump;
         let (time, apart_ms) = match wall {
             Some(wall) if is_followed(&wall) && wall <= Stamp::TIME_MAX => {
@@ -107,10 +114,11 @@ impl TimeAnchor {
             Some(wall) => (steady, wall.0.cast_signed() - steady.0.cast_signed()),
             None => (steady, 0),
         };
-        Reading {
+        SteadyTimeReading {
             time,
             apart_ms,
-            // A wall clock beyond the range of stamps is wrong. No outage lasts that long.
+            // A wall-clock time too large for a log timestamp is a clock error and not an outage,
+            // so the steady time stays valid.
             is_witnessed: self.is_witnessed || wall > Some(Stamp::TIME_MAX),
         }
     }
@@ -119,7 +127,7 @@ impl TimeAnchor {
 impl SteadyTime {
     /// The steady time now. `wall` is this node's clock if it is trusted, and `log` is the log
     /// clock.
-    pub fn read(&self, wall: Option<Millis>, log: Stamp) -> Reading {
+    pub fn read(&self, wall: Option<Millis>, log: Stamp) -> SteadyTimeReading {
         TimeAnchor::reuse_or_new(*self.0.lock(), log).read(wall, log)
     }
 
@@ -132,7 +140,8 @@ impl SteadyTime {
             let step_ms = reading.time.0.saturating_sub(anchor.extrapolate(log).0);
             let stepped_ms = anchor.stepped_ms + if anchor.is_witnessed { step_ms } else { 0 };
             anchor.stepped_ms = stepped_ms.saturating_sub(elapsed_ms / SLEW_DIVISOR);
-            // Before its first log entry, this node may not even know its cluster.
+            // The time does not count as confirmed before the first log entry, because this node
+            // may not even know its cluster yet.
             (anchor.is_witnessed, anchor.apart_since) = (log != Stamp(0), None);
         } else if wall.is_some() {
             reached!("clock.leap-not-followed");
@@ -145,9 +154,9 @@ impl SteadyTime {
         *known = (log != Stamp(0)).then_some(anchor);
     }
 
-    /// Records that the time `passed` has been reached. `is_now`: it is a member's current steady
-    /// time, not only a lower bound.
-    pub fn learn(&self, passed: Stamp, is_now: bool, log: Stamp) {
+    /// Records that the real time is at least `passed`. If `is_now`, `passed` is another member's
+    /// current steady time, and not only a lower bound.
+    pub fn record_lower_bound(&self, passed: Stamp, is_now: bool, log: Stamp) {
         let mut known = self.0.lock();
         let mut anchor = TimeAnchor::reuse_or_new(*known, log);
         if anchor.is_witnessed || passed.era() != log.era() || log == Stamp(0) {
@@ -160,8 +169,9 @@ impl SteadyTime {
         *known = Some(anchor);
     }
 
-    /// How long the wall clocks have been ignored, and the log clock when that began.
-    pub fn apart_since(&self, log: Stamp) -> (Duration, Stamp) {
+    /// How long the steady time has not followed the wall clocks, and the log clock when that
+    /// began.
+    pub fn drift_duration_and_start(&self, log: Stamp) -> (Duration, Stamp) {
         let since = TimeAnchor::reuse_or_new(*self.0.lock(), log).apart_since;
         since.map_or((Duration::ZERO, log), |(at, stamp)| (at.elapsed(), stamp))
     }
@@ -214,7 +224,7 @@ mod tests {
         let (now, wall) = (START.plus(3_600_000), Some(START.plus(40 * DAY_MS as u64)));
         steady.advance(wall, log);
         assert!(steady.read(wall, log).is_after_outage());
-        steady.learn(Stamp::first_of(now), true, log);
+        steady.record_lower_bound(Stamp::first_of(now), true, log);
         let reading = steady.read(wall, log);
         assert_eq!((reading.time, reading.is_after_outage()), (now, false));
     }

@@ -16,8 +16,8 @@ pub const TRACEPARENT: &str = "traceparent";
 
 /// The metadata key for vendor-specific trace data.
 const TRACESTATE: &str = "tracestate";
-/// With this `tracestate`, the Rust client says that it only created the trace ID, and exports
-/// nothing. Its "sampled" flag then means nothing, and its span does not exist.
+/// The `tracestate` of a Rust client that creates trace IDs but exports no spans. The node then
+/// ignores the client's "sampled" flag and parent span.
 const SAMPLING_UNDECIDED: &str = "holdfast=undecided";
 
 /// A `traceparent` of version 00: the version, the trace ID, the parent and the flags.
@@ -148,9 +148,10 @@ impl TraceContext {
     }
 
     /// The `traceparent` for the node to which this one forwards the request. `span_id`: the span
-    /// of the forwarding. If this node exports the request, but not this part of it, the other node
-    /// does not export it either. Otherwise an import would have a span for each account.
-    pub fn to_next_node(&self, span_id: Option<u64>) -> String {
+    /// of the forwarding. If this node traces the request but has no span for this forwarding, the
+    /// other node is told to export none either. Otherwise an import would have a span for each
+    /// account.
+    pub fn traceparent_for_forwarding(&self, span_id: Option<u64>) -> String {
         match (self.span, span_id) {
             (None, _) => self.to_header(),
             (Some(_), Some(id)) => self.format_header(id, self.flags),
@@ -192,7 +193,7 @@ mod tests {
     fn a_trace_keeps_its_id_and_flags_between_nodes() {
         let trace = TraceContext::of_forwarded(HEADER, false);
         assert_eq!(trace.trace_id, "4bf92f3577b34da6a3ce929d0e0e4736");
-        let next = trace.to_next_node(None);
+        let next = trace.traceparent_for_forwarding(None);
         assert_ne!(next, HEADER);
         assert_eq!(trace.format_header(CALLER_SPAN_ID, SAMPLED_FLAG), HEADER);
         let later_version = format!("01{}-more", &HEADER[2..]);
@@ -261,17 +262,17 @@ mod tests {
             assert!(exported.to_header().ends_with("-01"));
             let left_out = TraceContext::of_call(&call, Some(0.0));
             assert_eq!(left_out.span, None);
-            assert!(left_out.to_next_node(Some(7)).ends_with("-00"));
+            assert!(left_out.traceparent_for_forwarding(Some(7)).ends_with("-00"));
         }
     }
 
     #[test]
     fn the_next_node_continues_the_span_of_the_forwarding() {
         let trace = TraceContext::of_call(&trace_metadata(HEADER, ""), Some(1.0));
-        let next = TraceContext::of_forwarded(&trace.to_next_node(Some(7)), true);
+        let next = TraceContext::of_forwarded(&trace.traceparent_for_forwarding(Some(7)), true);
         assert_eq!(next.trace_id, trace.trace_id);
         assert_eq!(next.span.unwrap().parent, Some(7));
-        let item = TraceContext::of_forwarded(&trace.to_next_node(None), true);
+        let item = TraceContext::of_forwarded(&trace.traceparent_for_forwarding(None), true);
         assert_eq!((item.trace_id, item.span), (trace.trace_id, None));
     }
 }

@@ -84,7 +84,7 @@ pub fn authorize_monitoring_request(calls: &Calls, extensions: &Extensions) -> R
     };
     authorize_locally(&calls.shard, method.callers, &call).map_err(|refusal| {
         audit::record_refusal(calls, &call, method, refusal.reason());
-        refusal.for_node()
+        refusal.into_peer_status()
     })
 }
 
@@ -93,7 +93,7 @@ pub fn authorize_monitoring_request(calls: &Calls, extensions: &Extensions) -> R
 pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
     match authorize_locally(shard, callers, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
-            // Boxed. Otherwise the future of every call would reserve memory for this rare step.
+            // This rare step is boxed, so that it does not enlarge the future of every call.
             Box::pin(reads::read_barrier(shard, call.deadline.at_most(BARRIER_TIMEOUT))).await?;
             authorize_locally(shard, callers, call)
         }
@@ -101,14 +101,14 @@ pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), F
     }
 }
 
-/// Like [`admit`], for a stream that names its realm later. Its caller must be authorized again
-/// then.
+/// Like [`admit`], for a stream that names its realm in a later message. The caller must be
+/// authorized again when that message arrives.
 pub async fn admit_in_any_realm(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
     let refusal = match admit(shard, callers, call).await {
         Err(refusal) if refusal.reason() == Reason::RoleMissing => refusal,
         other => return other,
     };
-    let has_role = rules::enforced(shard)?.is_some_and(|rules| {
+    let has_role = rules::enforced_rules(shard)?.is_some_and(|rules| {
         let mut roles = rules
             .value
             .realms_of(call.caller.as_str())
@@ -120,7 +120,7 @@ pub async fn admit_in_any_realm(shard: &Shard, callers: Callers, call: &Call) ->
 
 /// Runs the work of a stream, and ends it when its caller loses the role for this method, its
 /// certificate or token expires, or its realm is deleted.
-pub async fn while_allowed(
+pub async fn run_while_authorized(
     shard: &Shard,
     callers: Callers,
     call: &Call,
@@ -142,11 +142,11 @@ pub async fn while_allowed(
         }
         Ok(())
     };
-    until_refused(allowed, work).await
+    run_until_refused(allowed, work).await
 }
 
 /// Runs the work of a stream, and ends it when the periodic check `allowed` fails.
-pub async fn until_refused(
+pub async fn run_until_refused(
     allowed: impl Fn() -> Result<(), Failure>,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {

@@ -39,7 +39,7 @@ use parking_lot::Mutex;
 use prost::Message;
 
 use self::buffer::RecordBuffer;
-use crate::access::disclosure::Allowances;
+use crate::access::disclosure::DisclosureQuotas;
 use crate::call::Call;
 use crate::{Calls, router};
 
@@ -68,7 +68,7 @@ pub(crate) struct Audit {
     /// Locked during a flush, so that only one task stores records.
     waiting: tokio::sync::Mutex<PendingBatches>,
     /// Which accounts each caller has seen.
-    pub(crate) allowances: Allowances,
+    pub(crate) allowances: DisclosureQuotas,
 }
 
 /// The batches of audit records that are not stored yet.
@@ -110,11 +110,11 @@ impl PendingRecord {
 
     /// Records the finished call if it must be audited. `error` is the reason of its failure, if
     /// any. `deadline` is the call's deadline.
-    pub async fn ended(self, calls: &Arc<Calls>, error: Option<Reason>, deadline: Deadline) {
+    pub async fn record_outcome(self, calls: &Arc<Calls>, error: Option<Reason>, deadline: Deadline) {
         if let Some(reason) = error.filter(|reason| is_refusal(*reason)) {
             record_refusal(calls, &self.call, self.method, reason);
         } else if self.record_request(calls, error) {
-            // Boxed. Otherwise the future of every call would reserve memory for this rare step.
+            // This rare step is boxed, so that it does not enlarge the future of every call.
             Box::pin(flush_before_answer(calls, deadline)).await;
         }
     }
@@ -165,8 +165,9 @@ impl<'a> CancelGuard<'a> {
         CancelGuard { calls, begun }
     }
 
-    /// Disarms the guard, because the work has ended and [`PendingRecord::ended`] records the call.
-    pub fn finished(mut self) {
+    /// Disarms the guard, because the work has ended and [`PendingRecord::record_outcome`] records
+    /// the call.
+    pub fn disarm(mut self) {
         self.begun = None;
     }
 }
@@ -214,7 +215,7 @@ pub(crate) fn record_unidentified(calls: &Calls, call: &Call, method: &Method, p
 }
 
 /// Records that a caller has read the credentials of an account.
-pub fn credentials_read(calls: &Calls, call: &Call, context: v1::RequestContext, account: &str) {
+pub fn record_credentials_read(calls: &Calls, call: &Call, context: v1::RequestContext, account: &str) {
     let call = AuditedCall {
         actor: context.actor,
         reason: context.reason,
@@ -249,7 +250,7 @@ pub fn record_due_purge(calls: &Calls, call: &Call, realm: RealmNumber, account:
 
 /// Records that these accounts were disclosed to a caller: each one if `by_name`, otherwise their
 /// number. The record omits the request, because the text of a search is personal data.
-pub(crate) fn accounts_disclosed(
+pub(crate) fn record_disclosure(
     calls: &Calls,
     call: &Call,
     method: &Method,
@@ -344,7 +345,7 @@ pub async fn flush(calls: &Calls) {
 /// Flushes the records before a response, but gives up in time to meet the deadline. The records
 /// are then stored later.
 pub async fn flush_before_answer(calls: &Calls, deadline: Deadline) {
-    drop(tokio::time::timeout(FLUSH_WAIT_MAX.min(deadline.left() / 2), flush(calls)).await);
+    drop(tokio::time::timeout(FLUSH_WAIT_MAX.min(deadline.remaining() / 2), flush(calls)).await);
 }
 
 /// Whether the cluster stores the audit log.
@@ -378,8 +379,8 @@ impl PendingBatches {
             collected.take()
         };
         for part in parts {
-            // Each batch needs a unique timestamp. After the clock was set back, the sequence
-            // restarts.
+            // Each batch needs a unique timestamp, so timestamps increase. They restart at the
+            // current time only after the clock was set far back.
             let (now, next) = (calls.shard.steady_now(), self.last.plus(1));
             self.last = if next > now.plus(STEP_MS_MAX) {
                 now
@@ -390,7 +391,8 @@ impl PendingBatches {
             let mut parts = Vec::new();
             for (kind, groups) in part.by_kind() {
                 log_records(kind, &groups);
-                // A leader of the previous release would refuse the whole batch.
+                // Skip kinds of records that the previous release does not know, because its leader
+                // would refuse the whole batch.
                 if feature_of(kind) == Feature::AuditLog
                     || feature_level::is_available(&calls.shard, feature_of(kind))
                 {

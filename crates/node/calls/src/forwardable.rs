@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use holdfast_api::methods::{Callers, Effect, IMPORT_ACCOUNTS, Rpc, realm_of};
-use holdfast_node_base::admission::Work;
+use holdfast_node_base::admission::WorkKind;
 use holdfast_types::RealmId;
 use holdfast_wire::{internal, v1};
 use prost::{DecodeError, Message};
@@ -23,7 +23,7 @@ pub trait Forwardable: Message + Default + Clone + Sync + 'static {
     /// Whether the request is idempotent, so that a retry is safe.
     const IDEMPOTENT: bool;
     /// The permit that the request needs on the leader when it is forwarded.
-    const WORK: Option<Work>;
+    const WORK: Option<WorkKind>;
 
     /// The realm that the request addresses.
     fn addressed_realm(&self) -> Option<RealmId>;
@@ -40,23 +40,23 @@ pub trait ErasedRequest: Send {
 }
 
 /// A request, and its response once there is one.
-pub struct Exchange<'m, M: Forwardable> {
+pub struct RequestAndResponse<'m, M: Forwardable> {
     pub(crate) request: &'m M,
     /// The response. `None` until the request has succeeded.
     pub response: Option<M::Response>,
 }
 
-impl<'m, M: Forwardable> Exchange<'m, M> {
+impl<'m, M: Forwardable> RequestAndResponse<'m, M> {
     /// An exchange that has no response yet.
     pub fn of(request: &'m M) -> Self {
-        Exchange {
+        RequestAndResponse {
             request,
             response: None,
         }
     }
 }
 
-impl<M: Forwardable> ErasedRequest for Exchange<'_, M> {
+impl<M: Forwardable> ErasedRequest for RequestAndResponse<'_, M> {
     fn name(&self) -> &'static str {
         M::NAME
     }
@@ -80,7 +80,7 @@ macro_rules! method {
             const NAME: &'static str = Self::METHOD.name;
             const CALLERS: Callers = Self::METHOD.callers;
             const IDEMPOTENT: bool = !matches!(Self::METHOD.effect, Effect::Unrepeatable);
-            const WORK: Option<Work> = Work::of(Self::METHOD);
+            const WORK: Option<WorkKind> = WorkKind::of(Self::METHOD);
 
             fn addressed_realm(&self) -> Option<RealmId> {
                 self.realm()
@@ -96,11 +96,11 @@ holdfast_api::for_each_unary_method!(method);
 #[macro_export]
 macro_rules! for_each_step {
     ($each:ident) => {
-        $each! { ImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(Work::Item),
+        $each! { ImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(WorkKind::Item),
         |step| Some(&step.parent) }
-        $each! { ExtendedImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(Work::Item),
+        $each! { ExtendedImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(WorkKind::Item),
         |extended| Some(&extended.step.as_ref()?.parent) }
-        $each! { ImportSteps -> v1::ImportResultBatch, IMPORT_ACCOUNTS.callers, Some(Work::Item),
+        $each! { ImportSteps -> v1::ImportResultBatch, IMPORT_ACCOUNTS.callers, Some(WorkKind::Item),
         |steps| Some(&steps.options.as_ref()?.parent) }
         // The following requests need no admission permit, because a stream or a node sends only
         // one at a time.
@@ -119,7 +119,7 @@ macro_rules! step {
             const NAME: &'static str = concat!("holdfast.internal.v1.", stringify!($step));
             const CALLERS: Callers = $callers;
             const IDEMPOTENT: bool = true;
-            const WORK: Option<Work> = $work;
+            const WORK: Option<WorkKind> = $work;
 
             fn addressed_realm(&self) -> Option<RealmId> {
                 let parent: fn(&Self) -> Option<&String> = $parent;

@@ -30,7 +30,7 @@ use holdfast_node_write::Writer;
 
 use self::audit::Audit;
 use self::cluster_id::OwnClusterId;
-use self::load::Load;
+use self::load::CallCounters;
 use self::rate_limits::RateLimiter;
 use self::slow_requests::SlowRequests;
 use self::writers::WriteCountsByCaller;
@@ -46,7 +46,7 @@ pub struct Calls {
     /// Checks the cluster ID that a client expects.
     pub cluster: OwnClusterId,
     /// The rates and latencies of recent calls.
-    pub load: Load,
+    pub load: CallCounters,
     /// The recent writes of each caller.
     pub writers: WriteCountsByCaller,
     /// The rate limiters of realms and callers.
@@ -66,7 +66,7 @@ impl Calls {
             shard: writer.shard.clone(),
             writer: writer.clone(),
             cluster: OwnClusterId::new(writer.node.config.cluster.id),
-            load: Load::new(),
+            load: CallCounters::new(),
             writers: WriteCountsByCaller::new(writer.node.started_wall),
             rates: RateLimiter::default(),
             slow_requests: SlowRequests::new(writer.node.config.log.slow_request_ms),

@@ -31,7 +31,7 @@ const FIRST_BUCKET_LOG2: u32 = 6;
 
 /// The call counters of all methods since the node started.
 #[derive(Debug)]
-pub struct Load {
+pub struct CallCounters {
     methods: Vec<MethodCounters>,
     /// Snapshots of the counters, oldest first.
     snapshots: Mutex<VecDeque<CounterSnapshot>>,
@@ -65,13 +65,13 @@ struct MethodCounts {
     calls: [u64; LATENCY_BUCKETS],
 }
 
-impl Load {
+impl CallCounters {
     pub(crate) fn new() -> Self {
         let counters = || MethodCounters {
             failures: AtomicU64::new(0),
             calls: std::array::from_fn(|_| AtomicU64::new(0)),
         };
-        let load = Load {
+        let load = CallCounters {
             methods: methods::ALL.iter().map(|_| counters()).collect(),
             snapshots: Mutex::default(),
             history: Mutex::new(LoadHistory {
@@ -274,7 +274,7 @@ mod tests {
 
     #[tokio::test]
     async fn rates_and_durations_are_those_of_the_last_seconds() {
-        let load = Load::new();
+        let load = CallCounters::new();
         let took = Duration::from_millis(1);
         load.record_call(&methods::GET_ACCOUNT, Code::Ok, Duration::from_secs(5));
         load.take_snapshot();

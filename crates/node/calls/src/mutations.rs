@@ -20,7 +20,7 @@ use crate::call::Call;
 use crate::{Calls, audit};
 
 /// The name of the realm, and the result of a mutation.
-type Executed = (RealmId, Done);
+type MutationResult = (RealmId, Done);
 
 /// A request that is ready for the write path, with the name of its realm.
 pub type PreparedRequest = Result<(RealmId, Request), Failure>;
@@ -34,7 +34,7 @@ pub fn execute<'a>(
     mutation: mutations::WriteRequest,
     call: &'a Call,
     permit: Option<Arc<Permit>>,
-) -> BoxFuture<'a, Result<Executed, Failure>> {
+) -> BoxFuture<'a, Result<MutationResult, Failure>> {
     Box::pin(async move {
         proposal::leader_term(&calls.shard)?;
         let realm = check_mutation(&calls.writer, &mutation, call).await?;
@@ -49,9 +49,9 @@ pub fn execute<'a>(
     })
 }
 
-/// Audits the legal holds that an account brings back when it is imported or its merge is undone,
-/// like holds that are newly placed.
-fn audit_restored_holds(calls: &Calls, call: &Call, is_undo: bool, changed: Executed) -> Executed {
+/// Importing an account or undoing its merge can restore legal holds. This audits them like newly
+/// placed holds.
+fn audit_restored_holds(calls: &Calls, call: &Call, is_undo: bool, changed: MutationResult) -> MutationResult {
     let (realm, done) = &changed;
     let is_back = is_undo || done.action == Some(ImportAction::Created);
     if is_back && !done.account.legal_holds.is_empty() {
@@ -92,7 +92,7 @@ pub fn execute_all<'a>(
     call: &'a Call,
     permit: Option<Arc<Permit>>,
     turn: BoxFuture<'a, ()>,
-) -> BoxFuture<'a, Result<Vec<Result<Executed, Failure>>, Failure>> {
+) -> BoxFuture<'a, Result<Vec<Result<MutationResult, Failure>>, Failure>> {
     Box::pin(async move {
         let mut requests = Vec::with_capacity(prepared.len());
         let mut realms = Vec::with_capacity(prepared.len());
@@ -130,7 +130,7 @@ async fn check_mutation(
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(&writer.shard, mutation, call).await?;
-    feature_level::ensure(writer, features::of_operation(&mutation.operation), call.deadline).await?;
+    feature_level::ensure_feature(writer, features::required_by_operation(&mutation.operation), call.deadline).await?;
     if let Some(transaction) = mutation.operation.transaction() {
         collections::require_for_steps(&writer.shard, &call.caller, &realm.value, transaction)?;
     }
@@ -158,7 +158,7 @@ fn request_of(mutation: mutations::WriteRequest, realm: &Realm, call: &Call) -> 
     Ok((name, request))
 }
 
-/// The realm of a mutation, on the leader.
+/// Looks up the realm that a mutation addresses. This runs on the leader.
 async fn realm_of(
     shard: &Shard,
     mutation: &mutations::WriteRequest,
@@ -171,7 +171,7 @@ async fn realm_of(
     match find() {
         // A leader that was deposed without noticing may not know the realm yet.
         Err(failure) if matches!(failure.reason(), Reason::RealmNotFound | Reason::RealmDeleted) => {
-            // Boxed. Otherwise every mutation would reserve memory for this rare step.
+            // This rare step is boxed, so that it does not enlarge the future of every mutation.
             Box::pin(reads::read_barrier(shard, call.deadline)).await?;
             find()
         }

@@ -64,7 +64,8 @@ struct ArrivalTimes {
     /// The size of `until` at which expired entries are pruned. Unauthenticated callers choose
     /// their names, so there may be any number of them.
     prune_at: usize,
-    /// The theoretical arrival time for refusals that are sent without delay.
+    /// The theoretical arrival time (as in GCRA) that limits how many refusals are sent without
+    /// delay.
     refusals_until: Option<Instant>,
 }
 
@@ -100,7 +101,7 @@ impl RateLimiter {
         }
         if let Ok(_place) = self.delayed.try_acquire() {
             // Jitter keeps the next calls from arriving together.
-            let longest = DELAY_MAX.min(deadline.left() / 2);
+            let longest = DELAY_MAX.min(deadline.remaining() / 2);
             tokio::time::sleep(longest.mul_f64(rand::random())).await;
         }
     }
@@ -241,7 +242,7 @@ mod tests {
             while Instant::now() < end {
                 let deadline = Deadline::after(budget);
                 rates.delay_refusal(deadline).await;
-                assert!(!deadline.passed());
+                assert!(!deadline.has_passed());
                 refusals += 1;
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }

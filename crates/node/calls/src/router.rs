@@ -8,8 +8,8 @@
 //! effect, a later "no leader" does not hide that. A node that is not a member does not wait,
 //! because it will not hear of a new leader.
 //!
-//! Only [`route`] and [`Exchange`] know the types of a request. The rest is compiled once for all
-//! methods.
+//! Only [`route`] and [`RequestAndResponse`] know the types of a request. The rest is compiled once
+//! for all methods.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -31,7 +31,7 @@ use holdfast_wire::internal::ForwardRequest;
 use holdfast_wire::status::{ErrorView, Problem, Reason, settles};
 
 use crate::call::Call;
-use crate::forwardable::{ErasedRequest, Exchange, Forwardable};
+use crate::forwardable::{ErasedRequest, RequestAndResponse, Forwardable};
 use crate::{Calls, access};
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two
@@ -52,8 +52,8 @@ pub trait OnLeader<Layer>: Forwardable {
     /// Whether a retry on the next leader resumes the work that the previous leader began.
     const RESUMES_ON_NEXT_LEADER: bool = Self::IDEMPOTENT;
 
-    /// The feature that the cluster must have before the request is forwarded. Without it, a leader
-    /// of an older release would ignore one of the request's fields.
+    /// The feature that all members must support before the request is forwarded. Without it, a
+    /// leader of an older release would ignore one of the request's fields.
     fn feature(&self) -> Option<Feature> {
         None
     }
@@ -100,7 +100,7 @@ trait ErasedMutation: Send {
     ) -> BoxFuture<'a, Result<(), Failure>>;
 }
 
-struct TypedMutation<'m, Layer, M: Forwardable>(Exchange<'m, M>, PhantomData<fn(Layer)>);
+struct TypedMutation<'m, Layer, M: Forwardable>(RequestAndResponse<'m, M>, PhantomData<fn(Layer)>);
 
 impl<Layer, M: OnLeader<Layer>> ErasedMutation for TypedMutation<'_, Layer, M> {
     fn feature(&self) -> Option<Feature> {
@@ -136,7 +136,7 @@ pub async fn route<Layer, M: OnLeader<Layer>>(
         is_idempotent: M::IDEMPOTENT,
         continues: M::RESUMES_ON_NEXT_LEADER,
     };
-    let mut typed = TypedMutation(Exchange::of(message), PhantomData);
+    let mut typed = TypedMutation(RequestAndResponse::of(message), PhantomData);
     run_with_retries(calls, &mut typed, rules, call, permit).await?;
     Ok(typed
         .0
@@ -205,7 +205,7 @@ async fn run_with_retries(
             Reason::OutcomeUnknown => rules.is_idempotent,
             _ => false,
         };
-        if !again || give_up.left() < pause + ATTEMPT_TIME_MIN {
+        if !again || give_up.remaining() < pause + ATTEMPT_TIME_MIN {
             return Err(final_failure(failure, unknown));
         }
         reached!("router.tried-again");
@@ -251,8 +251,8 @@ async fn forward_mutation(
     mutation: &mut dyn ErasedMutation,
     call: &Call,
 ) -> Result<(), Failure> {
-    // An import may outlive its caller's certificate, whose validity period the leader does not
-    // know.
+    // Check the certificate before forwarding. It may expire during a long import, and the leader
+    // does not know its validity period.
     access::check_identity(shard, call)?;
     if let Some(feature) = mutation.feature() {
         Box::pin(feature_level::require_available(shard, feature, call.deadline)).await?;
@@ -307,7 +307,7 @@ pub fn send_to_leader<'a>(
         caller: call.caller.as_str().to_owned(),
         caller_certificate: call.serial_number(),
         deadline_ms: u32::try_from(budget.as_millis()).unwrap_or(u32::MAX),
-        trace_parent: call.trace.to_next_node(span_id),
+        trace_parent: call.trace.traceparent_for_forwarding(span_id),
     });
     request.set_timeout(budget);
     Ok(Box::pin(async move {

@@ -67,7 +67,7 @@ impl SlowRequests {
         if self.limit.is_none_or(|limit| request.duration < limit) || !is_expected_quick(request.method) {
             return false;
         }
-        let spent = timeline.spent();
+        let spent = timeline.time_per_stage();
         let logged = {
             let mut state = self.state.lock();
             state.latest.truncate(KEPT_REQUESTS_MAX - 1);
@@ -82,7 +82,7 @@ impl SlowRequests {
     }
 
     /// Resets the per-second limit of log lines, and logs how many slow requests it suppressed.
-    pub fn next_second(&self) {
+    pub fn begin_next_second(&self) {
         let ended = {
             let mut state = self.state.lock();
             std::mem::take(&mut state.in_this_second)
@@ -180,7 +180,7 @@ mod tests {
             (latest.len(), seconds(&latest[0]), seconds(&latest[49])),
             (50, 60, 11)
         );
-        slow.next_second();
+        slow.begin_next_second();
         assert_eq!(slow.state.lock().in_this_second, 0);
     }
 

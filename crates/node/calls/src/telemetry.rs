@@ -27,7 +27,7 @@ use crate::slow_requests::FinishedRequest;
 
 /// How a call arrived at its handler: alone or in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Arrival {
+pub enum CallArrival {
     /// The call arrived alone, not in a batch.
     Alone,
     /// The call arrived in a batch, and did not wait for a read barrier.
@@ -148,11 +148,11 @@ impl<'a> CallObserver<'a> {
         calls: &'a Calls,
         method: &'static Method,
         traces: Vec<TraceContext>,
-        arrival: Arrival,
+        arrival: CallArrival,
     ) -> Self {
         let (stage, started) = match arrival {
-            Arrival::Confirmed(since) => (Stage::Confirm, since),
-            Arrival::Alone | Arrival::Batched => (Stage::Prepare, Instant::now()),
+            CallArrival::Confirmed(since) => (Stage::Confirm, since),
+            CallArrival::Alone | CallArrival::Batched => (Stage::Prepare, Instant::now()),
         };
         let series = MethodMetrics::of(method);
         series.in_flight.increment(traces.len() as f64);
@@ -178,8 +178,8 @@ impl<'a> CallObserver<'a> {
         (alone, trace)
     }
 
-    /// The span, the timeline and the trace for the work of these calls. Messages to other nodes
-    /// and log lines get `trace`.
+    /// The task-local context in which these calls run. Log lines and messages to other nodes carry
+    /// `trace`.
     pub fn scope(&self, trace: &TraceContext) -> CallScope {
         CallScope {
             span: call_span(self.method, trace),
@@ -216,8 +216,8 @@ impl<'a> CallObserver<'a> {
         if method.is_quick() {
             self.calls.load.record_call(method, code, took);
         }
-        // Timeouts count too, or a node whose reads all time out would seem idle. Refusals say
-        // nothing about latency.
+        // Reads that timed out are latency samples too, or a node whose reads all time out would
+        // seem idle. Refused reads are not, because they did no work.
         let has_read = matches!(
             code,
             Code::Ok | Code::NotFound | Code::DeadlineExceeded | Code::Cancelled
@@ -281,7 +281,7 @@ pub async fn observe<T>(
     trace: &TraceContext,
     call: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Response<T>, Status> {
-    let mut observed = CallObserver::begin(calls, method, vec![trace.clone()], Arrival::Alone);
+    let mut observed = CallObserver::begin(calls, method, vec![trace.clone()], CallArrival::Alone);
     let result = observed.scope(trace).run(call).await;
     let mut answer = observed.end(0, result);
     add_metadata(calls, method, trace, &mut answer);
@@ -299,8 +299,8 @@ pub fn add_metadata<T>(
     let metadata = metadata_of(answer);
     calls.cluster.add_to(metadata);
     if let Some(Ok(mut value)) = trace.traceparent_for_caller().map(MetadataValue::try_from) {
-        // Each value occurs only once. `sensitive` keeps it out of the tables with which HTTP/2
-        // compresses headers, where it would displace values that repeat.
+        // This header's value is different in each response. `sensitive` keeps it out of HTTP/2's
+        // header compression tables, where it would displace values that repeat.
         value.set_sensitive(true);
         metadata.insert(TRACEPARENT, value);
     }
@@ -320,8 +320,8 @@ fn metadata_of<T>(answer: &mut Result<Response<T>, Status>) -> &mut MetadataMap 
     }
 }
 
-/// Account reads and writes get a span only at `debug`, because formatting thousands per second is
-/// expensive. All other calls get one at `info`.
+/// Account reads and writes get a log span only at the level `debug`, because formatting thousands
+/// per second is expensive. All other calls get one at `info`.
 fn call_span(method: &Method, trace: &TraceContext) -> tracing::Span {
     if (method.is_quick() && method.is_on_client_port()) || method.number == methods::BATCH.number {
         tracing::debug_span!("rpc", method = method.name, trace_id = %trace.trace_id)

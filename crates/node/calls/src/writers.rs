@@ -17,7 +17,7 @@ use super::load::WINDOW_SECONDS;
 const CALLERS_MAX: usize = 100;
 /// A caller is dropped from the counts this long after its last write.
 const IDLE_TTL_MS: u64 = 3_600_000;
-/// The number of actors that are kept for each caller.
+/// How many recent actors (the people or jobs behind requests) are remembered for each caller.
 const ACTORS_MAX: usize = 3;
 
 /// The callers that have written lately, and the time at which the current second began.
@@ -75,9 +75,9 @@ impl WriteCountsByCaller {
         }
     }
 
-    /// Starts the next second, and forgets idle callers. To be called with each snapshot of the
-    /// load.
-    pub fn next_second(&self, now: Millis) {
+    /// Begins the counts of a new second, and forgets idle callers. To be called once a second,
+    /// when the load counters are sampled.
+    pub fn begin_next_second(&self, now: Millis) {
         let (callers, began) = &mut *self.0.lock();
         *began = now;
         callers.retain(|_, counts| {
@@ -87,7 +87,7 @@ impl WriteCountsByCaller {
         });
     }
 
-    /// The callers, with their rates in the load's `window`.
+    /// The callers, with their write rates over the last `window`.
     pub fn recent(&self, window: Duration) -> Vec<v1::CallerLoad> {
         let rate = |count: usize| count as f64 / window.as_secs_f64().max(1.0);
         let message = |(caller, counts): (&String, &WriteCounts)| v1::CallerLoad {
@@ -114,7 +114,7 @@ mod tests {
         for actor in ["a", "b", "c", "b"] {
             writers.count_writes("job", actor, &[Ok::<(), ()>(())]);
         }
-        writers.next_second(Millis(9_000));
+        writers.begin_next_second(Millis(9_000));
         writers.count_writes("job", "d", &[Err::<(), ()>(())]);
         let job = writers.recent(Duration::ZERO).remove(0);
         let seconds = [job.last_success_time, job.last_time].map(|time| time.unwrap().seconds);
@@ -135,9 +135,9 @@ mod tests {
             (job.writes, job.writes_per_second, job.refusals_per_second)
         };
         assert_eq!(job(), (2, 1.0, 0.5));
-        (0..WINDOW_SECONDS).for_each(|_| writers.next_second(Millis(1)));
+        (0..WINDOW_SECONDS).for_each(|_| writers.begin_next_second(Millis(1)));
         assert_eq!(job(), (2, 0.0, 0.0));
-        writers.next_second(Millis(IDLE_TTL_MS));
+        writers.begin_next_second(Millis(IDLE_TTL_MS));
         assert_eq!(recent(), []);
     }
 }

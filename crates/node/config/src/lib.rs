@@ -701,8 +701,8 @@ impl Config {
     }
 
     /// Changes the node ID after a rebuild, and keeps the ports.
-    pub fn renumber(&mut self, id: NodeId) {
-        // The default ports depend on the configured ID.
+    pub fn change_node_id(&mut self, id: NodeId) {
+        // Pin the listen addresses first, because their default ports depend on the node ID.
         self.listen = ListenSection {
             client: Some(self.listen_client()),
             admin: Some(self.listen_admin()),
@@ -719,8 +719,9 @@ impl Config {
         members.any(|member| member.id == self.node.id)
     }
 
-    /// The bootstrap that `cluster.keep_founding` names.
-    pub fn kept_bootstrap(&self) -> Option<u64> {
+    /// Which of two clusters with the same ID the operator has chosen to keep, by the bootstrap's
+    /// name in `cluster.keep_founding`.
+    pub fn bootstrap_to_keep(&self) -> Option<u64> {
         u64::from_str_radix(self.cluster.keep_founding.as_ref()?, 16).ok()
     }
 
@@ -739,7 +740,7 @@ impl Config {
             return Some(me.addresses());
         }
         let at = |listener: SocketAddr| {
-            (self.node.host.is_some() || !listener.ip().is_unspecified()).then(|| self.reachable_at(listener))
+            (self.node.host.is_some() || !listener.ip().is_unspecified()).then(|| self.advertised_address(listener))
         };
         Some(PeerAddresses {
             peer: at(self.listen_peer())?,
@@ -750,7 +751,7 @@ impl Config {
     }
 
     /// The address at which others reach a port of this node, as `host:port`.
-    pub fn reachable_at(&self, listener: SocketAddr) -> String {
+    pub fn advertised_address(&self, listener: SocketAddr) -> String {
         match &self.node.host {
             Some(host) if host.contains(':') => format!("[{host}]:{}", listener.port()),
             Some(host) => format!("{host}:{}", listener.port()),

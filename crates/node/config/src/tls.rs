@@ -113,7 +113,7 @@ pub struct IssuerSection {
 
 impl IssuerSection {
     /// All values that the `iss` claim may have in this issuer's tokens.
-    pub fn spellings(&self) -> impl Iterator<Item = &String> {
+    pub fn accepted_iss_values(&self) -> impl Iterator<Item = &String> {
         [&self.issuer].into_iter().chain(&self.other_spellings)
     }
 
@@ -165,8 +165,8 @@ impl TlsSection {
             let earlier = || self.issuers[..at].iter();
             let is_twin = |other: &IssuerSection| {
                 let mut shared = other
-                    .spellings()
-                    .filter(|text| one.spellings().any(|own| own == *text));
+                    .accepted_iss_values()
+                    .filter(|text| one.accepted_iss_values().any(|own| own == *text));
                 other.audience == one.audience && shared.next().is_some()
             };
             for (setting, is_wrong, why) in [

@@ -45,7 +45,7 @@ impl Config {
                 );
             }
         }
-        if cluster.keep_founding.is_some() && self.kept_bootstrap().is_none() {
+        if cluster.keep_founding.is_some() && self.bootstrap_to_keep().is_none() {
             problems.add(
                 "cluster.keep_founding",
                 "must be the 16 hexadecimal digits that the alarm TWO_CLUSTERS names",

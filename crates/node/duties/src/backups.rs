@@ -44,7 +44,8 @@ pub use self::archiver::archive_log;
 pub use self::full::make_full_backups;
 pub use self::record::backup_message;
 
-/// The most state digests that are kept for log archiving. One is recorded per second.
+/// The most state digests (hashes of the replica's state) that are kept until their log entries are
+/// archived. One is recorded per second.
 const DIGESTS_MAX: usize = 100_000;
 
 /// What this node knows about the backups of its cluster.
@@ -85,7 +86,8 @@ impl Backups {
             .newest
             .as_ref()
             .map_or((0, now), |file| (file.last, file.time));
-        // If the cluster's clock was set back, the entry seems younger than it is.
+        // If the cluster's clock was set back, the entry's timestamp understates its age. So also
+        // measure how long this node has known the entry.
         let known_for = state.newest_since.get_or_insert_with(Instant::now).elapsed();
         let age = known_for.max(Duration::from_millis(now.0.saturating_sub(time.0)));
         (applied > last).then_some(age)
@@ -118,7 +120,7 @@ struct ArchiveState {
     /// The file with the newest archived entry, even if this node has not compared it with its own
     /// log yet.
     newest: Option<LogFile>,
-    /// When this node first saw `newest`.
+    /// When this node first saw the archive file `newest`.
     newest_since: Option<Instant>,
     /// Since when the log archive has continuously been behind its schedule.
     late_since: Option<Instant>,
@@ -126,7 +128,7 @@ struct ArchiveState {
     unrestorable_since: Option<Instant>,
     /// Why this node's last attempt to check or continue the archive failed.
     log_problem: Option<Problem>,
-    /// Whether another node archives the log with another key.
+    /// Whether another node encrypts the log archive with a different backup key.
     has_other_key: bool,
     /// Why this node could not make a full backup the last time.
     full_problem: Option<String>,
@@ -147,7 +149,7 @@ pub(crate) enum Problem {
     NotCaughtUp,
     #[error(transparent)]
     ViewLost(EngineError),
-    /// Only a simulation interrupts a backup without a cause.
+    /// The simulation has injected an interruption of the backup.
     #[error("the backup was interrupted, and is continued")]
     Interrupted,
     #[error("entry {0} is no longer in this node's log, and no other node has archived it yet")]
@@ -179,19 +181,20 @@ impl Problem {
     }
 }
 
-/// The key that is in the key file now.
+/// Reads the backup encryption key from the configured key file, if there is one.
 pub(super) fn current_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
     section.key_file.as_deref().map(read_key).transpose()
 }
 
-/// The key in a file.
+/// Reads a backup encryption key from a file.
 pub(super) fn read_key(path: &std::path::Path) -> Result<Key, BackupError> {
     let failed = |why: String| BackupError::Key(format!("{}: {why}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
     Key::parse(&text).map_err(|error| failed(error.to_string()))
 }
 
-/// The time between two full backups. If only the first one is wanted, it is a hundred years.
+/// The interval between two full backups. If periodic full backups are turned off, this is a
+/// hundred years.
 fn full_interval(section: &BackupSection) -> Duration {
     match section.full_interval_hours {
         0 => Duration::from_secs(100 * 365 * 86_400),
@@ -201,7 +204,7 @@ fn full_interval(section: &BackupSection) -> Duration {
 
 /// Opens the configured folder or bucket, and retries until that succeeds. Its files are compressed
 /// and encrypted on the threads for bulk work, with this priority.
-async fn open_place(backups: &Backups, section: &BackupSection, priority: Priority) -> Place {
+async fn open_backup_location(backups: &Backups, section: &BackupSection, priority: Priority) -> Place {
     let streams = backups.streams.clone();
     let workers = Workers::new(move |work| {
         let streams = streams.clone();

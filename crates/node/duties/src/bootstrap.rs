@@ -6,7 +6,7 @@ use holdfast_markers::unlucky;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::realms;
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_node_write::{Writer, feature_level};
 use holdfast_storage::schema;
 use holdfast_wire::status::Reason;
@@ -32,14 +32,14 @@ pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
         has_level = true;
         schema::bootstrap::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL - 1)
     } else {
-        // A new cluster has no earlier release to go back to. With the level of this release, no
-        // member stores identifiers by the rules of 0.1.0.
+        // A new cluster cannot be rolled back to an earlier release, so raise its feature level at
+        // once. Then no member normalizes identifiers as release 0.1.0 did.
         let deadline = Deadline::after(PROPOSAL_TIMEOUT);
         let oldest_normalizer = match feature_level::finalize(writer, deadline).await {
             Ok(_) => NORMALIZER_VERSION,
             // An initial member runs release 0.1.0, or has not been started yet.
             Err(failure) if failure.reason() == Reason::UpgradeUnfinished => 1,
-            // This task retries, here or on the next leader.
+            // After any other failure, this task runs again, on this node or on the next leader.
             Err(failure) => return Err(failure),
         };
         has_level = oldest_normalizer == NORMALIZER_VERSION;
@@ -55,8 +55,8 @@ pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
             }
             let created = writer.change("the realm", ReadFreshness::Applied, |view| {
                 Ok(match realms::is_bootstrapped(&writer.shard, &**view)? {
-                    true => Decision::keep(()),
-                    false => Decision::write(mutation.clone(), ()),
+                    true => WriteDecision::keep(()),
+                    false => WriteDecision::write(mutation.clone(), ()),
                 })
             });
             if created.await?.is_written {

@@ -20,7 +20,7 @@ use holdfast_node_transport::{Reload, SpanExporter, Tls, TransportError};
 use holdfast_types::{Clock, Millis};
 use holdfast_wire::v1;
 
-/// How often the files are read.
+/// How often the certificate files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the list of revoked certificates is applied to the connections with other nodes.
 const REVOCATION_INTERVAL: Duration = Duration::from_millis(200);
@@ -82,8 +82,8 @@ fn log_certificate_errors(tls: &Tls) {
     }
 }
 
-/// Keeps connections up to date with the files, revocations and issuers, until the node stops.
-pub async fn keep_up_to_date(shard: Arc<Shard>) {
+/// Applies changes of certificate files, revocations and token issuers, until the node stops.
+pub async fn reload_periodically(shard: Arc<Shard>) {
     let Some(tls) = &shard.node.tls else { return };
     tokio::select! {
         biased;
@@ -104,7 +104,7 @@ fn reconnect_peers(shard: &Shard, tls: &Tls) {
 async fn poll_revocations(shard: &Shard, tls: &Tls) {
     let mut revision = 0;
     // A read error has already stopped the node, and ends this loop.
-    while let Ok(rules) = rules::enforced(shard) {
+    while let Ok(rules) = rules::enforced_rules(shard) {
         if let Some(rules) = rules.filter(|rules| rules.value.revision != revision) {
             revision = rules.value.revision;
             if tls.revoke(rules.value.revoked.keys().cloned().collect()) {
@@ -131,8 +131,8 @@ async fn poll_files(shard: &Shard, tls: &Tls) {
                 log_certificate_errors(tls);
             }
             Reload::Unchanged if asked => tracing::info!("the certificate files have not changed"),
-            // Logged here too, because the alarm is logged only when it begins, and then every
-            // hour.
+            // Log the refusal of a requested reload at once. The alarm about it is logged only when
+            // it begins, and then every hour.
             Reload::Refused(why) if asked => {
                 tracing::error!(
                     why,

@@ -33,16 +33,16 @@ pub use self::sessions::expire_sessions;
 use super::runner::{Task, is_temporary};
 use super::{PROPOSAL_TIMEOUT, item_cleanup};
 
-/// Number of due changes in one log entry.
+/// The number of scheduled account changes that are executed in one log entry.
 const CHANGES_PER_ENTRY: usize = 32;
 /// How many due changes a bulk thread reads at a time. Dispatching each one would cost more than
 /// reading its cached rows.
 const READ_BATCH_ROWS: usize = 4;
 /// Roughly the most items that the cleanups in one log entry remove. Other writes wait behind it.
 const ENTRY_ITEMS_MAX: usize = 128;
-/// The most log entries that an urgent step has in flight.
+/// The most log entries that an urgent (unthrottled) cleanup step has in flight.
 const URGENT_LOG_ENTRIES_MAX: usize = 64;
-/// How long unfinished cleanups continue before the deadlines are read again.
+/// How long item cleanups may run before the task looks for other due changes again.
 const TIME_SLICE: Duration = Duration::from_secs(1);
 /// The pause before deferred changes are retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -55,8 +55,8 @@ pub async fn execute_all(calls: &Calls, task: &Task) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Executes the due changes of all buckets once. Returns whether cleanups are unfinished or changes
-/// were deferred.
+/// Executes the scheduled changes that are due, in one pass over all buckets. Returns whether item
+/// cleanups are unfinished or changes were deferred.
 async fn run_due_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> Result<bool, Failure> {
     let shard = &calls.shard;
     let (mut next, mut unfinished) = (Some(0), false);
@@ -72,10 +72,11 @@ async fn run_due_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> R
                 .collect()
         });
         let due: Vec<DueRow> = due.await?;
-        // A bucket whose changes keep failing must not block the round.
+        // Always advance by at least one bucket, so that changes that keep failing cannot block the
+        // later buckets.
         let cut = due.get(DUE_MAX - 1);
         next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
-        match execute_due(calls, task, pace, due).await {
+        match execute_due_changes(calls, task, pace, due).await {
             Ok(has_more) => unfinished |= has_more,
             // If a failure ended the round, the last buckets might never be reached.
             Err(failure) => {
@@ -93,7 +94,7 @@ fn is_cleanup(row: &DueRow) -> bool {
     matches!(row.action.value, DueAction::TidyItems | DueAction::ExpireItems)
 }
 
-/// How many items a request removes, and whether more steps follow it.
+/// How many items a cleanup request removes, and whether the cleanup needs more steps after it.
 fn items_and_has_more(request: &Request) -> (usize, bool) {
     match &request.operation {
         Operation::Tidy(step) => (step.places.len(), step.through.is_some()),
@@ -102,15 +103,16 @@ fn items_and_has_more(request: &Request) -> (usize, bool) {
     }
 }
 
-/// Executes these due changes for up to [`TIME_SLICE`]. Returns whether cleanups are unfinished.
-async fn execute_due(
+/// Executes these scheduled changes for up to [`TIME_SLICE`]. Returns whether item cleanups are
+/// unfinished.
+async fn execute_due_changes(
     calls: &Calls,
     task: &Task,
     pace: &mut CleanupPacer,
     mut due: Vec<DueRow>,
 ) -> Result<bool, Failure> {
     let began = Instant::now();
-    // Only cleanups can be urgent, so they must not be mixed with the other changes.
+    // Only item cleanups may bypass the throttle, so sort them apart from the other changes.
     due.sort_by_key(is_cleanup);
     while !due.is_empty() && began.elapsed() < TIME_SLICE {
         let (mut rest, mut unfinished) = (&due[..], Vec::new());
@@ -120,7 +122,8 @@ async fn execute_due(
                 .filter(|_| is_cleanup(first));
             let rows;
             (rows, rest) = rest.split_at(urgent.unwrap_or(CHANGES_PER_ENTRY).min(rest.len()));
-            // Realm-owned items share one deadline row, which may therefore need many steps.
+            // Items that belong to a realm and not to an account share one scheduled cleanup, which
+            // may therefore need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished
                 .extend(budget::urgent_if(urgent.is_some(), run_step(calls, task, pace, rows, steps)).await?);
@@ -139,7 +142,8 @@ struct DueBatch {
     items: usize,
 }
 
-/// Executes one step for each row. Returns the rows of the cleanups that need more steps.
+/// Executes one step of each scheduled change. Returns the deadline rows of the item cleanups that
+/// need more steps.
 async fn run_step(
     calls: &Calls,
     task: &Task,
@@ -161,15 +165,15 @@ async fn run_step(
     Ok(unfinished)
 }
 
-/// Builds the requests for these rows, grouped into log entries. Deletes the deadlines for which
-/// nothing is left to do.
+/// Builds the requests for these scheduled changes, grouped into log entries. Deletes the deadline
+/// rows of changes that have nothing left to do.
 async fn build_entries(
     calls: &Calls,
     task: &Task,
     rows: &[DueRow],
     steps: usize,
 ) -> Result<Vec<DueBatch>, Failure> {
-    let turn = task.turn().await;
+    let step_permit = task.acquire_step_permit().await;
     let read = rows.chunks(READ_BATCH_ROWS).map(<[DueRow]>::to_vec).map(|rows| {
         task.read(move |input| {
             let now = input.state.stamp.era().at(input.safe_time);
@@ -178,7 +182,7 @@ async fn build_entries(
         })
     });
     let requests = join_all(read).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    drop(turn);
+    drop(step_permit);
     let (mut entries, mut orphans) = (Vec::<DueBatch>::new(), Mutation::default());
     for (requests, row) in requests.into_iter().flatten().zip(rows) {
         if requests.is_empty() {
@@ -201,14 +205,15 @@ async fn build_entries(
     Ok(entries)
 }
 
-/// Executes one entry. Returns the rows of the cleanups that need more steps.
+/// Executes one batch of scheduled changes as one log entry. Returns the deadline rows of the item
+/// cleanups that need more steps.
 async fn execute_entry(calls: &Calls, task: &Task, entry: DueBatch) -> Result<Vec<DueRow>, Failure> {
     let DueBatch { rows, requests, .. } = entry;
     let has_more: Vec<bool> = requests
         .iter()
         .map(|request| items_and_has_more(request).1)
         .collect();
-    let _turn = task.turn().await;
+    let _step_permit = task.acquire_step_permit().await;
     let call = Call::internal(PROPOSAL_TIMEOUT);
     let answers = write::run_all(&calls.writer, requests, call.deadline, None, ready(())).await?;
     let (mut unfinished, mut put_off) = (Vec::new(), Ok(()));
@@ -222,7 +227,8 @@ async fn execute_entry(calls: &Calls, task: &Task, entry: DueBatch) -> Result<Ve
     Ok(unfinished)
 }
 
-/// Counts and reports the result of a due change. Fails if the round cannot continue.
+/// Counts and reports the result of a scheduled change. Fails if the error also prevents the
+/// remaining changes.
 fn record_result(
     calls: &Calls,
     task: &Task,
@@ -238,8 +244,8 @@ fn record_result(
             audit::record_due_purge(calls, call, row.realm, &row.key.subject);
         }
         Ok(_) => {}
-        // Both are transient: a merge's move of items ends soon, and a realm's purge deletes its
-        // deadlines.
+        // Both errors end by themselves: an account merge soon finishes moving items, and the purge
+        // of a deleted realm removes its scheduled changes.
         Err(failure) if matches!(failure.reason(), Reason::ItemsMoving | Reason::RealmDeleted) => {}
         // The next leader executes the scheduled change, or this node retries it later.
         Err(failure) if is_temporary(&failure) => {
@@ -257,7 +263,8 @@ fn record_result(
     Ok(())
 }
 
-/// The requests for a due change, at most `steps`. Empty: its realm or its items are gone.
+/// Builds at most `steps` requests that execute a scheduled account change. Returns none if its
+/// realm or its items are gone.
 fn due_requests(
     shard: &Shard,
     view: &Arc<dyn View>,

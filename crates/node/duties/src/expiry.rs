@@ -12,25 +12,25 @@ use holdfast_types::{Bucket, Family, Millis};
 use super::runner::Task;
 use super::{all_realms, propose};
 
-/// Pause between two steps of expiry. All buckets are visited once in `EXPIRE_INTERVAL *
-/// EXPIRE_STEPS`.
+/// The pause between two steps that delete expired request records. All buckets are visited once in
+/// `EXPIRE_INTERVAL * EXPIRE_STEPS`.
 pub const EXPIRE_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The number of steps that one scan of all buckets for expired request records takes.
+/// A scan for expired request records covers all buckets in this many steps.
 const EXPIRE_STEPS: u16 = 16;
 
-/// Expires request records, a range of buckets at a time.
+/// Deletes the expired records that deduplicate retried requests, a range of buckets at a time.
 pub async fn expire(task: &Task) -> Result<(), Failure> {
     let width = Bucket::COUNT / EXPIRE_STEPS;
     let step = (task.rounds() % u64::from(EXPIRE_STEPS)) as u16;
     let (first, last) = (Bucket(step * width), Bucket(step * width + width - 1));
-    if let Some(before) = request_horizon(&task.shard)?
+    if let Some(before) = request_expiry_cutoff(&task.shard)?
         && task
-            .read(move |input| any_request_before(&*input.view, before, first, last))
+            .read(move |input| has_request_record_before(&*input.view, before, first, last))
             .await?
     {
         let expiry = propose(&task.shard, Body::ExpireRequests { before, first, last });
-        task.writer.between_entries(expiry).await?;
+        task.writer.with_sequencer_paused(expiry).await?;
         task.count_step(None);
     }
     Ok(())
@@ -39,7 +39,7 @@ pub async fn expire(task: &Task) -> Result<(), Failure> {
 /// Whether these buckets have the record of a request whose ID was created before `before`. Without
 /// such a record, the leader proposes no deletion. A deletion would also make replicas refuse all
 /// requests of that age, which is necessary only if records were deleted.
-fn any_request_before(
+fn has_request_record_before(
     view: &dyn View,
     before: Millis,
     first: Bucket,
@@ -61,7 +61,7 @@ fn any_request_before(
 /// their records can be deleted. Records are kept a little longer than promised, so that a retry at
 /// the very end of the window still finds its record. `None`: there is no realm yet, or the log
 /// clock has not passed the first request window.
-fn request_horizon(shard: &Shard) -> Result<Option<Millis>, Failure> {
+fn request_expiry_cutoff(shard: &Shard) -> Result<Option<Millis>, Failure> {
     let windows = all_realms(shard)?
         .into_iter()
         .map(|realm| realm.value.config.request_window_ms);
@@ -83,7 +83,7 @@ mod tests {
     fn expiry_finds_old_requests_only_in_its_buckets() {
         let engine = FaultyDisk::new(1).open().unwrap();
         let (first, last) = (Bucket(16), Bucket(31));
-        let any = |before| any_request_before(&*engine.view(), Millis(before), first, last).unwrap();
+        let any = |before| has_request_record_before(&*engine.view(), Millis(before), first, last).unwrap();
         assert!(!any(1_000));
         let mut batch = Batch::default();
         for (bucket, birth) in [(15, 1), (32, 1), (20, 500)] {

@@ -20,26 +20,30 @@ use tokio::time::Instant;
 use super::backups::read_key;
 use super::{TICK, privacy};
 
-/// The longest pause between two polls for a fence.
+/// The longest pause between two checks of the backup location for a fence (a restore's order to
+/// stop writes).
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A backup location that does not answer must not keep a node from starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the backup location says about a fence for this cluster.
+/// Whether, according to the backup location, a restore has fenced this cluster (stopped its
+/// writes).
 enum FenceStatus {
     Nothing,
     Fence(String),
-    /// The fence was lifted. The value is the ID of the restored cluster that had set it.
+    /// The fence was lifted, so this cluster may write again. The value is the ID of the restored
+    /// cluster that had set the fence.
     Lifted(String),
 }
 
-/// Checks for a fence once, before the node serves.
+/// Checks once, before the node serves, whether a restore has fenced (replaced) this cluster.
 pub async fn check_at_start(shard: &Shard) {
     // `watch` checks again, and reports a failure.
     drop(tokio::time::timeout(STARTUP_TIMEOUT, read_fence(shard, &mut None)).await);
 }
 
-/// Polls for a fence as long as the node runs, and stores changes while it leads.
+/// Polls the backup location for a restore's fence as long as the node runs. The leader stores any
+/// change in the replicated state.
 pub async fn watch(writer: Arc<Writer>) {
     let shard = &writer.shard;
     let pause = POLL_PAUSE_MAX.min(shard.node.config.ledger_interval());
@@ -104,7 +108,8 @@ async fn store_fence(writer: &Writer, found: &FenceStatus) {
     drop(privacy::advance(writer, change).await);
 }
 
-/// The alarm that a restore has fenced this cluster, or may have.
+/// The alarm that a restore has fenced this cluster (stopped its writes to replace it), or may
+/// have.
 pub fn condition(shard: &Shard) -> Option<Condition> {
     let doubt = shard.fence.lock().doubt.clone();
     let what = match shard.successor() {

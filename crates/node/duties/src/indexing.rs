@@ -30,8 +30,8 @@ pub async fn build_indexes(task: &Task) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Scans one realm, and ends early if its rules change. The last write of a round is guarded by the
-/// realm's row, so no account is left out.
+/// Scans one realm, and ends early if its rules change. The scan's last write takes effect only if
+/// the realm's row is unchanged, so no account is left out.
 async fn sweep_realm(task: &Task, number: RealmNumber) -> Result<(), Failure> {
     let term = proposal::leader_term(&task.shard)?;
     while let Some(round) = task.read(move |input| sweep::round(&*input.view, number)).await? {
@@ -64,7 +64,7 @@ async fn index_accounts(
     if search.ready != search.fields {
         shard.node.require_disk_space()?;
     }
-    let (number, all, turn) = (realm.value.number, accounts.clone(), task.turn().await);
+    let (number, all, step_permit) = (realm.value.number, accounts.clone(), task.acquire_step_permit().await);
     let on_disk = task
         .read(move |input| sweep::uncached_index_list_keys(&*input.view, number, &all))
         .await?;
@@ -73,7 +73,7 @@ async fn index_accounts(
         let fetched = shard.group.view().fetch(rows).await;
         fetched.map_err(|error| shard.stop_on_unreadable_row(&error))?;
     }
-    drop(turn);
+    drop(step_permit);
     let visited = task.scan(0, move |input, visited: &mut usize| {
         let Some(next) = accounts[*visited..]
             .chunks(input.shard.node.budget.step_accounts())

@@ -13,7 +13,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Actor, Caller, RealmNumber};
 
-/// An internal request, which has no request ID.
+/// Builds an internal request, which has no request ID.
 pub(super) fn request(
     realm: RealmNumber,
     account: &AccountId,
@@ -35,7 +35,7 @@ pub(super) fn request(
 
 /// Moves the remaining items after a merge of this account, or after its undoing. Returns the log
 /// index of the last step. If this stops early, the scheduled cleanup finishes the work.
-pub async fn finish_move(
+pub async fn finish_moving_items(
     writer: &Arc<Writer>,
     realm: RealmNumber,
     merged: &AccountId,

@@ -20,7 +20,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_base::steady_time::{Reading, STEP_MS_MAX};
+use holdfast_node_base::steady_time::{SteadyTimeReading, STEP_MS_MAX};
 use holdfast_node_shard::Shard;
 use holdfast_node_write::proposal::{self, ProposalOutcome, proposal_outcome};
 use holdfast_node_write::{Writer, feature_level};
@@ -37,17 +37,17 @@ const BUSY_TICK_INTERVAL: Duration = Duration::from_secs(10);
 /// operator.
 const OUTAGE_MS_MAX: u64 = 86_400_000;
 
-/// The leader's current view of the clocks.
+/// The leader's current readings of the wall clock, the steady time and the log clock.
 struct ClockState<'s> {
     shard: &'s Shard,
     log: Stamp,
-    steady: Reading,
+    steady: SteadyTimeReading,
     record: Record<Clock>,
 }
 
-/// How an operator's confirmation of the time has changed the log clock.
-pub struct Confirmed {
-    /// The forward jump that was confirmed, in milliseconds.
+/// How the log clock changed when an operator confirmed that the wall clocks are right.
+pub struct ConfirmedClockChange {
+    /// The forward clock jump that the operator has confirmed, in milliseconds.
     pub leap_ms: u64,
     /// How far the log clock was set back, in milliseconds.
     pub set_back_ms: u64,
@@ -57,12 +57,13 @@ pub struct Confirmed {
 pub async fn advance(writer: &Writer) -> Result<(), Failure> {
     let shard = &*writer.shard;
     if shard.time().is_after_outage() {
-        // The bootstrap time of a restored cluster may have become known since the last comparison.
+        // Update the steady time now. In a restored cluster, the bootstrap time confirms it, and
+        // may have become known since the clocks were last compared.
         shard.advance_time();
     }
     let now = ClockState::of(shard)?;
     let (steady, recorded) = (now.steady, &now.record.value);
-    let (apart, _) = shard.node.steady_time.apart_since(now.log);
+    let (apart, _) = shard.node.steady_time.drift_duration_and_start(now.log);
     let has_lasted = steady.leap_ms() > 0 && apart >= LEAP_IGNORED && now.wall_time() <= Stamp::TIME_MAX;
     if steady.is_after_outage() || has_lasted {
         now.jump_forward(!steady.is_witnessed).await
@@ -77,9 +78,9 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
 
 /// Advances the log clock if no write has done so.
 ///
-/// A tick invalidates the entry that the sequencer is building. On a starved machine, where
-/// building takes seconds, ticks would keep all large entries from taking effect. So ticks are
-/// rarer while writes are queued.
+/// A tick (a log entry that only advances the clock) invalidates the entry that the sequencer is
+/// building. On an overloaded machine, where building takes seconds, ticks would keep all large
+/// entries from taking effect. So ticks are rarer while writes are queued.
 async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
     let is_busy = now.shard.uses_sequencer() && writer.waiting() > 0;
     let behind = now.steady.time.0.saturating_sub(now.log.millis().0);
@@ -91,16 +92,17 @@ async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
 
 /// Adopts the wall clocks as the cluster's time, because an operator has confirmed them. This node
 /// must lead.
-pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, Failure> {
+pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<ConfirmedClockChange, Failure> {
     let shard = &*writer.shard;
     let mut now = ClockState::of(shard)?;
     let set_back_ms = now.steady.backward_jump_ms();
     if set_back_ms > 0 {
-        feature_level::ensure(writer, Feature::ClockCorrection, deadline).await?;
-        // Request IDs created before this time may have lost their records.
+        feature_level::ensure_feature(writer, Feature::ClockCorrection, deadline).await?;
+        // While the log clock was ahead, the records of requests up to this time may have been
+        // deleted as expired. So older request IDs must be refused.
         let floor = now.wall_time().plus(CLOCK_SKEW_MS_MAX);
         now.set_back(floor, true).await?;
-        return Ok(Confirmed {
+        return Ok(ConfirmedClockChange {
             leap_ms: 0,
             set_back_ms,
         });
@@ -113,7 +115,7 @@ pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, F
     if leap_ms > 0 {
         now.confirm_jump().await?;
     }
-    Ok(Confirmed { leap_ms, set_back_ms })
+    Ok(ConfirmedClockChange { leap_ms, set_back_ms })
 }
 
 impl<'s> ClockState<'s> {
@@ -139,7 +141,7 @@ impl<'s> ClockState<'s> {
         let unconfirmed_ms = self.record.value.unconfirmed_ms;
         unconfirmed_ms > 0
             && (1..=unconfirmed_ms + STEP_MS_MAX).contains(&self.steady.backward_jump_ms())
-            && self.shard.agreed_clock().is_some()
+            && self.shard.quorum_confirmed_time().is_some()
             && self.log.era().next().is_some()
             && !planted!("clock-never-returns")
     }
@@ -167,7 +169,8 @@ impl<'s> ClockState<'s> {
         Ok(())
     }
 
-    /// Confirms the recorded jump, so that deferred purges and deletions proceed.
+    /// Confirms that the recorded forward jump of the log clock is correct, so that deferred purges
+    /// and deletions proceed.
     async fn confirm_jump(mut self) -> Result<(), Failure> {
         reached!("clock.leap-confirmed");
         let leap_ms = self.record.value.unconfirmed_ms;
@@ -190,8 +193,9 @@ impl<'s> ClockState<'s> {
         };
         let mut record = self.record.clone();
         let from = match record.value.unconfirmed_ms {
-            0 => self.shard.node.steady_time.apart_since(self.log).1,
-            // A restore may have begun a new era since the jump.
+            0 => self.shard.node.steady_time.drift_duration_and_start(self.log).1,
+            // A restore may have begun a new clock era since the jump, so convert the jump's
+            // timestamp to the current era.
             _ => Stamp(record.value.since_stamp).max(era.at(Stamp(record.value.since_stamp).millis())),
         };
         // The remaining part of the clock jump may be a real outage, or a smaller clock error.
@@ -229,7 +233,8 @@ impl<'s> ClockState<'s> {
     }
 }
 
-/// When an outage of this length is confirmed automatically. 0: only an operator can confirm it.
+/// The time at which the clock jump after an outage of this length is confirmed automatically. 0:
+/// only an operator can confirm it.
 fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
     match outage_ms <= OUTAGE_MS_MAX {
         true => wall.plus(TIME_SERVER_WAIT_MS).0,

@@ -13,7 +13,7 @@ use super::all_realms;
 use super::runner::{ScanStep, Task};
 
 /// Purges the realms that are due. One that fails does not block the others.
-pub async fn purge_due(task: &Task) -> Result<(), Failure> {
+pub async fn purge_due_realms(task: &Task) -> Result<(), Failure> {
     let now = task.shard.safe_time(&*task.shard.group.view())?;
     for realm in all_realms(&task.shard)? {
         if let Some(deletion) = realm.value.deletion.filter(|deletion| deletion.purge_time <= now) {
@@ -42,8 +42,8 @@ async fn purge_realm(task: &Task, realm: &Versioned<Realm>, deletion: Deletion) 
     }
     task.scan(Progress::default(), move |input, progress| {
         let step = realm_purge::step(&*input.view, number, progress)?;
-        // Search indexes are deleted first, and their size is unknown. Meanwhile the status shows a
-        // step count instead of a ratio.
+        // The purge deletes search indexes first, whose size is unknown. Until they are gone, the
+        // status shows a step count instead of a ratio.
         let ratio = Some(progress.ratio()).filter(|ratio| *ratio > 0.0);
         Ok(step.map(|step| ScanStep {
             ratio,

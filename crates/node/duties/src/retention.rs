@@ -64,7 +64,7 @@ pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
         .await?
     {
         let trim = propose(shard, Body::TrimChanges { index });
-        task.writer.between_entries(trim).await?;
+        task.writer.with_sequencer_paused(trim).await?;
     }
     task.scan((), |input, ()| {
         let before = input.safe_time.minus(IMPORT_IDLE_MS);
@@ -74,9 +74,9 @@ pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
 }
 
 /// The first log index that the change log must keep, by the realms' retention rules and this
-/// node's size limit. The size limit allows deleting the changes before `by_entries`. All realms
-/// share one log, so the most generous rules apply. `None`: there is too little to delete. `view`
-/// includes the log up to `applied`.
+/// node's limit on the number of changes. That limit allows deleting the changes before
+/// `by_entries`. All realms share one log, so the most generous rules apply. `None`: there is too
+/// little to delete. `view` includes the log up to `applied`.
 fn first_retained_index(
     view: &dyn View,
     applied: u64,
@@ -94,8 +94,8 @@ fn first_retained_index(
     let by_time = log.first_at(oldest)?;
     let by_time = by_time.map_or(applied + 1, |place| place.index);
     let by_size = log.newest_within(bytes_max)?;
-    // The newest change that the rules no longer keep stays, too. It proves that nothing is missing
-    // after its time. So the log is complete for the whole retention time, even without changes.
+    // Also keep the newest change that is past retention. It proves that nothing after it was
+    // deleted, so the log is known to cover the whole retention time even if nothing changed in it.
     let Some(last) = log.last_before(by_time.max(by_size).max(by_entries))? else {
         return Ok(None);
     };

@@ -17,7 +17,7 @@ use holdfast_accounts::Request;
 use holdfast_machine::{Mutation, State};
 use holdfast_markers::reached;
 use holdfast_node_base::alarms::Condition;
-use holdfast_node_base::budget::{Lane, Turn};
+use holdfast_node_base::budget::{Throttle, StepPermit};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
@@ -28,7 +28,7 @@ use holdfast_wire::status::{Reason, settles};
 use holdfast_wire::v1;
 use parking_lot::Mutex;
 
-use self::report::Report;
+use self::report::TaskReport;
 use super::{PROPOSAL_TIMEOUT, TICK};
 
 /// A scan fails if one of its steps conflicts with concurrent writes this many times.
@@ -39,15 +39,15 @@ const CONFLICTS_MAX: u32 = 100;
 pub struct Tasks(Mutex<Vec<Arc<Task>>>);
 
 impl Tasks {
-    /// Registers a background task. `name` appears in metrics and in the status, and `lane`
+    /// Registers a background task. `name` appears in metrics and in the status, and `throttle`
     /// throttles its steps.
-    pub fn add(&self, name: &'static str, runs_on: RunsOn, lane: Lane, writer: &Arc<Writer>) -> Arc<Task> {
+    pub fn add(&self, name: &'static str, runs_on: RunsOn, throttle: Throttle, writer: &Arc<Writer>) -> Arc<Task> {
         let task = Arc::new(Task {
             shard: writer.shard.clone(),
             writer: writer.clone(),
             runs_on,
-            lane,
-            report: Mutex::new(Report::new(name)),
+            throttle,
+            report: Mutex::new(TaskReport::new(name)),
             has_planted_failure: AtomicBool::new(false),
         });
         self.0.lock().push(task.clone());
@@ -72,7 +72,7 @@ impl Tasks {
                 report.clear_failures();
             }
             report.set_gauges();
-            stuck.extend(report.why_stuck());
+            stuck.extend(report.stall_reason());
         }
         (!stuck.is_empty()).then(|| Condition {
             kind: v1::AlarmKind::DutyStuck,
@@ -82,7 +82,7 @@ impl Tasks {
     }
 
     /// For tests: makes all rounds fail, or stops doing so.
-    pub fn plant_failure(&self, is_planted: bool) {
+    pub fn inject_failure(&self, is_planted: bool) {
         for task in self.0.lock().iter() {
             task.has_planted_failure.store(is_planted, Ordering::Relaxed);
         }
@@ -107,8 +107,8 @@ pub struct Task {
     /// The write path for the task's changes.
     pub writer: Arc<Writer>,
     runs_on: RunsOn,
-    lane: Lane,
-    report: Mutex<Report>,
+    throttle: Throttle,
+    report: Mutex<TaskReport>,
     has_planted_failure: AtomicBool,
 }
 
@@ -118,9 +118,10 @@ pub struct StepInput {
     pub shard: Arc<Shard>,
     /// The applied rows.
     pub view: Arc<dyn View>,
-    /// The state machine's metadata in that view.
+    /// The state machine's metadata in `view`.
     pub(crate) state: State,
-    /// The log clock of that view minus its unconfirmed jumps.
+    /// The log clock (the newest entry's time) in `view`, minus forward clock jumps that are not
+    /// confirmed yet.
     pub(crate) safe_time: Millis,
 }
 
@@ -174,7 +175,7 @@ impl Task {
             .is_ok()
         {
             let mut pause = pause;
-            if is_anywhere || (self.shard.node.clock_guard.trusted() && !self.is_fenced()) {
+            if is_anywhere || (self.shard.node.clock_guard.is_offset_tolerable() && !self.is_fenced()) {
                 self.report.lock().begin_round();
                 let ended = match self.has_planted_failure.load(Ordering::Relaxed) {
                     true => Err(Failure::new(Reason::Internal, "a test has planted this failure")),
@@ -215,8 +216,8 @@ impl Task {
     }
 
     /// Waits until the budget allows the next step.
-    pub(crate) async fn turn(&self) -> Turn<'_> {
-        self.shard.node.budget.turn(&self.lane).await
+    pub(crate) async fn acquire_step_permit(&self) -> StepPermit<'_> {
+        self.shard.node.budget.acquire_step_permit(&self.throttle).await
     }
 
     /// Computes something from the applied rows, on the threads for bulk work.
@@ -251,7 +252,7 @@ impl Task {
     ) -> Result<P, Failure> {
         let (term, mut conflicts) = (proposal::leader_term(&self.shard)?, 0);
         while conflicts < CONFLICTS_MAX {
-            let _turn = self.turn().await;
+            let _step_permit = self.acquire_step_permit().await;
             if proposal::leader_term(&self.shard)? != term {
                 return Err(self.shard.not_leader());
             }
@@ -298,7 +299,7 @@ impl Task {
     }
 }
 
-/// Whether a failure concerns only the current state of this node, and not the work.
+/// Whether a failure is caused by a passing state of this node, and not by the work itself.
 pub(crate) fn is_temporary(failure: &Failure) -> bool {
     failure.may_have_applied()
         || matches!(

@@ -19,7 +19,7 @@ use super::runner::Task;
 
 /// The size of the rows that are read at once, bytes.
 const STEP_BYTES: u64 = 1 << 20;
-/// Rows have up to this many times the size of their compressed files.
+/// The assumed upper bound on the ratio of uncompressed row size to size on disk.
 const COMPRESSION_RATIO: u64 = 2;
 /// The shortest pause between two steps. It limits the rate to 50 MiB per second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -33,7 +33,7 @@ pub async fn scrub(task: &Task) -> Result<(), Failure> {
     }
     // The engine has reported the failure, and the node stops.
     let failed = |error: EngineError| Failure::new(Reason::NodeNotServing, error.to_string());
-    // All rounds of a process begin at the same position, so that each row is read once per
+    // All scrubs in one process begin at the same position, so that each row is read once per
     // interval.
     let [random @ .., _, _, _] = shard
         .node
@@ -46,7 +46,7 @@ pub async fn scrub(task: &Task) -> Result<(), Failure> {
     while (families, &position.key) < (Family::ALL.len(), &first.key) {
         let row_bytes = shard.engine.usage().map_err(failed)?.disk_bytes * COMPRESSION_RATIO;
         task.pause(step_pause(interval, row_bytes)).await;
-        let _turn = task.turn().await;
+        let _step_permit = task.acquire_step_permit().await;
         let checked = shard
             .engine
             .check_rows(position.family(), position.key.clone(), STEP_BYTES)
@@ -61,8 +61,8 @@ pub async fn scrub(task: &Task) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The pause between steps that spreads a round over one interval. Each column family needs at
-/// least one step.
+/// The pause between two scrub steps, chosen so that reading all rows takes `interval`. Each column
+/// family needs at least one step.
 fn step_pause(interval: Duration, row_bytes: u64) -> Duration {
     let steps = row_bytes / STEP_BYTES + Family::ALL.len() as u64;
     (interval / u32::try_from(steps).unwrap_or(u32::MAX)).max(PAUSE_MIN)

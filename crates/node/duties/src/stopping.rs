@@ -1,5 +1,6 @@
-//! A voter that shuts down archives the rest of its ledger and its log, and records its stop in the
-//! backup location. These records tell a restore whether it has every acknowledged write.
+//! A voter that shuts down archives the rest of its erasure ledger and its Raft log, and records
+//! its stop in the backup location. These records tell a restore whether it has every acknowledged
+//! write.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,10 +19,12 @@ use crate::privacy;
 const SLOW_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// A backup location that does not answer must not keep a node from starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest pause between two checks of this node's shutdown record.
+/// The longest pause between two checks that the backup location does not list this node as
+/// stopped.
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Withdraws the record of the last shutdown before the node serves.
+/// Before the node serves, withdraws the record in the backup location that says that it is
+/// stopped.
 ///
 /// The node does this before it checks for a fence. A restore does the reverse: it sets its fence,
 /// and then reads the shutdown records. So the restore sees that the node runs, or the node sees
@@ -31,8 +34,8 @@ pub async fn withdraw_stop_record_at_start(shard: &Shard) {
     drop(timeout(STARTUP_TIMEOUT, withdraw_stop_record(shard)).await);
 }
 
-/// Keeps withdrawing this node's shutdown record while it runs, because the backup folder may be
-/// mounted late.
+/// Keeps checking that the backup location does not list this running node as stopped, and
+/// withdraws any such record. One check is not enough, because the folder may be mounted late.
 pub async fn keep_stop_record_withdrawn(shard: Arc<Shard>) {
     let mut has_failed = false;
     loop {
@@ -62,7 +65,7 @@ fn stop_records(shard: &Shard, place: &Place) -> StopRecords {
 
 /// Archives what the node has applied, and gives up at the deadline. The node must have left its
 /// group, so that it acknowledges no more writes.
-pub async fn archive_rest(shard: &Arc<Shard>, backups: &Arc<Backups>, deadline: Instant) {
+pub async fn archive_remaining_log(shard: &Arc<Shard>, backups: &Arc<Backups>, deadline: Instant) {
     let (config, status) = (&shard.node.config, shard.group.status());
     let is_voter = status.voter_sets.iter().flatten().any(|id| *id == status.node_id);
     let Some(location) = config.ledger_place().filter(|_| is_voter) else {
@@ -78,7 +81,7 @@ pub async fn archive_rest(shard: &Arc<Shard>, backups: &Arc<Backups>, deadline: 
             holdfast_backup::shell_quote(&config.node.data_dir.to_string_lossy()),
         );
     };
-    let mut storing = pin!(archive_until(shard, backups, location, deadline));
+    let mut storing = pin!(archive_before_deadline(shard, backups, location, deadline));
     let stored = match timeout(SLOW_WARNING_DELAY, &mut storing).await {
         Ok(stored) => stored,
         Err(_) => {
@@ -98,9 +101,9 @@ pub async fn archive_rest(shard: &Arc<Shard>, backups: &Arc<Backups>, deadline: 
     }
 }
 
-/// Calls [`archive_all`], and once more after half of the time, because a single request can hang
-/// for minutes. The second attempt continues after the files of the first.
-async fn archive_until(
+/// Calls [`archive_and_record_stop`], and calls it again halfway to the deadline, because a single
+/// request can hang for minutes. The second attempt continues after the files of the first.
+async fn archive_before_deadline(
     shard: &Arc<Shard>,
     backups: &Arc<Backups>,
     location: &str,
@@ -110,7 +113,7 @@ async fn archive_until(
     let time = deadline.saturating_duration_since(began);
     for end in [began + time / 2, deadline] {
         // A mount that hangs can block a task, so the timer runs in another one.
-        let mut task = tokio::spawn(archive_all(shard.clone(), backups.clone(), location.to_owned()));
+        let mut task = tokio::spawn(archive_and_record_stop(shard.clone(), backups.clone(), location.to_owned()));
         match timeout(end.saturating_duration_since(Instant::now()), &mut task).await {
             Ok(Ok(stored)) => return stored.map_err(|problem| problem.to_string()),
             Ok(Err(panic)) => return Err(panic.to_string()),
@@ -122,7 +125,7 @@ async fn archive_until(
 
 /// Archives the ledger and the log, records the shutdown, and returns the last archived index.
 /// Failed requests are retried until the caller gives up.
-async fn archive_all(shard: Arc<Shard>, backups: Arc<Backups>, location: String) -> Result<u64, Problem> {
+async fn archive_and_record_stop(shard: Arc<Shard>, backups: Arc<Backups>, location: String) -> Result<u64, Problem> {
     let (shard, backups) = (&*shard, &*backups);
     let retries = RetryPolicy::default()
         .reporting(|error| tracing::warn!(%error, "a request for the last archive failed, and is retried"));

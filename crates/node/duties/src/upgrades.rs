@@ -14,8 +14,8 @@ use super::runner::{ScanStep, Task};
 /// The most accounts whose storage usage one migration step counts.
 const STEP_ACCOUNTS: usize = 256;
 
-/// Adds the lookup rows (claims) for passkeys that earlier releases stored. See [`passkey_sweep`].
-pub async fn claim_passkeys(task: &Task) -> Result<(), Failure> {
+/// Adds the missing lookup rows for passkeys that earlier releases stored. See [`passkey_sweep`].
+pub async fn backfill_passkey_lookups(task: &Task) -> Result<(), Failure> {
     if !task.shard.has(Feature::WholePasskeys) || task.shard.read_applied(passkey_sweep::is_complete)? {
         return Ok(());
     }

@@ -29,7 +29,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often a node logs why it has not been added yet.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Asks the nodes of `cluster.join` in turn, until a leader has added this node.
+/// Sends a join request to each address in `cluster.join` in turn, until a leader has added this
+/// node.
 pub async fn join_via_seeds(shard: Arc<Shard>) {
     let mut told_at = Instant::now();
     for seed in shard.node.config.cluster.join.iter().cycle() {
@@ -59,12 +60,12 @@ async fn request_join(node: &Node, address: &str) -> Result<JoinReply, Status> {
     let request = JoinRequest {
         header: Some(node.peers.header(0)),
         addresses: Some(v1::MemberAddresses {
-            peer: config.reachable_at(config.listen_peer()),
-            client: config.reachable_at(config.listen_client()),
-            admin: config.reachable_at(config.listen_admin()),
+            peer: config.advertised_address(config.listen_peer()),
+            client: config.advertised_address(config.listen_client()),
+            admin: config.advertised_address(config.listen_admin()),
         }),
     };
-    let mut client = node.peers.client(address).map_err(Failure::for_node)?;
+    let mut client = node.peers.client(address).map_err(Failure::into_peer_status)?;
     let reply = tokio::time::timeout(ADD_TIMEOUT, client.join(request)).await;
     let reply = reply.map_err(|_| Status::deadline_exceeded("there was no reply in time"))?;
     Ok(reply?.into_inner())
@@ -88,9 +89,9 @@ pub async fn handle_join(
         let leader = leader.ok_or_else(|| Failure::no_leader("no leader is known"))?;
         return Ok(JoinReply { leader });
     }
-    // Refuse a rebuilt node whose former ID is still a member. If the node runs at that member's
-    // addresses, `rebuilding` adds it instead. At other addresses, it may have been given that ID
-    // by mistake.
+    // Refuse a rebuilt node whose former ID is still a member. If it runs at that member's
+    // addresses, the module `rebuilding` adds it instead. If it runs elsewhere, it may have been
+    // configured with that member's ID by mistake.
     let members = calls.shard.group.members();
     if let Some((former, at)) = former_ids(node_id)
         .iter()

@@ -30,7 +30,8 @@ use super::zones::voters;
 
 /// How long a node that has not joined waits before it polls the other nodes again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// The retry pause after asking the backup location, whose requests cost money.
+/// The pause before the backup location is queried again. It is long, because object stores charge
+/// for each request.
 const BACKUP_LOCATION_RETRY: Duration = Duration::from_secs(5);
 /// How long the backup location may take to answer.
 const BACKUP_LOCATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,9 +47,9 @@ const MEMBER_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// What triggers the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BootstrapTrigger {
-    /// The node's configuration triggers the bootstrap.
+    /// The node's settings tell it to bootstrap the cluster when it starts.
     Configured,
-    /// An operator's command. The backup location must answer within `timeout`.
+    /// An operator has requested the bootstrap. The backup location must answer within `timeout`.
     Commanded {
         excused: BootstrapSkips,
         timeout: Duration,
@@ -57,7 +58,7 @@ enum BootstrapTrigger {
 
 /// Refuses to start an initial member that can never join. Bootstraps the cluster if that needs no
 /// wait.
-pub async fn try_at_start(shard: &Shard) -> Result<(), StartError> {
+pub async fn try_bootstrap_at_start(shard: &Shard) -> Result<(), StartError> {
     let config = &shard.node.config;
     if has_data(shard) || !config.is_initial_member() {
         return Ok(());
@@ -100,9 +101,9 @@ async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
     }
 }
 
-/// Reports why an empty node that is not an initial member is waiting, unless a member answers at
-/// `cluster.join`. A new node looks like one that lost its volume, so it logs a warning long before
-/// it raises the alarm.
+/// Reports why this empty node, which is not an initial member, is still waiting to be added,
+/// unless a member answers at `cluster.join`. It may have lost its volume, or may simply be new. So
+/// it logs a warning soon, but raises the alarm much later.
 async fn wait_until_added(members: &Members) {
     let (shard, began, mut has_warned) = (&members.shard, Instant::now(), false);
     let why = "no member has added it. If it has run before or was restored, check its volume and node.data_dir. If \
@@ -121,8 +122,8 @@ async fn wait_until_added(members: &Members) {
     }
 }
 
-/// Runs until this node has joined. An initial member bootstraps the cluster once it may, and stops
-/// if it can never join.
+/// Runs until this node has joined. An initial member bootstraps the cluster once that is safe, and
+/// stops if it can never join.
 pub async fn wait_until_joined(members: Arc<Members>) {
     let (shard, began) = (&members.shard, Instant::now());
     if !shard.node.config.is_initial_member() {
@@ -160,7 +161,7 @@ pub async fn init_cluster(
     if has_data(shard) {
         return Ok(false);
     }
-    let timeout = deadline.left() / 2;
+    let timeout = deadline.remaining() / 2;
     let result = match shard.node.config.is_initial_member() {
         true => bootstrap(shard, BootstrapTrigger::Commanded { excused, timeout }).await,
         false => match require_empty_seeds(shard).await {
@@ -195,8 +196,8 @@ async fn bootstrap(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitE
     init_membership(shard, &first).await
 }
 
-/// Checks that the bootstrap is allowed, and that no caller, seed address or backup location knows
-/// the cluster.
+/// Checks that the bootstrap is allowed, and that the cluster does not exist yet: no member has
+/// called this node, and no seed node or backup location knows the cluster.
 async fn require_unknown_cluster(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitError> {
     let config = &shard.node.config;
     if let Some(node) = shard.group.caller_from_other_cluster() {
@@ -288,12 +289,11 @@ pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item
     })
 }
 
-/// What would go wrong with this configuration after the loss of the disk, given the number of
-/// voters.
+/// Describes what would go wrong if this node lost its disk and restarted with these settings.
 fn empty_disk_risk(config: &Config, voters: usize) -> Option<String> {
     let initial = config.cluster.initial_members.len();
-    // A backup directory may be unmounted together with the disk, and then looks new. A bucket
-    // cannot.
+    // Only a bucket reliably shows that the cluster exists. A backup directory may be unmounted
+    // together with the data disk, and then looks unused.
     let has_bucket = config.ledger_place().is_some_and(Place::is_bucket);
     let is_guarded = config.cluster.found == Found::OnCommand || has_bucket || config.has_other_seeds();
     if lacks_peers_to_rejoin(config) && voters > 1 {

@@ -139,9 +139,10 @@ async fn add_member(
     }
     if location.read_replica && !feature_level::is_available(shard, Feature::ReadReplicas) {
         // A leader of release 0.2.0 would treat a read replica as a standby, and make it a voter.
-        feature_level::ensure(writer, Feature::ReadReplicas, call.deadline).await?;
+        feature_level::ensure_feature(writer, Feature::ReadReplicas, call.deadline).await?;
     }
-    // Stored before the node is added, so that a read replica can never be mistaken for a standby.
+    // The location, which marks a read replica, is stored before the node is added. Otherwise the
+    // leader could mistake a read replica for a standby, and promote it.
     if location != roster::location(shard, node)? {
         roster::update_record(writer, node, |member| member.location = location.clone()).await?;
     }
@@ -306,8 +307,8 @@ async fn replace(
             });
         }));
     }
-    // The first step changes the membership. So only the first step can compare it with the
-    // membership that the caller expects.
+    // The first step of a replacement changes the membership. So the later steps must not check it
+    // against the membership that the caller expects.
     let next = Terms {
         expected_membership_id: None,
         ..terms.clone()
@@ -405,8 +406,8 @@ fn is_voter(status: &GroupStatus, node: NodeId) -> bool {
         .any(|member| member.id == node && member.role == MemberRole::Voter)
 }
 
-/// Refuses a request that expects another membership. Consensus checks this again when it makes the
-/// change.
+/// Refuses a request whose expected membership ID is not the current one. The consensus layer
+/// checks this again when it makes the change.
 fn require_membership_id(status: &GroupStatus, terms: &Terms) -> Result<(), Failure> {
     match &terms.expected_membership_id {
         Some(expected) if *expected != status.membership_id => Err(stale_membership(&status.membership_id)),

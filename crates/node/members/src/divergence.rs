@@ -45,10 +45,11 @@ pub(crate) struct Divergences(Mutex<KnownDivergences>);
 struct KnownDivergences {
     /// The members whose state differed from this node's in the last comparison.
     nodes: BTreeSet<NodeId>,
-    /// The members whose state a majority has found to be wrong. They differ until they stop, which
-    /// must not start another dispute.
+    /// The members whose state a majority has found to be wrong. Their digests keep differing until
+    /// they stop, and must not make this node doubt its own state again.
     overruled: BTreeSet<NodeId>,
-    /// The voters that cannot decide, because they lack entries that this node has already purged.
+    /// The voters that cannot help to resolve a digest mismatch, because they lack log entries that
+    /// this node has already purged.
     too_far_behind: BTreeSet<NodeId>,
 }
 
@@ -69,9 +70,11 @@ impl VoterSets {
 /// The result of comparing this node's state with the others.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct DigestComparison {
-    /// The members whose state differs, with the first entry after which that is known.
+    /// The members whose state differs from this node's, each with the first log index at which it
+    /// is known to differ.
     differing: Disputes,
-    /// The members that had the same state, with the last entry after which that is known.
+    /// The members whose state equalled this node's, each with the last log index at which it is
+    /// known to be equal.
     agreeing: BTreeMap<NodeId, u64>,
     /// A log index at which a majority of the voters agree on a state that differs from this
     /// node's.
@@ -79,8 +82,9 @@ struct DigestComparison {
 }
 
 impl DigestComparison {
-    /// Whether a member had this node's state after all disputed entries. Agreement before them
-    /// proves nothing, because the other side of the dispute agreed then, too.
+    /// Whether a member's state equalled this node's after all log entries at which another
+    /// member's state differed. Earlier agreement proves nothing, because the differing member
+    /// agreed then, too.
     fn is_confirmed_by_member(&self, node: NodeId, disputes: &Disputes) -> bool {
         self.agreeing.get(&node) >= disputes.values().max()
     }
@@ -97,7 +101,8 @@ pub(crate) fn confirm_if_equal(shard: &Shard, other: &ReplicaReport) {
     if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
         shard.group.confirm_state(index);
     } else if other.digests.is_empty() && other.applied > 0 && shard.group.is_state_confirmed() {
-        // Release 0.1.0 reports no digests. Log archiving must not wait for that member's upgrade.
+        // A member of release 0.1.0 reports no digests, so it can never confirm this node's state.
+        // Treat the state as confirmed, or log archiving would wait for that member's upgrade.
         shard.group.confirm_state(shard.group.applied_index());
     }
 }
@@ -126,8 +131,9 @@ pub(crate) async fn compare(members: &Members, mut others: Vec<ReplicaReport>, v
     update_disputes(members, &found, &voters).await;
 }
 
-/// Acts on a comparison of digests: stops the node, or updates its disputes. Returns `false` if
-/// this node needs more evidence.
+/// Acts on a comparison of state digests: stops the node if it is damaged, or updates its
+/// unresolved mismatches (disputes) with other members. Returns `false` if this node needs more
+/// evidence.
 async fn update_disputes(members: &Members, found: &DigestComparison, voters: &VoterSets) -> bool {
     if let Some(index) = found.outvoted_at {
         reached!("replicas.outvoted");
@@ -236,7 +242,7 @@ pub fn conditions(members: &Members) -> Vec<Condition> {
     nodes.into_iter().map(about).collect()
 }
 
-/// Whether another node's digest reveals a divergence that this node did not know about.
+/// Whether another node's state digest reveals a divergence that this node did not know about.
 pub fn is_new_divergence(members: &Members, node: NodeId, reported: StateDigest) -> bool {
     let own = members.shard.group.digest_after(reported.index);
     own.is_some_and(|own| own != reported.digest) && !members.differing.0.lock().nodes.contains(&node)

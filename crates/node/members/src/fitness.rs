@@ -35,7 +35,7 @@ pub enum WriteBlocker {
 }
 
 /// Why this node would refuse writes as the leader, if it would.
-pub fn blocker(shard: &Shard) -> Option<WriteBlocker> {
+pub fn write_blocker(shard: &Shard) -> Option<WriteBlocker> {
     let clock = shard.clock_fault().map(WriteBlocker::Clock);
     clock
         .or_else(|| shard.node.disk.nearly_full().then_some(WriteBlocker::DiskFull))
@@ -66,7 +66,7 @@ impl TransferBackoff {
         if !shard.leadership().is_me || is_resting {
             return;
         }
-        let Some(obstacle) = blocker(shard) else {
+        let Some(obstacle) = write_blocker(shard) else {
             return;
         };
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
@@ -90,7 +90,8 @@ impl TransferBackoff {
         tracing::warn!(to, "this node hands leadership over, because {obstacle}");
         if let Err(error) = shard.group.transfer_leadership(Some(to), &[], deadline).await {
             tracing::warn!(to, %error, "leadership could not be handed over");
-            // A wrong clock already stops all writes, so another attempt needs no backoff.
+            // Backoff protects writes from repeated transfers. A leader with a wrong clock accepts
+            // no writes anyway, so it retries without backoff.
             self.failed = (!matches!(obstacle, WriteBlocker::Clock(_))).then(Instant::now);
         }
     }

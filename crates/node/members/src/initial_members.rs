@@ -54,7 +54,7 @@ pub(super) enum InitError {
 
 /// What the node at a configured address replies to a request for its report.
 enum ProbeReply {
-    /// The expected node of this cluster.
+    /// The expected node answered, with this report.
     Known(Box<ReportReply>),
     /// Another node of this cluster.
     OtherNode { id: String, joined: bool },
@@ -86,7 +86,8 @@ pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, 
     let mut voted = Vec::from_iter((shard.group.voted_term() > 0).then_some(me));
     for (member, answer) in &answers {
         match answer {
-            // A leader may have added this node while it asked.
+            // Check for local data again, because a leader may have added this node while it was
+            // polling the others.
             ProbeReply::Known(reply) if reply.sender_id_used && !has_data(shard) => {
                 reached!("roster.wiped-node-refused");
                 return Err(StartError::IdUsed { node: me }.into());
@@ -111,7 +112,7 @@ pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, 
     Ok(directories)
 }
 
-/// The error while a bootstrap has begun but not finished.
+/// The error for a cluster whose bootstrap has begun but not finished.
 pub(super) fn unfinished_bootstrap(voted: &[NodeId]) -> InitError {
     InitError::Nodes(format!(
         "Nodes {voted:?} have voted to create the cluster, but creation has not finished. Start all initial members. If the \
@@ -144,7 +145,8 @@ pub(super) async fn require_empty_seeds(shard: &Shard) -> Result<(), InitError> 
     }
 }
 
-/// Checks that an initial member that has stored the first membership can still join.
+/// Checks that this node can still join its cluster, after it has stored the initial Raft
+/// membership.
 pub(super) async fn require_joinable(shard: &Shard) -> Result<(), InitError> {
     Ok(check_replies(shard, &probe_initial_members(&shard.node).await)?)
 }
@@ -168,7 +170,7 @@ fn describe_unreachable(answers: &[(&InitialMember, ProbeReply)]) -> String {
     named.collect::<Vec<_>>().join(". ")
 }
 
-/// Asks the other initial members for their reports about this node.
+/// Asks the other initial members what they know about the cluster and about this node's ID.
 async fn probe_initial_members(node: &Node) -> Vec<(&InitialMember, ProbeReply)> {
     let members = node.config.cluster.initial_members.iter();
     let others = members.filter(|member| member.id != node.id());

@@ -36,9 +36,8 @@ pub fn has_data(shard: &Shard) -> bool {
     status.last_log.is_some() || !status.members.is_empty()
 }
 
-/// Adds a flag to the error that refuses a node of another cluster: whether this node has joined
-/// its own cluster. If the flag is set, the refused node stops, unless it has joined a cluster,
-/// too.
+/// When refusing a caller from another cluster, notes in the error whether this node has joined its
+/// own cluster. If it has, a caller that has not joined any cluster stops.
 pub fn with_joined_flag(shard: &Shard, refusal: Failure) -> Failure {
     match refusal {
         Failure::Local(problem) => (*problem).fact(JOINED_KEY, has_joined(shard)).into(),

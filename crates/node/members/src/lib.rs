@@ -45,7 +45,7 @@ use parking_lot::Mutex;
 
 use self::divergence::Divergences;
 use self::reachability::Reachability;
-use self::rebuilding::Rebuilding;
+use self::rebuilding::RebuildState;
 use self::zones::LeaderHistory;
 
 /// What this node has learned about the other members.
@@ -53,7 +53,7 @@ pub struct Members {
     pub(crate) node: Arc<Node>,
     pub(crate) shard: Arc<Shard>,
     /// The nodes that restarted empty because their data was damaged.
-    pub rebuilding: Rebuilding,
+    pub rebuilding: RebuildState,
     /// Which members can reach each other, as they last reported.
     pub contacts: Reachability,
     writer: Arc<Writer>,
@@ -73,7 +73,7 @@ impl Members {
         Members {
             node: calls.node.clone(),
             shard: calls.shard.clone(),
-            rebuilding: Rebuilding::default(),
+            rebuilding: RebuildState::default(),
             contacts: Reachability::default(),
             writer: calls.writer.clone(),
             calls: calls.clone(),

@@ -28,7 +28,8 @@ use tokio::time::Instant;
 
 use super::{joining, leadership, roster};
 
-/// How long a member's read barrier may take to confirm its reply. It includes an election.
+/// The timeout of the read barrier with which a member confirms its answer about a node ID. It
+/// allows for one election.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
 const CHECK_ID_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,12 +39,12 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Sets the node ID in `config` to the one with which the node must start.
-pub async fn choose(config: &mut Config, engine: &dyn Engine, tls: Option<&Tls>) -> Result<(), StartError> {
+pub async fn choose_node_id(config: &mut Config, engine: &dyn Engine, tls: Option<&Tls>) -> Result<(), StartError> {
     let Some(owner) = Owner::of(engine, config.cluster_id())? else {
         return Ok(());
     };
     match owner.identity {
-        Some((id, _)) if former_ids(id).contains(&config.node.id) => config.renumber(id),
+        Some((id, _)) if former_ids(id).contains(&config.node.id) => config.change_node_id(id),
         // The directory belongs to another node. `holdfast-consensus` reports that error.
         Some((id, _)) if id != config.node.id => return Ok(()),
         _ => {}
@@ -56,7 +57,7 @@ pub async fn choose(config: &mut Config, engine: &dyn Engine, tls: Option<&Tls>)
     if new_id != old_id && !planted!("emptied-node-keeps-its-id") {
         reached!("numbering.empty-node-renumbered");
         owner.renumber(engine, config.cluster_id(), new_id).await?;
-        config.renumber(new_id);
+        config.change_node_id(new_id);
         tracing::warn!(
             old_id,
             new_id,
@@ -94,8 +95,8 @@ async fn usable_id(
     }
 }
 
-/// Stops a node that started without an answer once it learns that its ID was used. The members may
-/// know it by a later ID, and would then never call it.
+/// Keeps asking the members whether this empty node's ID was used before, and stops the node if so.
+/// Waiting is not enough: members that know it by a newer ID would never call it.
 pub async fn recheck_id(shard: Arc<Shard>) {
     let Node {
         config, peers, fatal, ..
@@ -147,7 +148,8 @@ pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdRepl
     let confirmed = shard.is_member() && group.read_barrier(Instant::now() + CONFIRM_TIMEOUT).await.is_ok();
     let status = group.status();
     let is_member = |id: NodeId| status.members.iter().any(|member| member.id == id);
-    // A member that has not stored anything yet keeps its ID, if it has kept its directory.
+    // A member without data keeps its node ID if its data directory is still the one that the
+    // cluster knows.
     let is_other = |id| id != node || group.directory_of(id).is_some_and(|known| known != directory);
     let is_passed = |id: &NodeId| {
         status
@@ -156,7 +158,7 @@ pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdRepl
             .any(|member| former_ids(member.id).contains(id))
     };
     let is_used =
-        |id: &NodeId| roster::is_used(shard, *id) || is_passed(id) || (is_member(*id) && is_other(*id));
+        |id: &NodeId| roster::is_node_id_used(shard, *id) || is_passed(id) || (is_member(*id) && is_other(*id));
     let line = std::iter::successors(Some(node), |id| id.checked_add(REBUILD_STEP));
     let used: Vec<NodeId> = line.take_while(is_used).collect();
     let mut running_at = String::new();

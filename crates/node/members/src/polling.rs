@@ -26,8 +26,8 @@ const STARTUP_INTERVAL: Duration = Duration::from_millis(50);
 const UNCONFIRMED_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a member may take to report.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The report timeout for a member in another region, whose first report may need three round
-/// trips.
+/// The polling timeout for a member in another region. The first poll may need three round trips,
+/// because it opens the connection.
 const REPORT_TIMEOUT_FAR: Duration = Duration::from_millis(1_500);
 
 /// The result of polling each member once.
@@ -40,7 +40,7 @@ struct PollRound {
     disks_nearly_full: usize,
 }
 
-/// The parts of a member's report that count towards a quorum.
+/// A member's clock offset and disk state, which are judged across a quorum of voters.
 struct ClockAndDiskReport {
     ahead_ms: i64,
     disk_nearly_full: bool,
@@ -72,11 +72,11 @@ impl PollRound {
 pub async fn run(members: Arc<Members>) {
     let mut handover = TransferBackoff::default();
     loop {
-        // The pauses are short until a quorum has agreed once, because a leader may have to wait
-        // for that.
+        // Poll often until a quorum has first agreed with this node's clock, because a leader may
+        // have to wait for that agreement.
         let pause = if planted!("state-used-without-confirmation") && !members.shard.leadership().is_me {
             POLL_INTERVAL
-        } else if !members.node.clock_guard.confirmed() {
+        } else if !members.node.clock_guard.is_confirmed_by_quorum() {
             STARTUP_INTERVAL
         } else if !members.shard.group.trusts_state() {
             UNCONFIRMED_INTERVAL
@@ -154,7 +154,7 @@ async fn poll_member(
     joining::stop_if_removed(&members.shard, &report);
     if report.steady_stamp != 0 {
         let steady_time = &members.node.steady_time;
-        steady_time.learn(
+        steady_time.record_lower_bound(
             Stamp(report.steady_stamp),
             true,
             members.shard.group.state().stamp,
@@ -212,7 +212,7 @@ mod tests {
         assert!(disk.quorum_nearly_full(), "only this node would be left");
         let clock = ClockGuard::new(500);
         clock.record_round((Millis(0), Instant::now()), round.ahead_ms, round.voters);
-        assert!(!clock.confirmed(), "no other voter agrees");
+        assert!(!clock.is_confirmed_by_quorum(), "no other voter agrees");
 
         // Unreachable learners do not keep a quorum from agreeing.
         let mut round = PollRound::new();
@@ -225,6 +225,6 @@ mod tests {
             round.count_member(role, None);
         }
         clock.record_round((Millis(0), Instant::now()), round.ahead_ms, round.voters);
-        assert!(clock.confirmed());
+        assert!(clock.is_confirmed_by_quorum());
     }
 }

@@ -29,10 +29,10 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The last report of each other member. `None`: it did not answer.
 #[derive(Debug, Default)]
-pub struct Reachability(Mutex<BTreeMap<NodeId, Option<MemberReach>>>);
+pub struct Reachability(Mutex<BTreeMap<NodeId, Option<MemberReachability>>>);
 
 #[derive(Debug)]
-struct MemberReach {
+struct MemberReachability {
     /// The members that this member cannot reach.
     silent: Vec<NodeId>,
     /// The number of consecutive reports in which the member had no leader and could not reach this
@@ -50,7 +50,7 @@ impl Reachability {
         let known = contacts.entry(report.node_id).or_default();
         let before = known.as_ref().map_or(0, |contact| contact.complaints);
         let complains = report.lacks_leader && report.silent_members.contains(&me);
-        *known = Some(MemberReach {
+        *known = Some(MemberReachability {
             silent: report.silent_members.clone(),
             complaints: if complains { before.saturating_add(1) } else { 0 },
             term: report.term,
@@ -89,12 +89,13 @@ impl Reachability {
     }
 
     /// A member's setting `automation.voters`, if it answers.
-    pub(super) fn voters_wanted_by(&self, member: NodeId) -> Option<u64> {
+    pub(super) fn voter_target_of(&self, member: NodeId) -> Option<u64> {
         Some(self.0.lock().get(&member)?.as_ref()?.voters_wanted)
     }
 
-    /// The voter that should take over because no majority can reach this leader. It must be able
-    /// to reach a majority itself. Otherwise the cluster would lose the only node that can write.
+    /// The voter that should become the leader, if no majority can reach the current one. It must
+    /// be able to reach a majority itself. Otherwise the cluster would lose the only node that can
+    /// write.
     fn successor(&self, status: &GroupStatus) -> Option<NodeId> {
         let contacts = self.0.lock();
         let contact = |id: &NodeId| contacts.get(id)?.as_ref();
@@ -102,7 +103,7 @@ impl Reachability {
             let mut sets = status.voter_sets.iter();
             sets.all(|set| 2 * set.iter().filter(|id| counts(id)).count() > set.len())
         };
-        let complains = |contact: &MemberReach| contact.complaints >= UNREACHABLE_REPORTS_MIN;
+        let complains = |contact: &MemberReachability| contact.complaints >= UNREACHABLE_REPORTS_MIN;
         if is_majority(&|id| *id == status.node_id || contact(id).is_some_and(|one| !complains(one))) {
             return None;
         }
@@ -111,10 +112,10 @@ impl Reachability {
         fit.min_by_key(|(_, one)| one.draining).map(|(id, _)| id)
     }
 
-    /// The message of the alarm on a node that has no confirmed leader.
-    pub fn why_no_leader(&self, status: &GroupStatus) -> String {
+    /// Explains, for an alarm, why this node has no leader that a quorum confirms.
+    pub fn explain_missing_leader(&self, status: &GroupStatus) -> String {
         let mut silent = self.unreachable();
-        let cannot_call = |one: &MemberReach| one.silent.contains(&status.node_id);
+        let cannot_call = |one: &MemberReachability| one.silent.contains(&status.node_id);
         if self.0.lock().values().flatten().any(cannot_call) {
             silent.push(status.node_id);
         }
@@ -152,8 +153,8 @@ pub async fn hand_over_if_unreachable(members: &Members) -> Result<(), Failure> 
         .group
         .transfer_leadership(Some(to), &[], Instant::now() + TRANSFER_TIMEOUT)
         .await;
-    // The successor cannot reach this node either, so a successful transfer may look like a
-    // timeout.
+    // The new leader cannot reach this node to announce itself, so a successful transfer may look
+    // like a timeout.
     if let Err(error) = handed
         && !members.contacts.has_later_term(status.term)
     {

@@ -50,7 +50,7 @@ pub struct DamagedData {
 
 /// What this node knows about nodes that were rebuilt, itself included.
 #[derive(Debug, Default)]
-pub struct Rebuilding {
+pub struct RebuildState {
     /// The IDs that this node had before it was rebuilt, oldest first.
     former_ids: OnceLock<Vec<NodeId>>,
     damaged_data: Mutex<Option<DamagedData>>,
@@ -58,7 +58,7 @@ pub struct Rebuilding {
     rebuilt: Mutex<BTreeMap<NodeId, NodeId>>,
 }
 
-impl Rebuilding {
+impl RebuildState {
     /// Records that this node was rebuilt. Only the first call has an effect.
     pub fn set_former_ids(&self, former_ids: Vec<NodeId>) {
         drop(self.former_ids.set(former_ids));
@@ -85,7 +85,8 @@ impl Rebuilding {
     }
 }
 
-/// Adds the former IDs of this node, if it was rebuilt, to the refusal of a call for another node.
+/// If this node was rebuilt, adds its former IDs to the error that refuses a call meant for another
+/// node ID.
 pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
     match (members.rebuilding.former_ids.get(), refusal) {
         (Some(former), Failure::Local(problem)) => {
@@ -126,7 +127,7 @@ pub async fn reintegrate(members: &Members) -> Result<(), Failure> {
         return Ok(());
     };
     if let Err(failure) = execute_step(&members.calls, &status, step).await {
-        let refusal = failure.clone().for_node();
+        let refusal = failure.clone().into_peer_status();
         let why = refusal.message();
         tracing::warn!(?step, why, "a node that was rebuilt cannot be brought back yet");
         tokio::time::sleep(REFUSAL_BACKOFF).await;
@@ -145,7 +146,8 @@ fn next_step(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option
         .iter()
         .filter_map(|(old, new)| Some((member(*old)?, *new)))
         .collect();
-    // A node that lost its data again while catching up has two former IDs at its address.
+    // If a node lost its data again while catching up, two members are former IDs of the same new
+    // node.
     let has_twin = |new: NodeId| pairs.iter().filter(|(_, other)| *other == new).count() > 1;
     let mut outdated = pairs
         .iter()
@@ -189,8 +191,8 @@ async fn execute_step(calls: &Calls, status: &GroupStatus, step: MembershipStep)
     }
 }
 
-/// The alarm of a node that was rebuilt. It lasts until the node is a member and an operator has
-/// deleted the damaged data.
+/// The alarm that this node was rebuilt (restarted empty after data damage). It lasts until the
+/// node is a member and an operator has deleted the damaged data.
 pub fn condition(members: &Members) -> Option<Condition> {
     let former = members.rebuilding.former_ids.get()?.last()?;
     let me = members.node.id();
@@ -230,7 +232,7 @@ mod tests {
         assert_eq!(rebuilt_node_id(&refusal, 3), Some(1_000_003));
         assert_eq!(rebuilt_node_id(&refusal, 5), None);
 
-        let known = Rebuilding::default();
+        let known = RebuildState::default();
         known.record_reply(3, Some(&refusal));
         assert_eq!(known.rebuilt.lock().get(&3), Some(&1_000_003));
         known.record_reply(3, None);

@@ -42,7 +42,7 @@ pub(crate) fn change_error(shard: &Shard, error: MembershipError, otherwise: Rea
     }
 }
 
-/// The failure for a refused change that would make a member a voter or the leader.
+/// The error for a refused promotion or leadership transfer.
 pub fn promotion_error(shard: &Shard, error: MembershipError, member: Option<NodeId>) -> Failure {
     let MembershipError::Refused(why) = error else {
         return change_error(shard, error, Reason::MemberLags);

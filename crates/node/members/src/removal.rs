@@ -1,7 +1,8 @@
 //! Tells a node of its removal when all members that it knows are gone.
 //!
-//! Usually a member's report says so. But other nodes may have taken over those members' addresses,
-//! and they refuse a call for another ID. So the refusal carries the same information.
+//! Usually a node learns of its removal by polling the members. But new nodes may have taken over
+//! their addresses, and refuse calls meant for the old IDs. So the refusal also tells the caller
+//! that it was removed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +18,17 @@ use super::{joining, roster};
 
 /// The error metadata key with the ID of the membership that removed the caller.
 const REMOVED_BY_KEY: &str = "sender_removed_by";
-/// How often a node without a leader asks the addresses of `cluster.join`, and how long it waits.
+/// How often a node without a leader asks the nodes in `cluster.join` whether it was removed. Also
+/// the timeout of each request.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// If the caller was removed from this cluster, adds that fact to the error that refuses its call.
 pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal: Failure) -> Failure {
-    // A cluster that was bootstrapped separately may use the same node ID for another node. So the
-    // caller must pass all checks of its header, except that of the receiver's ID.
+    // Another cluster may use the caller's node ID for a different node. So verify that the caller
+    // belongs to this cluster, with all header checks except the one of the receiver's ID.
     let to_node = shard.node.id();
     let sender = shard.check_sender(header.map(|header| ForwardHeader { to_node, ..header }).as_ref());
-    match (sender.map(|sender| roster::removed_by(shard, sender)), refusal) {
+    match (sender.map(|sender| roster::removing_membership_id(shard, sender)), refusal) {
         (Ok(membership), Failure::Local(problem)) if !membership.is_empty() => {
             (*problem).fact(REMOVED_BY_KEY, membership).into()
         }
@@ -71,7 +73,8 @@ pub async fn poll_while_isolated(shard: Arc<Shard>) {
     }
 }
 
-/// Calls the node at `address` as if it had the ID 0, which no node has, and returns its refusal.
+/// Calls `address` with the receiver ID 0. No node has that ID, so the receiver refuses the call.
+/// Returns that refusal.
 async fn fetch_refusal(shard: &Shard, address: &str) -> Option<Status> {
     let request = ReportRequest {
         header: Some(shard.header(0)),

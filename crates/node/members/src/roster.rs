@@ -14,16 +14,16 @@ use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::Writer;
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::schema::member::{self as row, Member};
 use holdfast_types::{Location, NodeId};
 use holdfast_wire::status::Reason;
 
 use super::Members;
 
-/// Whether a node ID has held a part of the log or was removed, as far as this node has applied the
-/// log.
-pub fn is_used(shard: &Shard, node: NodeId) -> bool {
+/// Whether the node with this ID has ever stored log entries or was removed, according to this
+/// node's applied state.
+pub fn is_node_id_used(shard: &Shard, node: NodeId) -> bool {
     member_record_matches(shard, node, |member| member.joined || member.retired)
 }
 
@@ -32,8 +32,8 @@ pub(crate) fn is_retired(shard: &Shard, node: NodeId) -> bool {
     member_record_matches(shard, node, |member| member.retired)
 }
 
-/// Whether the roster rows certainly belong to this cluster. After `holdfast recover`, the only
-/// member has the old cluster's rows until it has applied its log.
+/// Whether the stored records of used node IDs certainly belong to this cluster. After `holdfast
+/// recover`, the only member has the old cluster's rows until it has applied its log.
 fn roster_is_from_this_cluster(shard: &Shard) -> bool {
     let status = shard.group.status();
     status.recovered || status.members.len() > 1
@@ -85,8 +85,8 @@ pub(crate) async fn update_record(
         let mut after = before.clone();
         change(&mut after);
         Ok(match after == before {
-            true => Decision::keep(()),
-            false => Decision::write(row::mutation(node, after, expect), ()),
+            true => WriteDecision::keep(()),
+            false => WriteDecision::write(row::mutation(node, after, expect), ()),
         })
     });
     changed.await.map(drop)
@@ -123,18 +123,18 @@ pub fn location(shard: &Shard, node: NodeId) -> Result<Location, Failure> {
 pub fn load_locations(shard: &Shard, joining: Option<NodeId>) {
     let nodes = shard.group.members().into_keys().chain(joining);
     let locations = nodes.map(|node| Ok((node, location(shard, node)?)));
-    // A read error has already stopped the node.
+    // A read error can be ignored here, because it has already stopped the node.
     if let Ok(locations) = locations.collect::<Result<_, Failure>>() {
         shard.group.set_locations(locations);
     }
 }
 
-/// The committed membership that no longer includes a removed node; empty if the node was not
-/// removed.
+/// The ID of the committed membership that no longer includes a removed node; empty if the node was
+/// not removed.
 ///
 /// An ID is marked as retired before its removal is proposed. So the mark alone is not enough: a
 /// committed membership must be without the node.
-pub fn removed_by(shard: &Shard, node: NodeId) -> String {
+pub fn removing_membership_id(shard: &Shard, node: NodeId) -> String {
     let retired = is_retired(shard, node);
     let status = shard.group.status();
     let member = status.members.iter().any(|member| member.id == node);

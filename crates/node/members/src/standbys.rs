@@ -47,7 +47,7 @@ enum MembershipStep {
 }
 
 /// Maintains the number of responsive voters while this node leads.
-pub async fn maintain(calls: Arc<Calls>) {
+pub async fn maintain_voter_count(calls: Arc<Calls>) {
     let automation = &calls.node.config.automation;
     if automation.voters == 0 && automation.replace_after_s == 0 {
         return;
@@ -103,13 +103,13 @@ pub(super) fn has_caught_up(status: &GroupStatus, member: &MemberStatus) -> bool
 }
 
 /// Whether this node is about to be promoted: to replace a voter whose address it has taken over,
-/// or to reach `automation.voters`. The leader's setting counts. With its own setting, a node could
-/// block the rolling update that brings the setting to the leader.
-pub fn awaits_vote(members: &Members) -> bool {
+/// or to reach `automation.voters`. This uses the leader's value of that setting. Otherwise a node
+/// with a new value could stay unready, and block the rolling restart before it reaches the leader.
+pub fn awaits_promotion(members: &Members) -> bool {
     let status = members.shard.group.status();
     let wanted = status
         .leader
-        .and_then(|leader| members.contacts.voters_wanted_by(leader));
+        .and_then(|leader| members.contacts.voter_target_of(leader));
     is_promotion_due(&status, wanted.unwrap_or(members.node.config.automation.voters))
 }
 
@@ -212,7 +212,8 @@ pub(crate) mod testing {
 
     use super::*;
 
-    /// A member that responded this many seconds ago, and has the whole log.
+    /// Builds the status of a member that has the whole log, and last responded `silence_s` seconds
+    /// ago.
     pub(crate) fn member(id: NodeId, role: MemberRole, silence_s: Option<u64>) -> MemberStatus {
         MemberStatus {
             id,
@@ -230,7 +231,7 @@ pub(crate) mod testing {
         member
     }
 
-    /// The group's status on node 1, as the leader.
+    /// Builds a group status in which node 1 is the leader.
     pub(crate) fn status(members: Vec<MemberStatus>) -> GroupStatus {
         let end = Some(LogPosition {
             term: 2,

@@ -23,12 +23,12 @@ use super::{Members, fitness, leadership, standbys};
 /// How long a node leads before it transfers leadership to a better zone. This doubles with each
 /// such transfer within [`BACKOFF_WINDOW`], because the preferred node may fail only while it
 /// leads.
-const LEAD_TIME_MIN: Duration = Duration::from_secs(10);
+const LEADER_TENURE_MIN: Duration = Duration::from_secs(10);
 const BACKOFF_WINDOW: Duration = Duration::from_secs(3_600);
 /// The uptime that a node in a preferred zone needs before leadership moves to it. This excludes a
 /// node in a crash loop.
 const UPTIME_MIN: Duration = Duration::from_secs(15);
-/// For this long, leadership does not move back to a former leader because of its zone.
+/// A former leader does not get leadership back for this long, even if it is in a preferred zone.
 const FORMER_LEADER_COOLDOWN: Duration = Duration::from_secs(300);
 /// The timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct LeaderHistory {
     last: Mutex<Option<LastLeadership>>,
-    /// When this node transferred leadership to a better zone.
+    /// The times at which this node transferred leadership to a more preferred zone.
     handovers: Mutex<Vec<Instant>>,
 }
 
@@ -60,10 +60,10 @@ impl LeaderHistory {
     }
 
     /// How long this node must lead before it transfers leadership.
-    fn lead_time_min(&self) -> Duration {
+    fn leader_tenure_min(&self) -> Duration {
         let mut handovers = self.handovers.lock();
         handovers.retain(|at| at.elapsed() < BACKOFF_WINDOW);
-        LEAD_TIME_MIN * 2_u32.saturating_pow(handovers.len() as u32)
+        LEADER_TENURE_MIN * 2_u32.saturating_pow(handovers.len() as u32)
     }
 }
 
@@ -75,26 +75,26 @@ pub fn is_fit_to_lead(members: &Members) -> bool {
         .last
         .lock()
         .is_none_or(|led| led.until.elapsed() >= FORMER_LEADER_COOLDOWN);
-    let is_well = fitness::blocker(shard).is_none() && shard.engine.stall() == Stall::None;
+    let is_well = fitness::write_blocker(shard).is_none() && shard.engine.stall() == Stall::None;
     let is_serving = node.lifecycle.phase() == Phase::Serving && shard.group.trusts_state();
     has_rested && is_well && is_serving && node.started.elapsed() >= UPTIME_MIN
 }
 
 /// Transfers leadership to a fit voter in a better zone, if any. The leader calls this
 /// periodically.
-pub async fn move_to_preferred(members: &Members) -> Result<(), Failure> {
+pub async fn transfer_to_preferred_zone(members: &Members) -> Result<(), Failure> {
     let (shard, preferred) = (&members.shard, &members.node.config.automation.leader_zones);
     if planted!("preferred-zone-ignored") {
         return Ok(());
     }
     if preferred.is_empty()
-        || members.tenure.record_leading(shard.leadership().term) < members.tenure.lead_time_min()
+        || members.tenure.record_leading(shard.leadership().term) < members.tenure.leader_tenure_min()
     {
         return Ok(());
     }
     let status = shard.group.status();
     let own_zone = members.node.config.location().zone;
-    for to in better_voters(&status, &own_zone, preferred) {
+    for to in voters_in_better_zones(&status, &own_zone, preferred) {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let report = leadership::fetch_report(shard, &status, to, deadline).await;
         if !report.is_some_and(|report| report.fit_to_lead && report.leader_zones == *preferred) {
@@ -121,7 +121,7 @@ pub async fn move_to_preferred(members: &Members) -> Result<(), Failure> {
 }
 
 /// The voters that have caught up and are in a better zone than `own_zone`, best first.
-fn better_voters(status: &GroupStatus, own_zone: &str, preferred: &[String]) -> Vec<NodeId> {
+fn voters_in_better_zones(status: &GroupStatus, own_zone: &str, preferred: &[String]) -> Vec<NodeId> {
     let rank = |zone: &str| preferred.iter().position(|one| one == zone).unwrap_or(usize::MAX);
     let ready = voters(status).filter(|voter| standbys::has_caught_up(status, voter));
     let mut better: Vec<_> = ready
@@ -165,7 +165,8 @@ pub fn condition(status: &GroupStatus, preferred: &[String]) -> Option<Condition
              three zones"
         ));
     }
-    // The zones are recorded shortly after the bootstrap, so an empty zone may be any zone.
+    // A voter's zone is recorded only shortly after the bootstrap. Until then it is empty, and the
+    // voter may be in any zone.
     let may_be_in = |zone: &str| voters(status).any(|voter| ["", zone].contains(&&*voter.location.zone));
     for zone in preferred.iter().filter(|zone| !may_be_in(zone)) {
         found.push(format!(
@@ -197,11 +198,11 @@ mod tests {
     #[test]
     fn leadership_moves_only_to_a_better_zone_that_has_caught_up() {
         let (mut status, preferred) = (voters_in(&["c", "b", "a"]), ["a", "b"].map(str::to_owned));
-        assert_eq!(better_voters(&status, "c", &preferred), [3, 2]);
-        assert_eq!(better_voters(&status, "b", &preferred), [3]);
-        assert_eq!(better_voters(&status, "a", &preferred), [0; 0]);
+        assert_eq!(voters_in_better_zones(&status, "c", &preferred), [3, 2]);
+        assert_eq!(voters_in_better_zones(&status, "b", &preferred), [3]);
+        assert_eq!(voters_in_better_zones(&status, "a", &preferred), [0; 0]);
         status.members[2].matched = Some(10);
-        assert_eq!(better_voters(&status, "c", &preferred), [2]);
+        assert_eq!(voters_in_better_zones(&status, "c", &preferred), [2]);
     }
 
     #[test]

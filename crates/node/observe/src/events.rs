@@ -1,7 +1,7 @@
 //! The recent events that the console shows.
 //!
-//! Once a second, the node describes the cluster in a few sentences. A sentence that was not true
-//! a second ago is an event. They name no caller and no actor: the audit log has those.
+//! Once a second, the node describes the cluster in a few sentences. A sentence that was not true a
+//! second ago is an event. Events name no caller and no actor: the audit log has those.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,7 +29,8 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// Records an event for each fact that has changed. The facts of the first call are not events.
+    /// Records an event for each statement about the cluster that has become true or false. The
+    /// first call only sets the baseline.
     pub(super) fn update(&mut self, now: Millis, facts: ClusterFacts) {
         let mut note = |message: &str| {
             self.latest.push_front(v1::NodeEvent {
@@ -52,7 +53,7 @@ impl Events {
     }
 }
 
-/// What is true of the cluster, as far as this node knows.
+/// Describes the cluster's current state in short sentences, as far as this node knows it.
 pub(super) fn current_facts(observer: &Observer) -> Result<ClusterFacts, Failure> {
     let shard = &observer.shard;
     let (status, view) = (shard.group.status(), shard.group.view());

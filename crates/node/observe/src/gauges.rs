@@ -107,7 +107,7 @@ fn queue_lengths(writer: &Writer, status: &GroupStatus) -> [(&'static str, u64);
     ]
 }
 
-/// The permits in use and the waiting work, for the console.
+/// The admission permits in use and the queue lengths, for the web console.
 pub(crate) fn queues(writer: &Writer) -> Vec<v1::QueueStatus> {
     let permits = writer
         .node

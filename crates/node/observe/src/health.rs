@@ -50,7 +50,8 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
         Phase::Serving if shard.is_locked() => Readiness::NoKey,
         Phase::Serving if has_caught_up && shard.node.config.node.read_replica => Readiness::Ready,
-        // The leader's heartbeats arrive before the first entries.
+        // A new node hears the leader's heartbeats before it gets any log entries, so knowing a
+        // leader does not make it ready.
         Phase::Serving if !has_caught_up && !shard.is_member() => Readiness::CatchingUp,
         Phase::Serving if !has_recent_leader(shard) => match shard.leadership().leader {
             Some(_) => Readiness::NoQuorum,
@@ -60,7 +61,7 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         Phase::Serving if !realms::is_bootstrapped(shard, &*shard.group.view()).unwrap_or(false) => {
             Readiness::Starting
         }
-        Phase::Serving if standbys::awaits_vote(&observer.members) => Readiness::NoVoteYet,
+        Phase::Serving if standbys::awaits_promotion(&observer.members) => Readiness::NoVoteYet,
         Phase::Serving => Readiness::Ready,
     }
 }
@@ -71,7 +72,7 @@ pub(super) fn has_caught_up(observer: &Observer) -> bool {
     observer.has_caught_up.fetch_or(is_current, Ordering::Relaxed) || is_current
 }
 
-/// Whether the state is no staler than one probe interval plus an election.
+/// Whether this replica's staleness is at most [`PROBE_INTERVAL`] plus the time of an election.
 fn is_current(shard: &Shard) -> bool {
     let election = Duration::from_millis(shard.node.config.raft.election_timeout_ms_max * 4);
     shard
@@ -90,7 +91,7 @@ fn has_recent_leader(shard: &Shard) -> bool {
 }
 
 /// Keeps `health` up to date until the node stops.
-pub async fn keep_up_to_date(observer: Arc<Observer>, health: Health) {
+pub async fn update_periodically(observer: Arc<Observer>, health: Health) {
     let shard = &observer.shard;
     let mut leadership = shard.group.leadership();
     let mut phases = shard.node.lifecycle.phases();

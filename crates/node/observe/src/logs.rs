@@ -16,12 +16,13 @@ use holdfast_wire::v1;
 
 use super::Observer;
 
-/// Sets the gauges, and keeps the result for the status, which must not wait for the disk.
+/// Measures how far back the logs reach, and sets the gauges. The result is cached, so that status
+/// requests need not wait for the disk.
 pub async fn measure(observer: &Observer, duty: &Task) -> Result<(), Failure> {
     let logs = duty.read(|input| {
-        let mut logs = Vec::from_iter(change_log_reach(input)?);
+        let mut logs = Vec::from_iter(measure_change_log_age(input)?);
         for kind in AuditKind::ALL {
-            logs.extend(audit_log_reach(input, kind)?);
+            logs.extend(measure_audit_log_age(input, kind)?);
         }
         Ok(logs)
     });
@@ -29,7 +30,7 @@ pub async fn measure(observer: &Observer, duty: &Task) -> Result<(), Failure> {
     Ok(())
 }
 
-fn change_log_reach(input: &StepInput) -> Result<Option<v1::LogReach>, EngineError> {
+fn measure_change_log_age(input: &StepInput) -> Result<Option<v1::LogReach>, EngineError> {
     let log = ChangeLog::open(&*input.view, SHARD, input.shard.group.applied_index())?;
     let floor = log.state.change_floor;
     let oldest = log
@@ -49,7 +50,7 @@ fn change_log_reach(input: &StepInput) -> Result<Option<v1::LogReach>, EngineErr
     Ok(oldest.map(|oldest| reach_message("changes".to_owned(), oldest, retention_ms, is_full)))
 }
 
-fn audit_log_reach(input: &StepInput, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
+fn measure_audit_log_age(input: &StepInput, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
     let name = kind.name().to_ascii_lowercase();
     let oldest = audit::oldest(&*input.view, kind)?.map(|oldest| age(input, oldest));
     metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => name.clone()).set(oldest.unwrap_or_default());
@@ -58,7 +59,8 @@ fn audit_log_reach(input: &StepInput, kind: AuditKind) -> Result<Option<v1::LogR
     Ok(oldest.map(|oldest| reach_message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
 }
 
-/// The size from which a log counts as full. Trimming leaves it a little below its limit.
+/// The size from which a change log or audit log counts as full. It is below `limit`, because
+/// trimming leaves a full log slightly smaller than that.
 fn full_threshold(limit: u64) -> u64 {
     limit / 10 * 9
 }

@@ -21,7 +21,7 @@ use crate::stragglers::Stragglers;
 /// Pause between two measurements of this node.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The measurements that only the overview uses.
+/// The measurements that only the cluster overview (the console and `holdfast top`) uses.
 #[derive(Default)]
 pub struct OverviewData {
     pub(super) process: ProcessUsage,
@@ -32,8 +32,8 @@ pub struct OverviewData {
 
 fn measure_for_overview(observer: &Observer, realms: &RealmMeasurements) {
     let now = observer.node.clock.now();
-    observer.calls.writers.next_second(now);
-    // A read error has already stopped the node.
+    observer.calls.writers.begin_next_second(now);
+    // A read error can be ignored here, because it has already stopped the node.
     let Ok(facts) = events::current_facts(observer) else {
         return;
     };
@@ -63,7 +63,7 @@ pub async fn measure(observer: Arc<Observer>) {
         measure_for_overview(&observer, &realms);
         let staleness = observer.shard.group.staleness();
         observer.calls.load.sample(observer.node.clock.now(), staleness);
-        observer.calls.slow_requests.next_second();
+        observer.calls.slow_requests.begin_next_second();
         observer
             .streams
             .watchers
@@ -93,12 +93,12 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
     if observer.shard.group.confirmed_leader().is_none() && !status.members.is_empty() && !is_new {
         let what = match slow_sync_ms {
             Some(_) => "this node cannot follow a leader, because its own disk does not respond".to_owned(),
-            None => observer.members.contacts.why_no_leader(&status),
+            None => observer.members.contacts.explain_missing_leader(&status),
         };
         raise(v1::AlarmKind::NoLeader, None, what);
     }
     let guard = &observer.node.clock_guard;
-    let is_judged = guard.confirmed() || !guard.trusted() || observer.shard.leadership().is_me && !is_new;
+    let is_judged = guard.is_confirmed_by_quorum() || !guard.is_offset_tolerable() || observer.shard.leadership().is_me && !is_new;
     if let Some(fault) = observer.shard.clock_fault().filter(|_| is_judged) {
         let what = format!("this node does not lead, because {fault}; check time synchronisation");
         raise(v1::AlarmKind::ClockSkew, None, what);

@@ -23,7 +23,7 @@ use crate::{Observer, gauges};
 const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// The overview of this node.
-pub fn of_this_node(observer: &Observer, with_history: bool) -> v1::NodeOverview {
+pub fn node_overview(observer: &Observer, with_history: bool) -> v1::NodeOverview {
     let (window, methods) = observer.calls.load.recent();
     let process = observer.measured.lock().process;
     let events = observer.measured.lock().events.latest.clone().into();
@@ -51,13 +51,13 @@ pub fn of_this_node(observer: &Observer, with_history: bool) -> v1::NodeOverview
 }
 
 /// Collects the overviews of all members into that of the cluster.
-pub async fn of_cluster(
+pub async fn cluster_overview(
     observer: &Observer,
     deadline: Deadline,
     with_history: bool,
 ) -> Result<v1::GetOverviewResponse, Failure> {
-    let mut nodes = overviews::of_others(&observer.shard, deadline, with_history).await;
-    nodes.push(of_this_node(observer, with_history));
+    let mut nodes = overviews::fetch_from_other_members(&observer.shard, deadline, with_history).await;
+    nodes.push(node_overview(observer, with_history));
     nodes.sort_by_key(|node| node.node_id);
     let last_backup = backup::read(&*observer.shard.group.view())
         .map_err(|error| observer.shard.stop_on_unreadable_row(&error))?;
@@ -98,8 +98,8 @@ impl OverviewCache {
         {
             return Ok(json.clone());
         }
-        let overview = of_cluster(observer, Deadline::after(2 * RESPONSE_TIMEOUT), with_history).await;
-        let mut overview = overview.map_err(|failure| failure.for_node().message().to_owned())?;
+        let overview = cluster_overview(observer, Deadline::after(2 * RESPONSE_TIMEOUT), with_history).await;
+        let mut overview = overview.map_err(|failure| failure.into_peer_status().message().to_owned())?;
         // Hide callers: a certificate's name may identify a person, and this port may be open to
         // anyone.
         let is_guarded = observer.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);

@@ -17,7 +17,8 @@ const QUOTA_ALARM_PERCENT: i128 = 80;
 /// Smaller realms without a quota get no gauge, because a gauge cannot be removed, and test suites
 /// create many realms.
 const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
-/// Reading many realms is slow. So after each measurement, one is skipped per this many realms.
+/// Measuring many realms is slow. So the pause between two measurements grows by one interval for
+/// every this many realms.
 const REALMS_PER_SKIPPED_MEASUREMENT: usize = 50;
 /// The most realms or callers that an alarm names.
 const ALARM_FINDINGS_MAX: usize = 5;

@@ -24,9 +24,10 @@ pub(super) const LAG_TIME_MAX: Duration = Duration::from_secs(30);
 /// The leader's record of the members that may be lagging or unreachable.
 #[derive(Debug, Default)]
 pub(crate) struct Stragglers {
-    /// Each member's positions during the last [`LAG_TIME_MAX`], oldest first.
+    /// Each member's log positions during the last [`LAG_TIME_MAX`], oldest first.
     positions: BTreeMap<NodeId, VecDeque<LagSample>>,
-    /// The members that have never answered this leader, and since when it has been waiting.
+    /// The members that have never answered this leader, each with the time when the leader began
+    /// to wait.
     unheard: BTreeMap<NodeId, Instant>,
 }
 
@@ -37,7 +38,7 @@ struct LagSample {
     matched: u64,
     /// The number of log entries that the member lacks.
     lacks: u64,
-    /// The bytes and the fraction received of the member's snapshot, if it needs one.
+    /// If the member needs a snapshot: how many bytes of it were sent, and which fraction that is.
     snapshot: Option<(u64, f64)>,
 }
 

@@ -53,7 +53,7 @@ async fn timed_import(cluster: &Cluster, prefix: &str) -> (u64, Duration) {
 #[tokio::test(start_paused = true)]
 async fn a_failure_of_each_duty_is_shown_and_raises_an_alarm_if_it_lasts() {
     let (cluster, api) = start_with_config(|config| config.automation.scrub_interval_s = 1).await;
-    cluster.nodes[&1].plant_failure_of_duties(true);
+    cluster.nodes[&1].inject_background_task_failure(true);
     sleep(Duration::from_secs(31)).await;
     let duties = status_list(&api, "duties").await;
     assert!(duties.len() > 20);
@@ -67,7 +67,7 @@ async fn a_failure_of_each_duty_is_shown_and_raises_an_alarm_if_it_lasts() {
     sleep(Duration::from_secs(275)).await;
     assert!(api.has_alarm("DUTY_STUCK").await);
 
-    cluster.nodes[&1].plant_failure_of_duties(false);
+    cluster.nodes[&1].inject_background_task_failure(false);
     sleep(Duration::from_secs(32)).await;
     assert!(!api.has_alarm("DUTY_STUCK").await);
     for duty in status_list(&api, "duties").await {

@@ -83,7 +83,7 @@ impl Read for v1::LookupAccountRequest {
             let early = planted!("lookup-without-recheck").then(|| calls.shard.group.view());
             let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
                 .await?
-                .for_mask(Some(&read.mask));
+                .with_read_mask(Some(&read.mask));
             let (realm, typed) = (fresh.realm(), &read.identifier);
             let named = accounts::normalize::recognize(typed, &realm.config)
                 .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;

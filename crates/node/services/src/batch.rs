@@ -43,7 +43,7 @@ pub(super) async fn look_up(
     loop {
         let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
             .await?
-            .for_mask(Some(&read.mask));
+            .with_read_mask(Some(&read.mask));
         if let Some(results) = lookup_results(&fresh, &read, again).await? {
             return Ok(v1::BatchLookupAccountsResponse {
                 results,

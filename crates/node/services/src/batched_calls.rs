@@ -28,12 +28,12 @@ use futures::{FutureExt, StreamExt};
 use holdfast_api::methods::{Method, Rpc};
 use holdfast_api::{BATCH_ITEMS_MAX, decode_request};
 use holdfast_markers::{planted, reached};
-use holdfast_node_base::admission::Work;
+use holdfast_node_base::admission::WorkKind;
 use holdfast_node_base::deadline::{self, Deadline};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::telemetry::Arrival;
+use holdfast_node_calls::telemetry::CallArrival;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::reads::{self, BarrierResult};
 use holdfast_node_transport::Backlog;
@@ -193,7 +193,7 @@ fn shared_barrier(
 ) -> impl Future<Output = Option<BarrierResult>> + use<> {
     let deadline = batch.deadline;
     holdfast_consensus::traced(batch.trace.to_header(), async move {
-        let _permit = shard.admit(Work::Read, calls * OVERHEAD_BYTES).ok()?;
+        let _permit = shard.admit(WorkKind::Read, calls * OVERHEAD_BYTES).ok()?;
         if planted!("batch-skips-its-barrier") {
             return Some(Ok(()));
         }
@@ -318,13 +318,13 @@ impl Batch {
         &self,
         is_needed: bool,
         deadline: Deadline,
-    ) -> (Option<BarrierResult>, Arrival) {
+    ) -> (Option<BarrierResult>, CallArrival) {
         if !is_needed {
-            return (None, Arrival::Batched);
+            return (None, CallArrival::Batched);
         }
         let late = |_| Some(Err(Failure::no_leader(reads::BARRIER_TIMED_OUT)));
-        let passed = timeout(deadline.left(), self.barrier.clone()).await;
-        (passed.unwrap_or_else(late), Arrival::Confirmed(self.arrived))
+        let passed = timeout(deadline.remaining(), self.barrier.clone()).await;
+        (passed.unwrap_or_else(late), CallArrival::Confirmed(self.arrived))
     }
 
     /// Runs the work of some calls. Fails the unanswered ones if the work panics, or is still

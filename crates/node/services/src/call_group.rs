@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use holdfast_api::methods::{Audit, Method, Rpc};
-use holdfast_node_base::admission::{Permit, Work};
+use holdfast_node_base::admission::{Permit, WorkKind};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::telemetry::{self, Arrival, CallObserver, CallScope};
+use holdfast_node_calls::telemetry::{self, CallArrival, CallObserver, CallScope};
 use holdfast_node_calls::{Calls, access, audit};
 use holdfast_types::RealmId;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
@@ -26,7 +26,7 @@ use super::Service;
 #[derive(Clone)]
 pub(super) struct BatchedCallContext {
     pub(super) call: Call,
-    pub(super) arrival: Arrival,
+    pub(super) arrival: CallArrival,
 }
 
 /// A type-erased request, and the work that answers it.
@@ -134,7 +134,7 @@ impl Service {
         &self,
         method: &'static Method,
         head: Request<()>,
-    ) -> Result<(Call, Arrival), Status> {
+    ) -> Result<(Call, CallArrival), Status> {
         let (metadata, mut extensions, ()) = head.into_parts();
         if let Some(BatchedCallContext { call, arrival }) = extensions.remove() {
             return Ok((call, arrival));
@@ -143,7 +143,7 @@ impl Service {
         let call = Call::of(&self.calls, &metadata, &extensions, method, &trace);
         self.calls.cluster.check(method, &metadata)?;
         let failure = match call {
-            Ok(call) => return Ok((call, Arrival::Alone)),
+            Ok(call) => return Ok((call, CallArrival::Alone)),
             Err(problem) => Failure::from(problem).for_client(method.has_request_id()),
         };
         // Boxed. Otherwise the future of every call would reserve memory for this rare step.
@@ -164,7 +164,7 @@ pub(super) struct CallGroup<'a> {
     method: &'static Method,
     /// The shared context, with the trace of the first call.
     pub(super) call: Call,
-    arrival: Arrival,
+    arrival: CallArrival,
     observed: CallObserver<'a>,
 }
 
@@ -174,7 +174,7 @@ impl<'a> CallGroup<'a> {
         calls: &'a Arc<Calls>,
         method: &'static Method,
         call: Call,
-        arrival: Arrival,
+        arrival: CallArrival,
         traces: Vec<TraceContext>,
     ) -> Self {
         let observed = CallObserver::begin(calls, method, traces, arrival);
@@ -208,13 +208,13 @@ impl<'a> CallGroup<'a> {
 
     /// The admission permit for requests of this size, if the method needs one.
     pub(super) fn permit(&self, bytes: usize) -> Result<Option<Permit>, Failure> {
-        if !matches!(self.arrival, Arrival::Confirmed(_)) && self.call.deadline.passed() {
+        if !matches!(self.arrival, CallArrival::Confirmed(_)) && self.call.deadline.has_passed() {
             // The deadline has already passed, as with `connect-timeout-ms: 0`. Report that now,
             // because a later step would fail with a misleading error.
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
         }
         let admit = |work| self.calls.shard.admit(work, bytes);
-        Work::of(self.method).map(admit).transpose()
+        WorkKind::of(self.method).map(admit).transpose()
     }
 
     /// Refuses a caller without a role for this method. Reads check before and after they take
@@ -234,12 +234,12 @@ impl<'a> CallGroup<'a> {
         let begun = audit::PendingRecord::new(method, &self.call, || job.encoded());
         let unfinished = audit::CancelGuard::new(calls, &begun);
         let ended = self.run_authorized(job, permit).await;
-        unfinished.finished();
+        unfinished.disarm();
         let error = ended.as_ref().err().map(Failure::reason);
-        begun.ended(calls, error, self.call.deadline).await;
+        begun.record_outcome(calls, error, self.call.deadline).await;
         // The node may have failed while the response waited for its audit record.
         if ended.is_ok()
-            && Work::of(method).is_some()
+            && WorkKind::of(method).is_some()
             && let Some(health_failure) = calls.shard.health_failure()
         {
             return Err(health_failure);
@@ -270,7 +270,7 @@ impl<'a> CallGroup<'a> {
         let result = self.calls.node.unless_failed(result);
         let result = result.map_err(|failure| failure.for_client(self.method.has_request_id()));
         let mut answer = self.observed.end(at, result);
-        if self.arrival == Arrival::Alone {
+        if self.arrival == CallArrival::Alone {
             telemetry::add_metadata(self.calls, self.method, &self.call.trace, &mut answer);
         }
         answer

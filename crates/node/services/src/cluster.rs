@@ -144,7 +144,7 @@ impl ClusterService for Service {
         request: Request<v1::GetOverviewRequest>,
     ) -> Result<Response<v1::GetOverviewResponse>, Status> {
         self.call(request, async |_message, call: Call, _permit| {
-            overview::of_cluster(&self.observer, call.deadline, false).await
+            overview::cluster_overview(&self.observer, call.deadline, false).await
         })
         .await
     }

@@ -91,7 +91,7 @@ fn require_purpose(shard: &Shard, call: &Call, realm: &Realm, name: &str) -> Res
         return Err(Rejection::Invalid(vec![violation]).into());
     };
     let caller = call.caller.as_str();
-    match rules::enforced(shard)? {
+    match rules::enforced_rules(shard)? {
         Some(rules)
             if !purpose.callers.contains(caller) && !rules.value.allow(caller, Some(&realm.id), &[]) =>
         {

@@ -17,7 +17,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, rules};
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::{self, Consumer};
 use holdfast_storage::schema::realm;
@@ -75,14 +75,14 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
                 call.caller.as_str().clone_into(&mut row.value.caller);
             }
             if before.as_ref() == Some(&row.value) {
-                return Ok(Decision::keep((number, row.value, missed)));
+                return Ok(WriteDecision::keep((number, row.value, missed)));
             }
             let mut mutation = row.mutation();
             if let KnownRealm::Present(found) = &known {
                 mutation.guards.push(realm::guard(found));
             }
-            Ok(Decision::write(mutation, (number, row.value, missed))
-                .needing(Feature::Erasures, call.deadline))
+            Ok(WriteDecision::write(mutation, (number, row.value, missed))
+                .requiring_feature(Feature::Erasures, call.deadline))
         };
         let changed = calls
             .writer
@@ -118,7 +118,7 @@ fn describe_missed_purge(consumer: &str, missed: &proof::MissedPurge) -> String 
 }
 
 fn check_cursor_origin(shard: &Shard, realm: RealmNumber, cursor: &Cursor) -> Result<(), Rejection> {
-    let wrong = if (cursor.cluster, cursor.realm) != (shard.node.token_cluster(), realm) {
+    let wrong = if (cursor.cluster, cursor.realm) != (shard.node.cluster_id_prefix(), realm) {
         "is of another cluster or realm"
     } else if cursor.position.index > shard.group.applied_index() + 1 {
         "is ahead of this cluster, which was restored from an older copy; begin with a snapshot"
@@ -144,7 +144,7 @@ fn check_consumer_limit(consumers: usize) -> Result<(), Problem> {
 /// one caller must not acknowledge for another.
 fn require_owner(calls: &Calls, call: &Call, consumer: &Consumer) -> Result<(), Failure> {
     let (caller, owner) = (call.caller.as_str(), &consumer.caller);
-    if owner.is_empty() || owner == caller || rules::enforced(&calls.shard)?.is_none() {
+    if owner.is_empty() || owner == caller || rules::enforced_rules(&calls.shard)?.is_none() {
         return Ok(());
     }
     let why = format!(
@@ -188,7 +188,7 @@ impl OnLeader<Service> for v1::DeleteConsumerRequest {
                     .map_err(|error| shard.stop_on_unreadable_row(&error))?;
                 Ok(row
                     .stamp
-                    .map_or(Decision::keep(number), |_| Decision::write(row.removal(), number)))
+                    .map_or(WriteDecision::keep(number), |_| WriteDecision::write(row.removal(), number)))
             },
         );
         let changed = changed.await?;

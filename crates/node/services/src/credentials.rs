@@ -49,7 +49,7 @@ impl CredentialService for Service {
                 self.redactor(&call).redact(&mut record.account);
                 // This node audits the read, even if the leader has answered it.
                 if has_secrets {
-                    audit::credentials_read(&self.calls, &call, context, &record.name);
+                    audit::record_credentials_read(&self.calls, &call, context, &record.name);
                 }
                 Ok(record)
             },

@@ -36,7 +36,7 @@ impl ForwardService for Service {
         let message = request.into_inner();
         self.shard
             .check_sender(message.header.as_ref())
-            .map_err(Failure::for_node)?;
+            .map_err(Failure::into_peer_status)?;
         let trace = TraceContext::of_forwarded(&message.trace_parent, self.calls.exporter.is_some());
         let span = tracing::info_span!("forwarded", method = message.method, trace_id = %trace.trace_id);
         let call = Call {
@@ -59,7 +59,7 @@ impl ForwardService for Service {
         let ended = holdfast_consensus::traced(call.trace.to_header(), work)
             .instrument(span)
             .await;
-        let ended = self.node.unless_failed(ended).map_err(Failure::for_node);
+        let ended = self.node.unless_failed(ended).map_err(Failure::into_peer_status);
         running.code = ended.as_ref().map_or_else(Status::code, |_| Code::Ok);
         Ok(Response::new(ForwardReply { response: ended? }))
     }
@@ -72,7 +72,7 @@ impl ForwardService for Service {
             .map_err(|refusal| {
                 let refusal = joining::with_joined_flag(&self.shard, refusal);
                 let refusal = removal::with_removal_notice(&self.shard, request.header.clone(), refusal);
-                rebuilding::with_former_ids(&self.members, refusal).for_node()
+                rebuilding::with_former_ids(&self.members, refusal).into_peer_status()
             })?;
         Ok(Response::new(build_report(&self.observer, sender, &request)))
     }
@@ -81,24 +81,24 @@ impl ForwardService for Service {
         let ObserveRequest { header, with_history } = request.into_inner();
         self.shard
             .check_sender(header.as_ref())
-            .map_err(Failure::for_node)?;
-        let overview = Some(overview::of_this_node(&self.observer, with_history));
+            .map_err(Failure::into_peer_status)?;
+        let overview = Some(overview::node_overview(&self.observer, with_history));
         Ok(Response::new(ObserveReply { overview }))
     }
 
     async fn check_id(&self, request: Request<CheckIdRequest>) -> Result<Response<CheckIdReply>, Status> {
         let CheckIdRequest { header, directory } = request.into_inner();
-        let sender = self.node.peers.check_cluster(header).map_err(Failure::for_node)?;
+        let sender = self.node.peers.check_cluster(header).map_err(Failure::into_peer_status)?;
         let reply = Ok(node_id::check(&self.shard, sender, &directory).await);
-        let reply = self.node.unless_failed(reply).map_err(Failure::for_node)?;
+        let reply = self.node.unless_failed(reply).map_err(Failure::into_peer_status)?;
         Ok(Response::new(reply))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let JoinRequest { header, addresses } = request.into_inner();
-        let sender = self.node.peers.check_cluster(header).map_err(Failure::for_node)?;
+        let sender = self.node.peers.check_cluster(header).map_err(Failure::into_peer_status)?;
         let reply = auto_join::handle_join(&self.calls, sender, addresses).await;
-        let reply = self.node.unless_failed(reply).map_err(Failure::for_node)?;
+        let reply = self.node.unless_failed(reply).map_err(Failure::into_peer_status)?;
         Ok(Response::new(reply))
     }
 }
@@ -139,10 +139,10 @@ fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) ->
             .collect(),
         disk_nearly_full: observer.node.disk.nearly_full(),
         draining: observer.node.lifecycle.phase() >= Phase::Draining,
-        sender_id_used: roster::is_used(&observer.shard, sender),
+        sender_id_used: roster::is_node_id_used(&observer.shard, sender),
         joined: joining::has_joined(&observer.shard),
         directory: observer.shard.group.directory().to_vec().into(),
-        sender_removed_by: roster::removed_by(&observer.shard, sender),
+        sender_removed_by: roster::removing_membership_id(&observer.shard, sender),
         peer_port: observer.node.config.listen_peer().port().into(),
         client_port: observer.node.config.listen_client().port().into(),
         admin_port: observer.node.config.listen_admin().port().into(),
@@ -153,7 +153,7 @@ fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) ->
         voters_wanted: observer.node.config.automation.voters,
         fit_to_lead: !leader_zones.is_empty() && zones::is_fit_to_lead(&observer.members),
         leader_zones,
-        unfit: fitness::blocker(&observer.shard)
+        unfit: fitness::write_blocker(&observer.shard)
             .map(|one| one.to_string())
             .unwrap_or_default(),
         steady_stamp: if steady.is_witnessed {

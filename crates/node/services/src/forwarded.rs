@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_api::methods::Callers;
 use holdfast_markers::reached;
-use holdfast_node_base::admission::{Permit, Work};
+use holdfast_node_base::admission::{Permit, WorkKind};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::forwardable::Forwardable;
@@ -38,7 +38,7 @@ struct DecodedRequest {
 /// How the leader handles one kind of request.
 struct Handler {
     callers: Callers,
-    work: Option<Work>,
+    work: Option<WorkKind>,
     is_read: bool,
     decode: fn(Bytes) -> Result<DecodedRequest, DecodeError>,
 }

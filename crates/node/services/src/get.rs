@@ -93,7 +93,7 @@ impl Read for v1::BatchGetAccountsRequest {
         let read = reads::batch_get_accounts(self)?;
         let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
             .await?
-            .for_mask(Some(&read.mask));
+            .with_read_mask(Some(&read.mask));
         let redactor = HoldRedactor::of(&calls.shard, &call.caller, Some(&read.realm));
         let name = |id| messages::account_name(&fresh.realm().id, id);
         let mut answer = Encoded::from(v1::BatchGetAccountsResponse {

@@ -66,7 +66,7 @@ pub(super) async fn read_page(
     };
     while let Some(place) = next {
         let full = answer.changes.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
-        if full || searches == 0 || deadline.passed() {
+        if full || searches == 0 || deadline.has_passed() {
             answer.next_page_token = cursor::encode_page(&list.name, place);
             break;
         }

@@ -333,7 +333,7 @@ impl ItemPage<'_> {
             }
             let is_full = answer.items.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
             let is_spent = scanned >= shard.node.config.limits.scan_budget_rows
-                || self.call.deadline.left() < DEADLINE_MARGIN;
+                || self.call.deadline.remaining() < DEADLINE_MARGIN;
             if (is_full || is_spent) && rows.peek().is_some() {
                 answer.next_page_token = list.token_after(fresh.realm(), &position);
                 break;

@@ -18,7 +18,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::READS_FORWARDED_TOTAL;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::forwardable::{ErasedRequest, Exchange, Forwardable};
+use holdfast_node_calls::forwardable::{ErasedRequest, RequestAndResponse, Forwardable};
 use holdfast_node_calls::router;
 use holdfast_node_shard::Shard;
 use holdfast_wire::status::settles;
@@ -77,7 +77,7 @@ pub(crate) async fn answer_hedged<M: Read>(
     delay: Duration,
 ) -> Result<Encoded<M::Response>, Failure> {
     let request = read.clone();
-    let (mut exchange, mut own) = (Exchange::of(&request), None);
+    let (mut exchange, mut own) = (RequestAndResponse::of(&request), None);
     {
         let here = pin!(
             read.answer_encoded(calls, call)

@@ -59,7 +59,7 @@ pub(crate) async fn read_page(
             answer.accounts.push(message);
         }
         let full = answer.accounts.len() >= list.page_size;
-        let spent = scanned >= shard.node.config.limits.scan_budget_rows || deadline.passed();
+        let spent = scanned >= shard.node.config.limits.scan_budget_rows || deadline.has_passed();
         if (full || spent) && rows.peek().is_some() {
             answer.next_page_token = token_after(id);
             break;

@@ -138,7 +138,7 @@ pub(super) async fn list(
 ) -> Result<v1::ListCredentialsResponse, Failure> {
     let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
         .await?
-        .for_mask(None);
+        .with_read_mask(None);
     let (wanted, with_credentials) = (LoginAccount::Known(read.account), true);
     let login = fresh.read(|rows| {
         LoginRows {
@@ -168,7 +168,7 @@ pub(super) async fn login_record(
     loop {
         let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
             .await?
-            .for_mask(read.mask.as_ref());
+            .with_read_mask(read.mask.as_ref());
         let login = fresh.read(|rows| {
             LoginRows {
                 rows,

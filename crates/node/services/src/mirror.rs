@@ -8,7 +8,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Feature, FieldViolation, Realm, Rejection};
@@ -42,7 +42,7 @@ fn evaluate_set_mirror(
     view: &Arc<dyn View>,
     request: &SetMirror,
     call: &Call,
-) -> Result<Decision<Realm>, Failure> {
+) -> Result<WriteDecision<Realm>, Failure> {
     let found = realm_with_etag(shard, view, &request.realm, &request.etag)?;
     let mut realm = found.value.clone();
     realm.revision += 1;
@@ -67,7 +67,7 @@ fn evaluate_set_mirror(
             .push(schema::inhabited::no_account_guard(realm.number));
     }
     Ok(match request.validate_only {
-        true => Decision::keep(realm),
-        false => Decision::write(mutation, realm).needing(Feature::Moves, call.deadline),
+        true => WriteDecision::keep(realm),
+        false => WriteDecision::write(mutation, realm).requiring_feature(Feature::Moves, call.deadline),
     })
 }

@@ -34,8 +34,8 @@ impl Merge {
     /// remaining time. A background task on the leader moves the rest.
     async fn move_items(self, calls: &Calls, done: &mut Done, call: &Call) {
         let merged = self.0.unwrap_or_else(|| done.account.id.clone());
-        let deadline = call.deadline.at_most(call.deadline.left() / 2);
-        if let Some(index) = item_cleanup::finish_move(&calls.writer, done.realm, &merged, deadline).await {
+        let deadline = call.deadline.at_most(call.deadline.remaining() / 2);
+        if let Some(index) = item_cleanup::finish_moving_items(&calls.writer, done.realm, &merged, deadline).await {
             done.index = done.index.max(index);
         }
     }

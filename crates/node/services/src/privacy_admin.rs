@@ -40,7 +40,7 @@ impl PrivacyAdminService for Service {
     ) -> Result<Response<v1::GetPrivacyStatusResponse>, Status> {
         self.call(request, async |_, _, _| {
             let privacy = &self.observer.privacy;
-            let mut members = privacy.of_members().await;
+            let mut members = privacy.member_progress().await;
             // A member may have been removed while this node collected the members' reports. Drop
             // its report, because the erasure progress read below does not cover it.
             let (present, me) = (self.shard.group.members(), self.shard.node.id());
@@ -55,7 +55,7 @@ impl PrivacyAdminService for Service {
                 ordered_number: stages.order().number,
                 clean_number: stages.clean,
                 final_number: stages.settled,
-                oldest_unclean_time: privacy.of_this_node().oldest_unclean_time,
+                oldest_unclean_time: privacy.node_progress().oldest_unclean_time,
             };
             Ok(v1::GetPrivacyStatusResponse {
                 erasures: Some(erasures),
@@ -125,7 +125,7 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
         // No data key is in use yet. A proposed key may still be replaced, so no verifier key is
         // reported.
         None => String::new(),
-        Some(_) if shard.keys.is_inherited(&stored) => {
+        Some(_) if shard.keys.is_receipt_key_inherited(&stored) => {
             earlier_verifier_keys.push(stored.verifier_key.clone());
             shard
                 .keys
@@ -164,7 +164,7 @@ impl OnLeader<Service> for v1::ForgetRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::context(self.context)?;
-        feature_level::ensure(&calls.writer, Feature::Erasures, call.deadline).await?;
+        feature_level::ensure_feature(&calls.writer, Feature::Erasures, call.deadline).await?;
         read_barrier(&calls.shard, call.deadline).await?;
         let number = calls.shard.read_applied(ledger::last)?;
         let index = privacy::advance(&calls.writer, |stages| stages.asked = stages.asked.max(number)).await?;
@@ -189,7 +189,7 @@ impl OnLeader<Service> for v1::RotateKeysRequest {
         } else {
             Feature::Sealing
         };
-        feature_level::ensure(&calls.writer, feature, call.deadline).await?;
+        feature_level::ensure_feature(&calls.writer, feature, call.deadline).await?;
         // A new cluster gets its first keys together with the default realm, so this call fails
         // until that realm exists.
         realms::by_number(&calls.shard, &calls.shard.group.view(), realms::DEFAULT)?;
@@ -212,7 +212,7 @@ impl OnLeader<Service> for v1::GiveUpSecretsRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::give_up_secrets(&self)?;
-        feature_level::ensure(&calls.writer, Feature::KeyReplacement, call.deadline).await?;
+        feature_level::ensure_feature(&calls.writer, Feature::KeyReplacement, call.deadline).await?;
         let generation = privacy::giving_up::begin(&calls.writer, &self.lost_root_key).await?;
         let consistency_token = calls
             .shard

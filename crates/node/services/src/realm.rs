@@ -11,7 +11,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::reads::{fresh_view, read_barrier};
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_node_write::{declarations, features};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -155,7 +155,7 @@ fn evaluate_realm_update(
     view: &Arc<dyn View>,
     update: &messages::UpdateRealm,
     call: &Call,
-) -> Result<Decision<Realm>, Failure> {
+) -> Result<WriteDecision<Realm>, Failure> {
     let found = realm_with_etag(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
     let (stamp, safe_time) = (shard.state_in(&**view)?.stamp, shard.safe_time(&**view)?);
@@ -184,10 +184,10 @@ fn evaluate_realm_update(
         ..found.value.clone()
     };
     if update.validate_only {
-        return Ok(Decision::keep(realm));
+        return Ok(WriteDecision::keep(realm));
     }
-    let feature = features::of_rules(&realm.config);
-    Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(feature, call.deadline))
+    let feature = features::required_by_rules(&realm.config);
+    Ok(WriteDecision::write(schema::realm::change(&found, &realm), realm).requiring_feature(feature, call.deadline))
 }
 
 /// The rules that decide a realm's use of cluster resources. Only operators of the whole cluster

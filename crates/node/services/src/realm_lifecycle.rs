@@ -12,7 +12,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_node_write::features;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -100,10 +100,10 @@ async fn change_realm<T: Sync>(
         .change("the realms", ReadFreshness::Acknowledged(call.deadline), |view| {
             rules::require(&calls.shard, &call.caller, None, &[])?;
             let (realm, mutation) = decide(&calls.shard, view, &request)?;
-            let feature = features::of_rules(&realm.config).max(Feature::Realms);
+            let feature = features::required_by_rules(&realm.config).max(Feature::Realms);
             Ok(match request.validate_only || mutation.writes.is_empty() {
-                true => Decision::keep(realm),
-                false => Decision::write(mutation, realm).needing(feature, call.deadline),
+                true => WriteDecision::keep(realm),
+                false => WriteDecision::write(mutation, realm).requiring_feature(feature, call.deadline),
             })
         });
     let changed = changed.await?;

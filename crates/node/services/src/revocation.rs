@@ -11,7 +11,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_members::overviews;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_transport::Tls;
-use holdfast_node_write::change::{Changed, Decision, ReadFreshness};
+use holdfast_node_write::change::{ChangeResult, WriteDecision, ReadFreshness};
 use holdfast_node_write::feature_level;
 use holdfast_storage::schema;
 use holdfast_types::{
@@ -37,7 +37,7 @@ impl OnLeader<Service> for v1::RevokeCertificateRequest {
             let problem = Problem::new(Reason::OperatorNeeded, why);
             return Err(problem.fact("caller", call.caller.as_str()).into());
         }
-        feature_level::ensure(&calls.writer, Feature::RevokedCertificates, call.deadline).await?;
+        feature_level::ensure_feature(&calls.writer, Feature::RevokedCertificates, call.deadline).await?;
         if !revoke.undo {
             refuse_if_in_use(&calls.shard, call, &revoke.serial).await?;
         }
@@ -61,7 +61,7 @@ impl OnLeader<Service> for v1::StopCallerRequest {
         if !request.undo {
             check_token_name(&calls.node, "caller", &request.caller, true)?;
         }
-        feature_level::ensure(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
+        feature_level::ensure_feature(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
         let rules = change_rules(calls, call, |rules, now| set_caller_stopped(rules, &request, now)).await?;
         Ok(v1::StopCallerResponse {
             access: Some(messages::to_message(&rules.value)),
@@ -75,7 +75,7 @@ async fn change_rules(
     calls: &Calls,
     call: &Call,
     edit: impl Fn(&mut AccessRules, Millis) -> Result<bool, Problem>,
-) -> Result<Changed<AccessRules>, Failure> {
+) -> Result<ChangeResult<AccessRules>, Failure> {
     let basis = ReadFreshness::Acknowledged(call.deadline);
     let change = calls.writer.change("the rules", basis, |view| {
         let found = calls.shard.access.read(view);
@@ -85,8 +85,8 @@ async fn change_rules(
             .map(|found| found.value.clone())
             .unwrap_or_default();
         Ok(match edit(&mut rules, calls.shard.steady_now())? {
-            true => Decision::write(schema::access::change(found.as_deref(), &rules), rules),
-            false => Decision::keep(rules),
+            true => WriteDecision::write(schema::access::change(found.as_deref(), &rules), rules),
+            false => WriteDecision::keep(rules),
         })
     });
     change.await
@@ -138,7 +138,7 @@ async fn refuse_if_in_use(shard: &Shard, call: &Call, serial: &SerialNumber) -> 
         let why = "this is the certificate that you are calling with; create a new one, and revoke this one with that";
         return Err(in_use(why.to_owned()).into());
     }
-    let others = overviews::of_others(shard, call.deadline, false)
+    let others = overviews::fetch_from_other_members(shard, call.deadline, false)
         .await
         .into_iter();
     let mut users: Vec<_> = others

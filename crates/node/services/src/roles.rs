@@ -12,7 +12,7 @@ use holdfast_node_shard::node::Node;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::realms;
 use holdfast_node_transport as transport;
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_node_write::features;
 use holdfast_storage::schema;
 use holdfast_types::{
@@ -121,7 +121,7 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
             }
             let rules = updated_rules(&calls.node, current, &update.change, &call.caller)?;
             if update.validate_only {
-                return Ok(Decision::keep(rules));
+                return Ok(WriteDecision::keep(rules));
             }
             let mutation = schema::access::change(found.as_deref(), &rules);
             // A rule with the role `none` needs a newer feature level, because release 0.3.0 would
@@ -135,7 +135,7 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
                 (gives_none, Feature::StoppedCallers),
                 (rules.patterns().next().is_some(), Feature::Tokens),
             ]);
-            Ok(Decision::write(mutation, rules).needing(feature, call.deadline))
+            Ok(WriteDecision::write(mutation, rules).requiring_feature(feature, call.deadline))
         });
         let rules = change.await?;
         if rules.is_written {

@@ -73,7 +73,7 @@ pub(super) async fn read_page(
         let Some(last) = last.as_ref().filter(|_| rows.peek().is_some()) else {
             return Ok(answer);
         };
-        if answer.accounts.len() >= request.page_size || rows_left == 0 || deadline.passed() {
+        if answer.accounts.len() >= request.page_size || rows_left == 0 || deadline.has_passed() {
             answer.next_page_token = request.token_after(last);
             return Ok(answer);
         }

@@ -16,7 +16,7 @@ use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Feature, Realm, SessionReach};
@@ -92,7 +92,7 @@ async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) ->
         return Ok(());
     };
     let (mut state, mut after) = ((fresh.view.clone(), Box::new(fresh.realm().clone())), None);
-    while !call.deadline.passed() {
+    while !call.deadline.has_passed() {
         let (ring, collection, id) = (shard.keys.ring.clone(), ItemKey::new(&account, &step.place), *id);
         let search = move |(view, realm): &mut (Arc<dyn View>, Box<Realm>)| {
             schema::item::find_session(&**view, (&ring, realm), (&collection, id), after)
@@ -158,7 +158,7 @@ impl OnLeader<Service> for v1::EndRealmSessionsRequest {
             let mutation =
                 schema::realm::end_sessions(&realm, realm.value.code_generation).map_err(no_randomness)?;
             let ended = (realm.value.number, SessionReach::of_realm(&realm.value.config));
-            Ok(Decision::write(mutation, ended).needing(Feature::Sessions, call.deadline))
+            Ok(WriteDecision::write(mutation, ended).requiring_feature(Feature::Sessions, call.deadline))
         });
         let (changed, actor) = (changed.await?, &request.actor);
         tracing::info!(realm = %request.realm, actor = actor.actor, reason = actor.reason, "all sessions were ended");

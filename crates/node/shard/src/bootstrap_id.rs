@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::Shard;
 
-/// The error metadata that identifies the bootstrap of the refusing node.
+/// The error metadata keys with the bootstrap ID of the node that refuses a call.
 const BOOTSTRAP_NAME_KEY: &str = "founding_name";
 const BOOTSTRAP_TIME_KEY: &str = "founding_time_ms";
 
@@ -33,11 +33,12 @@ impl Shard {
         }
     }
 
-    /// Checks that a call comes from the same cluster and bootstrap, and is meant for this node.
+    /// Checks that a call has this node's cluster ID and bootstrap ID, and is meant for this node.
     /// Returns the sender.
     pub fn check_sender(&self, header: Option<&ForwardHeader>) -> Result<NodeId, Failure> {
         let sender = self.node.peers.check_cluster(header.cloned())?;
-        // Checked before the receiver's ID, which may differ between the two clusters.
+        // Check the bootstrap ID before the receiver's node ID, because a second cluster may know
+        // this address by another node ID.
         if let Some(told) = header.and_then(|header| header.founding) {
             let (time, name) = (Millis(told.time_ms), told.name);
             if let Some(two) = self
@@ -54,15 +55,16 @@ impl Shard {
         self.node.peers.check(header)
     }
 
-    /// Records the other cluster if `node` refused a call because it is from another bootstrap.
+    /// If `node` refused a call because its bootstrap ID differs, records that a second cluster has
+    /// this cluster's ID.
     pub fn note_refusal(&self, node: NodeId, refusal: &Status) {
         if let Some(other) = bootstrap_from_refusal(refusal) {
             self.group.note_other_cluster(Some(node), other);
         }
     }
 
-    /// Whether the backup location is reserved for this node's bootstrap. `false`: it is not
-    /// reserved.
+    /// Whether the backup location is reserved for this cluster, by its bootstrap ID. `false`: no
+    /// cluster has reserved it.
     ///
     /// # Errors
     /// If the location cannot be read, is reserved for another bootstrap, or is used by a cluster
@@ -79,7 +81,7 @@ impl Shard {
             }
             None if !found.is_empty() => Ok(true),
             None => {
-                // If the row cannot be read, the node is already stopping.
+                // A read error can be ignored here, because it has already stopped the node.
                 let originals = self
                     .read_applied(ledger::stages)
                     .map(|stages| stages.value.copy_of);
@@ -91,9 +93,11 @@ impl Shard {
         }
     }
 
-    /// Reserves the backup location for this node's bootstrap, if the node has joined a cluster.
+    /// Marks the backup location as belonging to this cluster, by its bootstrap ID. Does nothing if
+    /// the node has not joined a cluster.
     pub async fn reserve_location(&self, place: &Place) -> Result<(), BackupError> {
-        // Checked again, because the caller has waited for the ledger since its own check.
+        // The caller has checked this already, but then waited for the erasure ledger. The
+        // reservation may have changed in the meantime.
         if self.check_location(place).await? {
             return Ok(());
         }
@@ -108,11 +112,12 @@ impl Shard {
     /// cluster and no operator has chosen to keep it.
     pub fn later_bootstrap(&self) -> Option<TwoClusters> {
         let two = self.group.earlier_cluster()?;
-        (self.node.config.kept_bootstrap() != Some(two.own.name)).then_some(two)
+        (self.node.config.bootstrap_to_keep() != Some(two.own.name)).then_some(two)
     }
 }
 
-/// The bootstrap named in a refusal from a node of the other cluster.
+/// Extracts the bootstrap ID from the error with which a node of another cluster has refused a
+/// call.
 pub fn bootstrap_from_refusal(refusal: &Status) -> Option<BootstrapId> {
     let facts = ErrorView::of(refusal)?.metadata;
     Some(BootstrapId {

@@ -26,7 +26,7 @@ pub fn require(
     name: &str,
     how: CollectionAccess,
 ) -> Result<(), Failure> {
-    let Some(enforced) = rules::enforced(shard)? else {
+    let Some(enforced) = rules::enforced_rules(shard)? else {
         return Ok(());
     };
     let collection = realm.config.collections.get(name);
@@ -78,7 +78,8 @@ pub fn require_for_steps(
     let mut needed = BTreeSet::new();
     for step in transaction.all_steps() {
         let name = step.place.collection.as_str();
-        // Resolving a key to its account is a read.
+        // A transaction that finds its account by a unique item key needs both read and write
+        // access, because that lookup is a read.
         let needs_both = transaction.by_key && is_unique(name);
         if needs_both || step.action.needs_read_right() {
             needed.insert((name, CollectionAccess::Read));
@@ -98,7 +99,7 @@ pub fn require_for_steps(
 /// login secrets, such as tokens, and needs write access.
 pub fn require_to_merge(shard: &Shard, caller: &Caller, realm: &Realm, name: &str) -> Result<(), Failure> {
     match realm.config.collections.get(name) {
-        // Moved tokens would give access to the surviving account.
+        // Moving login tokens to the surviving account would let their holders access that account.
         Some(one) if one.may_have_tokens() && one.on_merge == OnMerge::Move => {
             require(shard, caller, realm, name, CollectionAccess::Write)
         }

@@ -44,7 +44,7 @@ impl FreshRows<'_> {
         reached!("reads.log-clock-waited-for");
         self.reserve_response_memory(0)?;
         let give_up = self.deadline.at_most(LOG_CLOCK_TIMEOUT).at();
-        if self.shard.group.wait_log_clock(end, give_up).await.is_err() && self.deadline.passed() {
+        if self.shard.group.wait_log_clock(end, give_up).await.is_err() && self.deadline.has_passed() {
             return Err(Failure::no_leader("no leader confirmed in time what has expired"));
         }
         Ok(false)

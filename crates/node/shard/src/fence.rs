@@ -1,4 +1,5 @@
-//! Whether a restore has fenced this cluster. `fence` in `holdfast-node-duties` detects that.
+//! Whether a restore has fenced this cluster: replaced it, and stopped its writes. `fence` in
+//! `holdfast-node-duties` detects that.
 
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
@@ -8,12 +9,13 @@ use holdfast_wire::status::{Problem, Reason};
 
 use super::Shard;
 
-/// What this node last read about a fence in the backup location.
+/// Whether a restore has fenced (replaced) this cluster, as last read from the backup location.
 #[derive(Debug, Clone, Default)]
 pub struct FenceStatus {
     /// The ID of the restored cluster that has replaced this one.
     pub successor: Option<String>,
-    /// Why a file that may hold a fence cannot be trusted.
+    /// Why it is unclear whether the cluster is fenced: a file that may hold a fence cannot be
+    /// trusted.
     pub doubt: Option<String>,
 }
 
@@ -26,7 +28,8 @@ impl Shard {
         Ok(stored.or_else(|| self.fence.lock().successor.clone()))
     }
 
-    /// Like [`Self::successor_in`], on the applied rows. If a row cannot be read, the node stops.
+    /// The ID of the restored cluster that has replaced this one, as [`Self::successor_in`] finds
+    /// it on the applied rows. If a row cannot be read, the node stops.
     pub fn successor(&self) -> Option<String> {
         self.successor_in(&*self.group.view()).ok().flatten()
     }

@@ -27,7 +27,7 @@ pub struct UnwrappedKeys {
 pub struct KeyProgress {
     /// The newest key generation that this node has fully unwrapped.
     pub generation: u64,
-    /// Why the node cannot unwrap a later generation.
+    /// Why the node cannot unwrap a newer generation of data keys.
     pub problem: Option<String>,
     /// Why the node could not unwrap its current keys again if it restarted.
     failed_check: Option<String>,
@@ -64,7 +64,7 @@ impl UnwrappedKeys {
         self.root.as_ref().ok_or_else(|| none.to_owned())
     }
 
-    /// Records why the root key cannot wrap the first data keys of a cluster.
+    /// Records why the root key cannot wrap (encrypt) the first data keys of a cluster.
     pub fn note_problem(&self, problem: Option<String>) {
         self.state.lock().problem = problem;
     }
@@ -79,7 +79,7 @@ impl UnwrappedKeys {
         if stored.generation == 0 || stored.generation != self.progress().generation {
             return;
         }
-        // The proposed keys include the current ones.
+        // Checking the proposed data keys is enough, because they include the current ones.
         let newest = if stored.proposed.is_empty() {
             &stored.keys
         } else {
@@ -94,7 +94,7 @@ impl UnwrappedKeys {
         });
     }
 
-    /// Whether some stored secrets may be unreadable here.
+    /// Whether this node lacks a data key, so that it may be unable to decrypt some stored secrets.
     pub fn is_locked(&self, stored: &Keys) -> bool {
         stored
             .keys
@@ -102,8 +102,9 @@ impl UnwrappedKeys {
             .any(|key| self.ring.get(key.key_id()).is_none())
     }
 
-    /// Unwraps the stored keys, unless this generation is done. Proposed keys are always unwrapped,
-    /// even if the ring has them, to prove that this node could restart with them.
+    /// Unwraps the stored data keys, unless their generation is already unwrapped. Proposed keys
+    /// are always unwrapped, even if the keyring has them, to prove that this node could restart
+    /// with them.
     pub async fn unwrap_stored(&self, stored: &Keys) {
         if stored.giving_up {
             let why =
@@ -131,7 +132,7 @@ impl UnwrappedKeys {
         state.problem = opened.err();
     }
 
-    /// Unwraps these keys with the root key, and adds them to the ring.
+    /// Unwraps these data keys with the root key, and adds them to the keyring.
     pub async fn unwrap(&self, keys: &[WrappedKey]) -> Result<(), String> {
         let needed = keys.last().map_or("", |key| &key.root_key);
         let root = self
@@ -164,8 +165,9 @@ impl UnwrappedKeys {
         Ok(self.stored_receipt_key(stored)?.for_cluster(&self.cluster_id))
     }
 
-    /// Whether the stored receipt key is that of a cluster from which this one was restored.
-    pub fn is_inherited(&self, stored: &Keys) -> bool {
+    /// Whether the stored key for signing erasure receipts came from the cluster that this one was
+    /// restored from.
+    pub fn is_receipt_key_inherited(&self, stored: &Keys) -> bool {
         ReceiptKey::cluster_of(&stored.verifier_key).is_some_and(|maker| maker != self.cluster_id)
     }
 

@@ -1,5 +1,5 @@
-//! Redacts legal holds. A case may be confidential, so only operators see case references, actors
-//! and reasons. Other callers only see that an account is held, which explains why it is not
+//! Redacts legal holds. A legal case may be confidential, so only operators see case references,
+//! actors and reasons. Other callers only see that an account is held, which explains why it is not
 //! purged.
 
 use holdfast_types::{Caller, RealmId};
@@ -7,8 +7,8 @@ use holdfast_wire::v1;
 
 use crate::{Shard, rules};
 
-/// The placeholder for all case references. It is a valid reference, so an account that is restored
-/// from a pipeline's export stays held.
+/// Replaces the case reference of a redacted legal hold. It is itself a valid reference, so an
+/// account that is restored from a redacted export keeps its hold.
 const REDACTED_CASE: &str = "(withheld)";
 
 /// Redacts legal holds for one caller. Its roles are looked up only if there is a hold to redact.
@@ -43,7 +43,8 @@ impl<'a> HoldRedactor<'a> {
         }
     }
 
-    /// Redacts the legal holds in a change event, and the context of an event that changes them.
+    /// Redacts the legal holds in a change event. If the event changes a hold, also redacts its
+    /// actor and reason.
     pub fn redact_change(self, change: &mut v1::AccountChange) {
         self.redact(&mut change.account);
         if change.fields.iter().any(|field| field == "legal_holds") && self.must_redact() {

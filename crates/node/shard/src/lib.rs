@@ -32,7 +32,7 @@ use holdfast_accounts::Versioned;
 use holdfast_consensus::{Group, Leadership};
 use holdfast_machine::{State, layout};
 use holdfast_markers::{planted, reached};
-use holdfast_node_base::admission::{Permit, Work};
+use holdfast_node_base::admission::{Permit, WorkKind};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_storage::engine::{Engine, EngineError, Usage, View};
@@ -66,7 +66,7 @@ pub struct Shard {
     pub lookups: LookupCache,
     /// The data keys that this node has unwrapped.
     pub keys: UnwrappedKeys,
-    /// What this node last read about a fence in the backup location.
+    /// Whether a restore has fenced (replaced) this cluster, as last read from the backup location.
     pub fence: Mutex<fence::FenceStatus>,
 }
 
@@ -120,7 +120,7 @@ impl Shard {
     }
 
     /// Admits a public call if the node is serving and has capacity for it.
-    pub fn admit(&self, work: Work, bytes: usize) -> Result<Permit, Failure> {
+    pub fn admit(&self, work: WorkKind, bytes: usize) -> Result<Permit, Failure> {
         self.require_serving()?;
         if planted!("memory-of-calls-kept") {
             std::mem::forget(vec![1_u8; 256 * 1024]);
@@ -173,8 +173,8 @@ impl Shard {
     }
 
     /// Stops the node because a stored row cannot be read: the row is damaged, or a newer release
-    /// wrote it. Returns the failure for the caller. A missing key stops nothing, or one outage of
-    /// a key service would stop every node.
+    /// wrote it. Returns the failure for the caller. A missing encryption key does not stop the
+    /// node, or one outage of a key service would stop every node.
     pub fn stop_on_unreadable_row(&self, error: &(impl Display + Any)) -> Failure {
         if let Some(locked @ EngineError::Locked { .. }) = (error as &dyn Any).downcast_ref() {
             reached!("keys.row-is-locked");
@@ -205,7 +205,7 @@ impl Shard {
     /// The consistency token of an answer that reflects the log up to `index`.
     pub fn token(&self, realm: RealmNumber, index: u64) -> bytes::Bytes {
         let token = ConsistencyToken {
-            cluster: self.node.token_cluster(),
+            cluster: self.node.cluster_id_prefix(),
             realm,
             placement: Placement(0),
             shard: SHARD,

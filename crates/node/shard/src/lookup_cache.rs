@@ -51,7 +51,8 @@ struct CacheEntry {
     answer: Vec<u8>,
     /// Whether the item is a session.
     has_session: bool,
-    /// Whether the session lacks its ID, because it was cached before the upgrade was finalized.
+    /// Whether the cached response omits the session's ID, as responses do until the upgrade is
+    /// finalized.
     lacks_id: bool,
     end: Option<Millis>,
     rows: Footprint,

@@ -9,7 +9,7 @@ use holdfast_node_base::budget::Budget;
 use holdfast_node_base::clock::ClockGuard;
 use holdfast_node_base::disk::DiskGuard;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_base::lifecycle::{Lifecycle, Phase, Tasks};
+use holdfast_node_base::lifecycle::{Lifecycle, Phase, TaskTracker};
 use holdfast_node_base::steady_time::SteadyTime;
 use holdfast_node_config::Config;
 use holdfast_node_transport::Tls;
@@ -40,7 +40,7 @@ pub struct Node {
     /// The node's phase, from starting to stopped.
     pub lifecycle: Lifecycle,
     /// The running tasks that a shutdown waits for.
-    pub tasks: Tasks,
+    pub tasks: TaskTracker,
     /// The connections to other nodes.
     pub peers: Peers,
     /// The certificates. `None`: the node runs without TLS.
@@ -57,7 +57,7 @@ impl Node {
     /// Creates the state of a starting node, and starts its threads for bulk work.
     pub fn new(config: Config, clock: Arc<dyn Clock>, tls: Option<Tls>, fatal: FatalSink) -> Self {
         let message_bytes_max = config.limits.max_message_bytes + 64 * 1024;
-        let tasks = Tasks::default();
+        let tasks = TaskTracker::default();
         Node {
             budget: Arc::new(Budget::start(config.limits.worker_threads, tasks.clone())),
             clock_guard: ClockGuard::new(config.limits.clock_offset_ms_max),
@@ -136,7 +136,7 @@ impl Node {
     }
 
     /// The first 8 bytes of the cluster ID, which identify the cluster in consistency tokens.
-    pub fn token_cluster(&self) -> [u8; 8] {
+    pub fn cluster_id_prefix(&self) -> [u8; 8] {
         let mut cluster = [0; 8];
         cluster.copy_from_slice(&self.cluster_id().0.as_bytes()[..8]);
         cluster

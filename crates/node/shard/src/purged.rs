@@ -2,7 +2,8 @@
 //! receipts.
 //!
 //! A new realm may reuse the name of a purged one, and belong to another team. So roles granted for
-//! that name never apply to the purged realm. Only its former pipelines may finish their work.
+//! that name never apply to the purged realm. Only callers that had the `pipeline` role in it may
+//! finish reading its changes.
 
 use std::sync::Arc;
 
@@ -25,8 +26,8 @@ pub enum KnownRealm {
 }
 
 impl KnownRealm {
-    /// The realm with this name and number, or else the newest with this name. The caller needs one
-    /// of these roles for it.
+    /// The realm with this name and number, or else the newest realm with this name. The caller
+    /// needs one of these roles for it.
     pub fn find(
         shard: &Shard,
         view: &Arc<dyn View>,
@@ -77,7 +78,7 @@ impl KnownRealm {
 }
 
 /// Whether the call is allowed without one of these roles, because the realm is purged and the
-/// caller was one of its pipelines.
+/// caller had the `pipeline` role in it.
 pub fn allows_former_pipeline(shard: &Shard, name: &RealmId, caller: &Caller, roles: &[Role]) -> bool {
     roles == [Role::Pipeline]
         && matches!(

@@ -139,7 +139,7 @@ pub async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<(), Failu
             reached!("reads.not-a-member");
             return Err(Failure::not_a_member());
         }
-        if give_up.left() < RETRY_PAUSE {
+        if give_up.remaining() < RETRY_PAUSE {
             reached!("reads.no-leader-in-time");
             return Err(Failure::no_leader(why));
         }
@@ -177,7 +177,7 @@ async fn require_fresher_than(shard: &Shard, bound: Duration, deadline: Deadline
 
 async fn wait_for_token(shard: &Shard, token: &ConsistencyToken, deadline: Deadline) -> Result<(), Failure> {
     stages::enter(Stage::Token);
-    if token.cluster != shard.node.token_cluster() || token.shard != SHARD {
+    if token.cluster != shard.node.cluster_id_prefix() || token.shard != SHARD {
         let violation = FieldViolation::new(AT_LEAST_FIELD, "is a token of another cluster");
         return Err(Rejection::Invalid(vec![violation]).into());
     }

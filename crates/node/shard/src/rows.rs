@@ -69,7 +69,7 @@ pub async fn fresh_rows<'s>(
     })
 }
 
-fn detail_for(mask: Option<&ReadMask>) -> Detail {
+fn detail_for_mask(mask: Option<&ReadMask>) -> Detail {
     match mask.is_some_and(ReadMask::selects_attributes) {
         true => Detail::Whole,
         false => Detail::WithoutAttributes,
@@ -79,8 +79,8 @@ fn detail_for(mask: Option<&ReadMask>) -> Detail {
 impl FreshRows<'_> {
     /// Sets the read mask of the response, so that attributes are decoded only if it selects them.
     /// `None`: the response has no accounts.
-    pub fn for_mask(self, mask: Option<&ReadMask>) -> Self {
-        let detail = detail_for(mask);
+    pub fn with_read_mask(self, mask: Option<&ReadMask>) -> Self {
+        let detail = detail_for_mask(mask);
         FreshRows { detail, ..self }
     }
 
@@ -118,8 +118,8 @@ impl FreshRows<'_> {
         let mut session = item
             .session
             .and_then(|_| items::session_to_message(rules()?, &item));
-        // No write stores these two fields until the upgrade is finalized, so they would not be
-        // stable.
+        // A session's ID and start time are not stored until the upgrade is finalized. They could
+        // still change, so the response omits them.
         if let Some(session) = session
             .as_mut()
             .filter(|_| !self.shard.has(Feature::WholeSessions))
@@ -137,11 +137,11 @@ impl FreshRows<'_> {
         self.shard.rows(view, self.realm.clone()).with_detail(self.detail)
     }
 
-    /// Like [`Self::rows_in`], for a response with this read mask. See [`Self::for_mask`].
+    /// Like [`Self::rows_in`], for a response with this read mask. See [`Self::with_read_mask`].
     pub fn rows_for(&self, view: Arc<dyn View>, mask: Option<&ReadMask>) -> RowView {
         self.shard
             .rows(view, self.realm.clone())
-            .with_detail(detail_for(mask))
+            .with_detail(detail_for_mask(mask))
     }
 
     /// Runs `read`, fetching rows from disk as needed. `read` may run several times, and early runs
@@ -182,7 +182,7 @@ impl FreshRows<'_> {
     /// Reserves memory for the retained rows plus `more` bytes, before the call waits.
     pub(super) fn reserve_response_memory(&self, more: usize) -> Result<(), Failure> {
         let bytes = self.kept.load(Ordering::Relaxed).min(RETAINED_BYTES_MAX) + more;
-        self.shard.node.admission.grow(&mut self.draft.lock(), bytes)
+        self.shard.node.admission.grow_reservation(&mut self.draft.lock(), bytes)
     }
 
     async fn run_readings<T>(
@@ -200,8 +200,9 @@ impl FreshRows<'_> {
         Ok(())
     }
 
-    /// Completes readings that have run once, fetching their missing rows in one batch. `read`
-    /// reruns the reading at an index. `bytes` of memory are reserved during the wait.
+    /// Completes reads whose first run missed the cache, by fetching their missing rows in one
+    /// batch. `read` reruns the read at the given position. `bytes` of memory are reserved during
+    /// the wait.
     pub async fn fetch<T>(
         &self,
         readings: &mut [Reading<T>],
@@ -217,7 +218,7 @@ impl FreshRows<'_> {
                 reading::complete(&self.view, readings, read).await
             };
             // Boxed, because every read copies this future several times.
-            let completed = Box::pin(tokio::time::timeout(self.deadline.left(), completed)).await;
+            let completed = Box::pin(tokio::time::timeout(self.deadline.remaining(), completed)).await;
             let completed = completed.map_err(|_| Problem::deadline(OutcomeView::NotApplied))?;
             completed.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
         }

@@ -44,7 +44,7 @@ impl AccessCache {
 }
 
 /// The rules that this node has applied. `None`: it enforces none.
-pub fn enforced(shard: &Shard) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
+pub fn enforced_rules(shard: &Shard) -> Result<Option<Arc<Versioned<AccessRules>>>, Failure> {
     if !transport::authenticates_callers(shard.node.tls.as_ref()) {
         return Ok(None);
     }
@@ -60,7 +60,7 @@ pub fn require(
     realm: Option<&RealmId>,
     roles: &[Role],
 ) -> Result<(), Failure> {
-    match enforced(shard)? {
+    match enforced_rules(shard)? {
         Some(rules) if !rules.value.allow(caller.as_str(), realm, roles) => {
             Err(refusal(&rules.value, caller.as_str(), realm, roles).into())
         }
@@ -68,7 +68,8 @@ pub fn require(
     }
 }
 
-/// The error for a caller that has none of these roles. It names the least privileged one.
+/// The error for a caller that has none of these roles. It names the least privileged role that
+/// would suffice.
 pub fn refusal(rules: &AccessRules, caller: &str, realm: Option<&RealmId>, roles: &[Role]) -> Problem {
     let missing = roles.first().copied().unwrap_or(Role::Operator).name();
     let has = match rules.roles_of(caller, realm) {

@@ -1,8 +1,8 @@
-//! The cluster's time, and how much of it is confirmed.
+//! The cluster's time, and the clock jumps in it that are not confirmed yet.
 
 use holdfast_markers::planted;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_base::steady_time::Reading;
+use holdfast_node_base::steady_time::SteadyTimeReading;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{ClockUncertainty, Millis, Stamp};
@@ -12,14 +12,14 @@ use super::Shard;
 impl Shard {
     /// The steady time (the wall clock with large jumps filtered out), given that the log clock
     /// shows `log`.
-    pub fn steady_time_at(&self, log: Stamp) -> Reading {
+    pub fn steady_time_at(&self, log: Stamp) -> SteadyTimeReading {
         let now = self.node.clock.now();
-        let is_believed = self.node.clock_guard.may_stamp(now, log.millis());
+        let is_believed = self.node.clock_guard.may_timestamp_entry(now, log.millis());
         self.node.steady_time.read(is_believed.then_some(now), log)
     }
 
     /// The current steady time: the wall clock with large jumps filtered out.
-    pub fn time(&self) -> Reading {
+    pub fn time(&self) -> SteadyTimeReading {
         self.steady_time_at(self.group.state().stamp)
     }
 
@@ -31,23 +31,24 @@ impl Shard {
     /// Why this node may not timestamp log entries. `None`: it may.
     pub fn clock_fault(&self) -> Option<String> {
         let log_clock = self.group.state().stamp.millis();
-        self.node.clock_guard.fault(self.node.clock.now(), log_clock)
+        self.node.clock_guard.timestamp_refusal(self.node.clock.now(), log_clock)
     }
 
     /// This node's clock, if a quorum agrees with it.
-    pub fn agreed_clock(&self) -> Option<Millis> {
+    pub fn quorum_confirmed_time(&self) -> Option<Millis> {
         let (guard, now) = (&self.node.clock_guard, self.node.clock.now());
-        (guard.confirmed() && guard.may_stamp(now, Millis(0))).then_some(now)
+        (guard.is_confirmed_by_quorum() && guard.may_timestamp_entry(now, Millis(0))).then_some(now)
     }
 
-    /// Advances the steady time (the wall clock with large jumps filtered out) after a round of
-    /// clock comparisons.
+    /// Advances the steady time (the wall clock with large jumps filtered out) after this node has
+    /// compared its clock with its peers'.
     pub fn advance_time(&self) {
-        let (wall, log) = (self.agreed_clock(), self.group.state().stamp);
-        // A restore bootstraps a new cluster, which confirms the time, however old the data is.
+        let (wall, log) = (self.quorum_confirmed_time(), self.group.state().stamp);
+        // The bootstrap time is a trusted lower bound on the current time. So a restored cluster
+        // does not mistake the age of its data for a clock jump.
         if let Some(founding) = self.group.bootstrap_id().filter(|one| Some(one.time) <= wall) {
             let founded = log.era().at(founding.time);
-            self.node.steady_time.learn(founded, false, log);
+            self.node.steady_time.record_lower_bound(founded, false, log);
         }
         self.node.steady_time.advance(wall, log);
     }

@@ -80,7 +80,7 @@ pub async fn start(
             // caller to read the last batches.
             let export = Box::pin(send_all(&streams, fresh, realm, export, secrets, &call, &outbox));
             let export =
-                access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
+                access::run_while_authorized(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
             let ended = outbox.fill_and_drain(&streams.shard, export).await;
             outbox.end(ended);
             drop(permit);
@@ -136,7 +136,7 @@ async fn send_all(
         if !has_more {
             return Ok(());
         }
-        if call.deadline.passed() {
+        if call.deadline.has_passed() {
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
         }
         tokio::task::yield_now().await;

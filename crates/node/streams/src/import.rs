@@ -38,7 +38,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use holdfast_api::methods;
 use holdfast_markers::sizes::IMPORT_JOB_ITEMS_MAX;
 use holdfast_markers::{crash_point, reached};
-use holdfast_node_base::admission::{Permit, Work};
+use holdfast_node_base::admission::{Permit, WorkKind};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::IMPORT_ITEMS_TOTAL;
 use holdfast_node_base::trace::TraceContext;
@@ -106,11 +106,11 @@ pub async fn start(
         let call = Call::of(&calls, request.metadata(), request.extensions(), method, &trace)?;
         let begun = audit::PendingRecord::new(method, &call, Vec::new);
         if let Err(refusal) = access::admit_in_any_realm(&calls.shard, method.callers, &call).await {
-            begun.ended(&calls, Some(refusal.reason()), call.deadline).await;
+            begun.record_outcome(&calls, Some(refusal.reason()), call.deadline).await;
             return Err(refusal);
         }
         let asked = request.into_inner();
-        let permit = calls.shard.admit(Work::Stream, 0)?;
+        let permit = calls.shard.admit(WorkKind::Stream, 0)?;
         let outbox = Outbox::new(UNREAD_RESPONSES_MAX, IDLE_TIMEOUT);
         let answers = outbox.response_stream(calls.shard.clone());
         let deadline = call.deadline;
@@ -123,7 +123,7 @@ pub async fn start(
                 // The import is audited when it ends, because it can be refused midway: items with
                 // credentials need an additional role.
                 let error = ended.as_ref().err().map(Failure::reason);
-                begun.ended(&calls, error, deadline).await;
+                begun.record_outcome(&calls, error, deadline).await;
                 outbox.end(ended.map_err(|failure| {
                     if has_begun.load(Ordering::Relaxed) {
                         failure.after("items of this stream may have been imported")

@@ -120,7 +120,7 @@ pub async fn start(
             }
             Ok(())
         };
-        let send = access::while_allowed(shard, methods::EXPORT_PERSONAL_DATA.callers, &call, send);
+        let send = access::run_while_authorized(shard, methods::EXPORT_PERSONAL_DATA.callers, &call, send);
         let ended = outbox.fill_and_drain(shard, send).await;
         outbox.end(ended);
         drop(permit);

@@ -105,7 +105,7 @@ pub async fn start(
                 access::check_identity(&streams.shard, &call)?;
                 subscription.realm(&streams.shard, &call).map(drop)
             };
-            let feeding = access::until_refused(allowed, feeding);
+            let feeding = access::run_until_refused(allowed, feeding);
             let ended = outbox.fill_and_drain(&streams.shard, feeding).await;
             outbox.end(ended);
             drop(permit);
@@ -157,7 +157,7 @@ async fn send_changes(
         {
             watcher.record_sent(feed.complete);
         }
-        if deadline.passed() {
+        if deadline.has_passed() {
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
         }
         if caught_up {

@@ -28,24 +28,24 @@ pub enum ReadFreshness {
     /// The locally applied rows. A leader that was deposed without noticing may have stale rows,
     /// but it cannot commit either.
     Applied,
-    /// All acknowledged writes, ensured by a read barrier. A response that writes nothing, such as
-    /// a stale etag, needs this. It is meant for callers' changes, so a fenced cluster refuses to
-    /// write.
+    /// The rows reflect all acknowledged writes, as a read barrier ensures. A response that writes
+    /// nothing, such as an etag mismatch, needs this. This mode is for changes that callers
+    /// request, so it refuses to write if a restore has fenced the cluster.
     Acknowledged(Deadline),
 }
 
 /// The result of a read-modify-write's decision: the rows to write, if any, and the value for its
 /// caller.
-pub struct Decision<T> {
+pub struct WriteDecision<T> {
     mutation: Option<Mutation>,
     needed: Option<(Feature, Deadline)>,
     value: T,
 }
 
-impl<T> Decision<T> {
+impl<T> WriteDecision<T> {
     /// Writes nothing, and returns `value`.
     pub fn keep(value: T) -> Self {
-        Decision {
+        WriteDecision {
             mutation: None,
             needed: None,
             value,
@@ -55,22 +55,22 @@ impl<T> Decision<T> {
     /// Writes `mutation`, and returns `value` once it is applied.
     pub fn write(mutation: Mutation, value: T) -> Self {
         let mutation = Some(mutation);
-        Decision {
+        WriteDecision {
             mutation,
-            ..Decision::keep(value)
+            ..WriteDecision::keep(value)
         }
     }
 
     /// Makes the write depend on `feature`. The feature level is raised first if necessary.
-    pub fn needing(self, feature: Feature, deadline: Deadline) -> Self {
+    pub fn requiring_feature(self, feature: Feature, deadline: Deadline) -> Self {
         let needed = Some((feature, deadline));
-        Decision { needed, ..self }
+        WriteDecision { needed, ..self }
     }
 }
 
-/// The result of a change.
-pub struct Changed<T> {
-    /// The value that the last attempt's [`Decision`] returned.
+/// The result of a read-modify-write with [`Writer::change`].
+pub struct ChangeResult<T> {
+    /// The value that the last attempt's [`WriteDecision`] returned.
     pub value: T,
     /// A log index at which the rows are in the decided state.
     pub index: u64,
@@ -85,8 +85,8 @@ impl Writer {
         &self,
         what: &str,
         basis: ReadFreshness,
-        decide: impl Fn(&Arc<dyn View>) -> Result<Decision<T>, Failure>,
-    ) -> Result<Changed<T>, Failure> {
+        decide: impl Fn(&Arc<dyn View>) -> Result<WriteDecision<T>, Failure>,
+    ) -> Result<ChangeResult<T>, Failure> {
         let shard = &self.shard;
         for _ in 0..CHANGE_ATTEMPTS_MAX {
             if let ReadFreshness::Acknowledged(deadline) = basis {
@@ -95,7 +95,7 @@ impl Writer {
             let term = leader_term(shard)?;
             let view = shard.group.view_at();
             let (view, mut index) = view.map_err(|error| shard.stop_on_unreadable_row(&error))?;
-            let Decision {
+            let WriteDecision {
                 mutation,
                 needed,
                 value,
@@ -105,7 +105,7 @@ impl Writer {
                 fence::refuse_if_fenced(shard.successor().as_deref())?;
             }
             if let Some((feature, deadline)) = needed {
-                feature_level::ensure(self, feature, deadline).await?;
+                feature_level::ensure_feature(self, feature, deadline).await?;
             }
             let is_written = mutation.is_some();
             if let Some(mutation) = mutation {
@@ -117,7 +117,7 @@ impl Writer {
                     }
                 }
             }
-            return Ok(Changed {
+            return Ok(ChangeResult {
                 value,
                 index,
                 is_written,
@@ -127,7 +127,7 @@ impl Writer {
         Err(Failure::new(Reason::Contention, why))
     }
 
-    /// Proposes a mutation in this term. Returns whether its guards held.
+    /// Proposes a mutation in this term. Returns whether its preconditions (guards) held.
     pub async fn mutate(&self, mutation: Mutation, term: u64) -> Result<bool, Failure> {
         let outcome = proposal_outcome(propose(self, mutation, term).await)?;
         Ok(matches!(outcome, ProposalOutcome::Applied { .. }))

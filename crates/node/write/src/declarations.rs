@@ -29,7 +29,8 @@ use super::{Writer, proposal};
 
 type InventoryScan = Shared<BoxFuture<'static, Result<Census, Failure>>>;
 
-/// The inventory scans whose results no call has used yet, each with the revision of its realm.
+/// The scans of a realm's stored items whose results no call has used yet, each with the revision
+/// of its realm.
 #[derive(Default)]
 pub(super) struct InventoryScans(Mutex<BTreeMap<RealmNumber, (u64, InventoryScan)>>);
 
@@ -94,7 +95,7 @@ pub async fn check(
             with that, so send the same request again";
         return Err(Failure::new(Reason::DeadlineExceeded, why));
     };
-    // Items may expire or be purged before the next attempt.
+    // Discard the scan's result, because items may expire or be purged before the next attempt.
     writer.scans.0.lock().remove(&realm.number);
     let census = census?;
     new.into_iter()

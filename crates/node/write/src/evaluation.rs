@@ -25,7 +25,7 @@ use crate::jobs::{Answer, Done};
 pub(crate) const EVALUATIONS_MAX: u32 = 6;
 
 /// Why the evaluation of a request produced no planned writes.
-pub(crate) enum NoPlan {
+pub(crate) enum NoPlanReason {
     /// An earlier call has executed the request, with this answer.
     Replayed(Box<Answer>),
     Rejected(Rejection),
@@ -47,13 +47,13 @@ pub(crate) fn current_stamp(last: Stamp, wall: Millis) -> Stamp {
 }
 
 /// Evaluates the request on these rows, at this time. This has no side effects.
-pub(crate) fn evaluate_on(
+pub(crate) fn evaluate_on_rows(
     rows: &RowView,
     wall: Millis,
     log_clock: Millis,
     doubt: ClockUncertainty,
     request: &Request,
-) -> Result<Result<Plan, NoPlan>, EngineError> {
+) -> Result<Result<Plan, NoPlanReason>, EngineError> {
     let context = accounts::Context {
         realm: rows.realm(),
         now: wall.max(log_clock),
@@ -63,20 +63,20 @@ pub(crate) fn evaluate_on(
     Ok(match accounts::evaluate(rows, &context, request) {
         Ok(Evaluation::Propose(plan)) => Ok(*plan),
         Ok(Evaluation::Replay(record)) => Err(replayed_answer(rows, request, record)?),
-        Err(EvaluateError::Rejected(rejection)) => Err(NoPlan::Rejected(rejection)),
-        Err(EvaluateError::Inconsistent(what)) => Err(NoPlan::Inconsistent(what)),
+        Err(EvaluateError::Rejected(rejection)) => Err(NoPlanReason::Rejected(rejection)),
+        Err(EvaluateError::Inconsistent(what)) => Err(NoPlanReason::Inconsistent(what)),
         Err(EvaluateError::View(error)) => return Err(error),
     })
 }
 
-impl NoPlan {
+impl NoPlanReason {
     /// The metric label and the answer for a request without a plan. Fails if the request could not
     /// be evaluated.
     pub(crate) fn answer(self, shard: &Shard, request: &Request) -> Result<(&'static str, Answer), Failure> {
         match self {
-            NoPlan::Replayed(answer) => Ok(("replayed", *answer)),
-            NoPlan::Rejected(rejection) => Ok(("rejected", Err(rejection_error(shard, request, &rejection)))),
-            NoPlan::Inconsistent(what) => {
+            NoPlanReason::Replayed(answer) => Ok(("replayed", *answer)),
+            NoPlanReason::Rejected(rejection) => Ok(("rejected", Err(rejection_error(shard, request, &rejection)))),
+            NoPlanReason::Inconsistent(what) => {
                 let trace_id = &request.actor.trace_id;
                 tracing::error!(what, trace_id, "stored rows contradict each other");
                 Err(Failure::new(
@@ -88,8 +88,8 @@ impl NoPlan {
     }
 }
 
-/// Refuses a plan whose effects need a role that its caller lacks. Every change of an account
-/// passes here, so no method can bypass the role that another one requires.
+/// Refuses planned writes that need a role that the caller lacks. Every change of an account is
+/// checked here, so an effect needs the same role whichever method causes it.
 pub(crate) fn require_rights(
     shard: &Shard,
     request: &Request,
@@ -97,7 +97,8 @@ pub(crate) fn require_rights(
     rights: &BTreeSet<Right>,
 ) -> Result<(), Failure> {
     let caller = &request.caller;
-    // The collections may have changed since the call was admitted.
+    // Check access again, because the realm's collection rules may have changed since the call was
+    // admitted.
     if let Some(transaction) = request.operation.transaction() {
         collections::require_for_steps(shard, caller, realm, transaction)?;
     }
@@ -113,8 +114,9 @@ pub(crate) fn require_rights(
     })
 }
 
-/// Refuses the plan of a caller whose writes an operator has stopped. A retry of an earlier request
-/// has no plan, and so still gets its result. Internal requests have no request ID, and are exempt.
+/// Refuses a new write by a caller whose writes an operator has stopped. A retry of an executed
+/// request does not get here, and so still gets its result. Internal requests have no request ID,
+/// and are exempt.
 pub(crate) fn refuse_stopped_caller(rules: &AccessRules, request: &Request) -> Result<(), Problem> {
     let caller = request.caller.as_str();
     if !rules.stopped.contains_key(caller)
@@ -156,7 +158,7 @@ pub(crate) fn applied_answer(plan: Plan, request: &Request, index: u64) -> Resul
     })
 }
 
-/// The account's revision, and what an import or a transaction has done.
+/// Splits an outcome into the account's revision and the results of an import or a transaction.
 fn outcome_parts(
     outcome: Outcome,
     request: &Request,
@@ -168,13 +170,14 @@ fn outcome_parts(
     }
 }
 
-/// The answer to a request that an earlier call executed. Its log index is not known yet.
+/// Builds the answer to a retry of a request that was already executed. The answer's log index is
+/// filled in later.
 fn replayed_answer(
     rows: &RowView,
     request: &Request,
     record: accounts::RequestRecord,
-) -> Result<NoPlan, EngineError> {
-    let failed = |problem: Problem| Ok(NoPlan::Replayed(Box::new(Err(problem.into()))));
+) -> Result<NoPlanReason, EngineError> {
+    let failed = |problem: Problem| Ok(NoPlanReason::Replayed(Box::new(Err(problem.into()))));
     let (Outcome::Done { account, .. }
     | Outcome::Transacted { account, .. }
     | Outcome::Refused { account, .. }) = &record.outcome;
@@ -188,7 +191,7 @@ fn replayed_answer(
         false => rows.account(&id)?.map(|found| found.value),
     };
     let Some(account) = account else {
-        return Ok(NoPlan::Inconsistent("a recorded change has no account".into()));
+        return Ok(NoPlanReason::Inconsistent("a recorded change has no account".into()));
     };
     let taken = match request.operation.transaction() {
         Some(all) => accounts::read_taken_items(rows, all, &id, &items)?,
@@ -198,7 +201,7 @@ fn replayed_answer(
         let why = "this request has taken the item, but its value is no longer kept";
         return failed(Problem::new(Reason::RequestIdExpired, why).of_request_id());
     };
-    Ok(NoPlan::Replayed(Box::new(Ok(Done {
+    Ok(NoPlanReason::Replayed(Box::new(Ok(Done {
         account,
         revision,
         action,

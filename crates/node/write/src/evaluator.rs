@@ -25,7 +25,7 @@ use holdfast_types::{
 };
 use holdfast_wire::status::Reason;
 
-use super::evaluation::{self, NoPlan};
+use super::evaluation::{self, NoPlanReason};
 use super::jobs::Answer;
 
 /// Whether entries also carry their individual mutations, so that every replica can verify that
@@ -40,8 +40,8 @@ pub(super) struct Evaluator {
     pub(super) term: u64,
     pub(super) wall: Millis,
     doubt: ClockUncertainty,
-    /// The recorded unconfirmed clock jumps. Only a separate log entry changes them, and such an
-    /// entry invalidates the sequencer's entries.
+    /// The stored sum of unconfirmed clock jumps, in milliseconds. It is safe to cache: a log entry
+    /// that changes it also invalidates the sequencer's entries in flight.
     recorded_doubt_ms: u64,
     applied: Arc<dyn View>,
     /// The applied rows, overlaid with the proposed ones.
@@ -54,7 +54,7 @@ pub(super) struct Evaluator {
 /// The result of evaluating a request, and the evaluation's inputs other than rows.
 pub(crate) struct EvaluationResult {
     inputs: EvaluationInputs,
-    pub(super) decided: Result<Result<PlannedWrite, NoPlan>, Failure>,
+    pub(super) decided: Result<Result<PlannedWrite, NoPlanReason>, Failure>,
 }
 
 /// The rows that a request would write, and its answer once they are applied.
@@ -66,7 +66,8 @@ pub(super) struct PlannedWrite {
     pub(super) growth: BTreeMap<Payer, Usage>,
     pub(super) protective_bytes: i64,
     pub(super) erasures: Vec<Erasure>,
-    /// The change is invalid once the log clock reaches this time.
+    /// This write must be evaluated again once the log clock (the newest entry's time) reaches this
+    /// time.
     valid_until: Option<Millis>,
 }
 
@@ -113,7 +114,7 @@ impl EvaluationResult {
 }
 
 /// Creates the tracker of the rows that the evaluation of this request reads.
-pub(super) fn reading_for(request: &Request) -> Reading<EvaluationResult> {
+pub(super) fn read_tracker_for(request: &Request) -> Reading<EvaluationResult> {
     Reading::new(match &request.operation {
         // These operations read many rows of one column family, which are then fetched together.
         Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => RowExpectation::Absent,
@@ -130,7 +131,7 @@ fn realm_owned_item<'r>(request: &'r Request, realm: &Realm) -> Option<&'r ItemP
     rules.of_realm.map(|_| &step.place)
 }
 
-/// A realm, and whether it is known to have had an account.
+/// A realm, and the cached flag that says whether it has ever had an account.
 type RealmRules = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
 
 impl Evaluator {
@@ -142,7 +143,7 @@ impl Evaluator {
         in_progress: Vec<Arc<Written>>,
         tip: Option<State>,
     ) -> Result<Self, Failure> {
-        // Taken now, so it includes every entry that is no longer in flight.
+        // Take the view only now, so that it includes every log entry that is no longer in flight.
         let applied = shard.group.view();
         let mut evaluator = Evaluator {
             shard: shard.clone(),
@@ -179,10 +180,10 @@ impl Evaluator {
         }
     }
 
-    /// Prefetches the rows of a request that writes one realm-owned item or expires such items,
-    /// without evaluating it. All these requests change the same inventory row, so the sequencer
-    /// would evaluate them again anyway. Returns `false` if the request must be evaluated normally,
-    /// which also reports any read error.
+    /// Prefetches the rows of a request that writes or expires items owned by a realm and not by an
+    /// account, without evaluating it. All such requests update the realm's one inventory row, so
+    /// the sequencer would evaluate them again anyway. Returns `false` if the request must be
+    /// evaluated normally, which also reports any read error.
     fn prefetch_realm_items(&self, request: &Request, reading: &mut Reading<EvaluationResult>) -> bool {
         let expired = match &request.operation {
             Operation::Expire(step) => &step.entries[..],
@@ -204,8 +205,9 @@ impl Evaluator {
         })
     }
 
-    /// Requests all rows of a login at once, unless the reading has begun. Returns whether any is
-    /// uncached. An evaluation would stop at each uncached row, and so fetch them one by one.
+    /// Requests all rows that a login needs at once, unless `reading` has already run. Returns
+    /// whether any is uncached. An evaluation would stop at each uncached row, and so fetch them
+    /// one by one.
     fn misses_login_rows(&self, request: &Request, reading: &mut Reading<EvaluationResult>) -> bool {
         let (Operation::RecordLogin(login), true) = (&request.operation, reading.is_new()) else {
             return false;
@@ -221,7 +223,7 @@ impl Evaluator {
         if login.session.is_some() {
             names.push(RowKey::Inventory(id()));
         }
-        // If a row cannot be read, the evaluation reports that.
+        // Read errors are ignored here, because the later evaluation reports them.
         reading.read(&self.applied, |rows| {
             let rows = self.shard.rows(rows, realm);
             names.iter().all(|name| rows.mention(name).is_ok())
@@ -314,9 +316,9 @@ impl Evaluator {
         request: &Request,
         rows: &RowView,
         realm: Arc<Versioned<Realm>>,
-    ) -> Result<Result<PlannedWrite, NoPlan>, EngineError> {
+    ) -> Result<Result<PlannedWrite, NoPlanReason>, EngineError> {
         let mut plan =
-            match evaluation::evaluate_on(rows, self.wall, self.state.stamp.millis(), self.doubt, request)? {
+            match evaluation::evaluate_on_rows(rows, self.wall, self.state.stamp.millis(), self.doubt, request)? {
                 Ok(plan) => plan,
                 Err(no_plan) => return Ok(Err(no_plan)),
             };
@@ -350,8 +352,8 @@ impl Evaluator {
             .view
             .proposed(Family::Meta, &schema::realm::key(number))
             .is_some();
-        // A proposed change may never commit. So it must not reach state that outlives the log
-        // entries in flight: the realm cache, and the flag that a realm has had an account.
+        // A proposed change may never commit. So it must not update the realm cache, or the cached
+        // flag that the realm has had an account: both outlive the log entries in flight.
         let realm = if is_changed {
             let realm = schema::realm::read(&*self.view, number).map_err(unreadable)?;
             realm.map(Arc::new)
@@ -359,7 +361,7 @@ impl Evaluator {
             Some(realms::by_number(shard, &self.applied, number)?)
         };
         let realm = realm.ok_or_else(|| Failure::new(Reason::RealmNotFound, "there is no such realm"))?;
-        let inhabited = shard.realms.inhabited(number);
+        let inhabited = shard.realms.has_had_accounts_flag(number);
         if !inhabited.load(Ordering::Relaxed) {
             if !schema::inhabited::read(&*self.applied, number).map_err(unreadable)? {
                 return Ok((realm, None));

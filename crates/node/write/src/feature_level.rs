@@ -73,13 +73,13 @@ impl ReportedLevels {
 }
 
 /// Makes sure that the cluster has this feature. This node must lead.
-pub async fn ensure(writer: &Writer, feature: Feature, deadline: Deadline) -> Result<(), Failure> {
+pub async fn ensure_feature(writer: &Writer, feature: Feature, deadline: Deadline) -> Result<(), Failure> {
     if writer.shard.has(feature) {
         return Ok(());
     }
     let level = feature.level();
     require_initial_feature(&writer.shard, feature)?;
-    // Boxed. Otherwise every change would reserve memory for these rare steps.
+    // These rare steps are boxed, so that they do not enlarge the future of every change.
     Box::pin(wait_for_support(writer, level, Duration::MAX, deadline)).await?;
     Box::pin(raise(&writer.shard, level, deadline)).await
 }
@@ -90,7 +90,8 @@ pub fn is_available(shard: &Shard, feature: Feature) -> bool {
     shard.has(feature) || initial_level(shard).is_ok_and(|created| feature.is_in(created))
 }
 
-/// Like [`is_available`], but says no only after a read barrier, because this node may lag.
+/// Fails unless the feature [`is_available`]. It fails only after a read barrier, because this node
+/// may lag behind the leader.
 pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadline) -> Result<(), Failure> {
     if !is_available(shard, feature) {
         reads::read_barrier(shard, deadline).await?;
@@ -130,7 +131,7 @@ pub async fn finalize_if_due(writer: &Writer) -> Result<(), Failure> {
         Some(pending) => pending.left == Some(Duration::ZERO),
         None => {
             let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
-            !is_final && members_lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
+            !is_final && members_below_level(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
         }
     };
     if is_due {
@@ -149,14 +150,15 @@ pub struct PendingUpgrade {
     pub left: Option<Duration>,
 }
 
-/// The upgrade that can still be undone, if any. Only the leader has the reports to tell.
+/// The upgrade that can still be rolled back, if any. Only the leader knows this, from the members'
+/// reports of their releases.
 pub fn pending(writer: &Writer) -> Option<PendingUpgrade> {
     let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
     if is_final || initial_level(&writer.shard).ok()? >= FEATURE_LEVEL {
         return None;
     }
     let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
-    let is_possible = !wait.is_zero() && members_lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
+    let is_possible = !wait.is_zero() && members_below_level(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
     Some(PendingUpgrade {
         level: FEATURE_LEVEL,
         left: is_possible.then(|| wait.saturating_sub(shortest_uptime(writer))),
@@ -188,14 +190,14 @@ async fn wait_for_support(
     let began = Instant::now();
     let give_up = deadline.at_most(REPORT_TIMEOUT);
     loop {
-        let lacking = members_lacking(writer, level, age_max);
+        let lacking = members_below_level(writer, level, age_max);
         if lacking.is_empty() {
             return Ok(());
         }
-        // Only a fresh report proves that a member is too old. It may have been upgraded since the
-        // last.
+        // Only a report received during this wait proves that a member's release is too old. The
+        // member may have been upgraded since an earlier report.
         let is_certain = lacking.values().flatten().any(|report| report.at > began);
-        if is_certain || give_up.left() < POLL_INTERVAL {
+        if is_certain || give_up.remaining() < POLL_INTERVAL {
             return Err(unfinished_error(&lacking));
         }
         // Triggers an early poll of the other members, which report their feature levels.
@@ -206,7 +208,7 @@ async fn wait_for_support(
 
 /// The other members that do not support this level, with their last reports. `None`: they have not
 /// reported to this node within `age_max`.
-fn members_lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<LevelReport>> {
+fn members_below_level(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<LevelReport>> {
     let others = writer.shard.group.members().into_keys();
     others
         .filter(|node| *node != writer.node.id())

@@ -15,7 +15,7 @@ pub fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
 }
 
 /// The feature that all members must support before this operation is proposed.
-pub fn of_operation(operation: &Operation) -> Feature {
+pub fn required_by_operation(operation: &Operation) -> Feature {
     match operation {
         Operation::Lifecycle(Lifecycle::EndSessions { kept_session: None }) => Feature::Sessions,
         Operation::Lifecycle(Lifecycle::EndSessions { .. }) | Operation::ExpireSession { .. } => {
@@ -143,7 +143,7 @@ fn transaction_feature(transaction: &Transaction) -> Feature {
 /// The feature that all members must support before these rules are proposed. Earlier releases
 /// would drop the fields that they do not know.
 #[rustfmt::skip]
-pub fn of_rules(config: &RealmConfig) -> Feature {
+pub fn required_by_rules(config: &RealmConfig) -> Feature {
     let (unset, collections) = (RealmConfig::default(), || config.collections.values());
     newest([
         (config.displace_unverified != unset.displace_unverified, Feature::IdentifierLife),

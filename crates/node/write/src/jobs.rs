@@ -33,7 +33,7 @@ pub struct Done {
     pub action: Option<ImportAction>,
     /// How many of the imported item's credentials were ignored. 0 for a replayed request.
     pub credentials_ignored: u32,
-    /// What a transaction did with items.
+    /// The results of a transaction's steps on items.
     pub items: ItemStepResults,
     /// The items that the transaction read and deleted with `take`.
     pub taken: Vec<(ItemKey, Item)>,
@@ -129,7 +129,8 @@ impl RawMutation {
     }
 }
 
-/// Whether a job was proposed or abandoned. The worker and the waiting caller share this.
+/// Whether a job was proposed to Raft, or abandoned by its caller. The task that executes the job
+/// shares this with the waiting caller.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalState(AtomicU8);
 

@@ -92,9 +92,9 @@ impl Writer {
         self.items_written.load(Ordering::Relaxed)
     }
 
-    /// Runs `propose` while the sequencer has no entry in flight. A separate log entry changes the
-    /// state digest, so it would invalidate those entries.
-    pub async fn between_entries<T>(&self, propose: impl Future<Output = T>) -> T {
+    /// Runs `propose` while the sequencer has no log entry in flight. Such entries are valid only
+    /// on the state that they were evaluated on, which `propose` would change.
+    pub async fn with_sequencer_paused<T>(&self, propose: impl Future<Output = T>) -> T {
         let _paused = self.queue.pause().await;
         propose.await
     }
@@ -158,7 +158,8 @@ async fn submit_job(
     let items = transactions
         .flat_map(Transaction::all_steps)
         .filter(|step| step.writes());
-    // Extending a sliding lifetime also creates work for the expiry task.
+    // Count requests that extend a sliding lifetime like item writes, because they also create work
+    // for the expiry task.
     let slides = requests.iter().filter(|request| request.operation.slides());
     writer
         .items_written
@@ -169,7 +170,7 @@ async fn submit_job(
             writer.node.budget.record_write(began.elapsed());
         }
     };
-    let early = tokio::time::timeout(deadline.left(), preparation::evaluate(writer, requests)).await;
+    let early = tokio::time::timeout(deadline.remaining(), preparation::evaluate(writer, requests)).await;
     let (requests, early) = early
         .inspect_err(|_| count())
         .map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;
@@ -200,7 +201,7 @@ async fn wait_for_answer<T>(
     progress: &ProposalState,
     deadline: Deadline,
 ) -> Result<T, Failure> {
-    let without_effect = match tokio::time::timeout(deadline.left(), answer).await {
+    let without_effect = match tokio::time::timeout(deadline.remaining(), answer).await {
         Ok(Ok(answer)) => return Ok(answer),
         Ok(Err(_)) => Failure::new(Reason::NodeNotServing, "this node is stopping; use another node"),
         Err(_) => Problem::deadline(OutcomeView::NotApplied).into(),

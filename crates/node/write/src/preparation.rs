@@ -13,7 +13,7 @@ use holdfast_wire::status::{OutcomeView, Problem};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Writer;
-use super::evaluator::{EvaluationResult, Evaluator, reading_for};
+use super::evaluator::{EvaluationResult, Evaluator, read_tracker_for};
 use super::jobs::{RawMutation, is_bulk};
 use super::proposal::leader_term;
 use super::queue::QueueItem;
@@ -57,7 +57,7 @@ pub(super) async fn evaluate(
 ) -> Result<(Vec<Request>, SpeculativeEvaluations), Failure> {
     stages::enter(Stage::Evaluate);
     let mut early = SpeculativeEvaluations {
-        readings: requests.iter().map(reading_for).collect(),
+        readings: requests.iter().map(read_tracker_for).collect(),
         ..SpeculativeEvaluations::default()
     };
     let (budget, is_bulk) = (&writer.node.budget, is_bulk(&requests));
@@ -100,7 +100,7 @@ pub(super) async fn evaluate(
     Ok((requests, early))
 }
 
-/// Prefetches the rows that a mutation guards, then queues the mutation.
+/// Prefetches the rows that a mutation's preconditions refer to, then queues the mutation.
 pub(super) async fn enqueue(writer: &Writer, mut rows: Box<RawMutation>) {
     let view = writer.shard.group.view();
     let RawMutation { mutation, guards, .. } = &mut *rows;
@@ -141,7 +141,7 @@ pub(super) fn defer_and_fetch(writer: &Arc<Writer>, waiting: QueueItem) {
             }
             reading::fetch(&*writer.shard.group.view(), &mut early.readings).await
         };
-        match tokio::time::timeout(job.deadline.left(), fetch).await {
+        match tokio::time::timeout(job.deadline.remaining(), fetch).await {
             Ok(Ok(())) => {
                 job.timeline.enter(Stage::Latch);
                 writer.queue.push(QueueItem::Job(job));

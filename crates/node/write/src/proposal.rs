@@ -33,8 +33,8 @@ pub fn leader_term(shard: &Shard) -> Result<u64, Failure> {
     Ok(term)
 }
 
-/// Like [`leader_term`], but also right after an outage. For the entries that correct the log
-/// clock.
+/// Like [`leader_term`], but also succeeds right after an outage, while the cluster's time is
+/// unknown. Used to propose the entries that correct the log clock.
 pub fn leader_term_in_outage(shard: &Shard) -> Result<u64, Failure> {
     let leadership = shard.leadership();
     if !leadership.is_me || !leadership.ready {

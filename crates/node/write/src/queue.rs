@@ -124,7 +124,7 @@ pub(crate) struct QueueReceiver {
     single: mpsc::UnboundedReceiver<TimedItem>,
     imports: mpsc::UnboundedReceiver<TimedItem>,
     length: Arc<AtomicUsize>,
-    /// How many other writes are dequeued before the next import items.
+    /// How many writes other than imports are dequeued before the next import items.
     others_due: usize,
 }
 
@@ -179,7 +179,7 @@ mod tests {
 
     use super::*;
     use holdfast_node_base::deadline::Deadline;
-    use holdfast_node_base::lifecycle::Tasks;
+    use holdfast_node_base::lifecycle::TaskTracker;
     use holdfast_node_base::stages::Timeline;
 
     fn job(numbers: &[u32], operation: &Operation) -> QueueItem {
@@ -200,7 +200,7 @@ mod tests {
             attempts: 0,
             answers: oneshot::channel().0,
             _permit: None,
-            _running: Tasks::default().enter(),
+            _running: TaskTracker::default().enter(),
         }))
     }
 

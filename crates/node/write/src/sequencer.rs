@@ -25,7 +25,7 @@
 //!
 //! Some commands are separate log entries. They change the state digest, so the sequencer's entries
 //! in flight fail and are evaluated again. The sequencer pauses for the periodic ones
-//! ([`Writer::between_entries`]). The others are rare under load.
+//! ([`Writer::with_sequencer_paused`]). The others are rare under load.
 //!
 //! Until an upgrade from release 0.1.0 is finalized, the queue stays empty, and requests take the
 //! other path in [`level1`](super::level1).
@@ -50,7 +50,7 @@ use holdfast_storage::command;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
-use self::chain::Chain;
+use self::chain::InFlightEntries;
 use self::entry::{Entry, FinishedEntry};
 use self::tally::OutcomeCounts;
 use crate::jobs::{Answer, Job, RawMutation, is_bulk};
@@ -93,7 +93,7 @@ pub async fn run(writer: Arc<Writer>) {
         return;
     };
     let mut leadership = writer.shard.group.leadership();
-    let mut chain = Chain::default();
+    let mut chain = InFlightEntries::default();
     // The entry under construction, if it has to wait for the entries in flight.
     let mut next: Option<Entry<'_>> = None;
     let mut wanted: Option<PauseRequest> = None;
@@ -101,8 +101,8 @@ pub async fn run(writer: Arc<Writer>) {
         let (term, length) = (chain.term, chain.outcomes.len());
         let evaluated = next.as_ref().map_or(0, Entry::evaluations);
         let has_room = wanted.is_none() && next.as_ref().is_none_or(|entry| !entry.is_full());
-        // If the delay has expired since the last iteration, the entry must not wait for another
-        // event.
+        // If the entry's group-commit delay has already expired, wake up at once to propose it,
+        // instead of waiting for another event.
         let held = next.as_ref().filter(|_| length == 0);
         let held = held.map(|entry| chain.delayed_until(entry).unwrap_or_else(Instant::now));
         let event = tokio::select! {
@@ -132,8 +132,8 @@ pub async fn run(writer: Arc<Writer>) {
             }
             SequencerEvent::QueueItem(None) => return,
             SequencerEvent::QueueItem(Some(first)) => {
-                // The count of pending writes makes the log clock tick less often while this entry
-                // is built.
+                // Count this write as pending. While writes are pending, the leader proposes fewer
+                // clock ticks, each of which would invalidate the entry being built.
                 writer.queue.note_evaluated(evaluated + 1);
                 // Yields, so that other tasks can add to the queue first.
                 tokio::task::yield_now().await;
@@ -161,7 +161,7 @@ pub async fn run(writer: Arc<Writer>) {
     }
 }
 
-/// Pauses while another task proposes a separate log entry.
+/// Pauses the sequencer while another task proposes a log entry of its own.
 async fn pause_sequencer(wanted: PauseRequest) {
     reached!("sequencer.paused");
     let (guard, resumed) = oneshot::channel();
@@ -192,7 +192,7 @@ async fn quorum_lost(shard: &Shard) {
 /// Evaluates the queued items into this entry, or into a new one. Returns the entry.
 async fn fill_entry<'c>(
     writer: &'c Arc<Writer>,
-    chain: &mut Chain,
+    chain: &mut InFlightEntries,
     entry: Option<Entry<'c>>,
     first: QueueItem,
     queue: &mut QueueReceiver,
@@ -214,7 +214,7 @@ async fn fill_entry<'c>(
 }
 
 /// Begins an entry on top of the entries in flight.
-fn begin_entry<'c>(writer: &'c Arc<Writer>, chain: &mut Chain) -> Result<Entry<'c>, Failure> {
+fn begin_entry<'c>(writer: &'c Arc<Writer>, chain: &mut InFlightEntries) -> Result<Entry<'c>, Failure> {
     let term = proposal::leader_term(&writer.shard)?;
     if chain.term != term {
         chain.end();
@@ -237,7 +237,7 @@ fn requeue_entry(writer: &Writer, entry: Entry<'_>) {
 }
 
 /// Proposes a finished entry to Raft, after the entries that are in flight.
-async fn propose_to_raft(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
+async fn propose_to_raft(writer: &Arc<Writer>, chain: &mut InFlightEntries, entry: Entry<'_>) {
     let FinishedEntry {
         term,
         base,
@@ -410,7 +410,7 @@ impl EvaluatedItem {
                 Ok(ProposalOutcome::Applied { index }) => job.answer_at_index(index, answers),
                 Ok(ProposalOutcome::Conflict) => evaluate_again(writer, job),
                 Err(failure) if changes => job.fail(failure),
-                // The requests had no effect, whatever happened to the entry.
+                // This job wrote no rows, so it had no effect even if the entry was committed.
                 Err(_) => job.fail(writer.shard.not_leader()),
             },
             EvaluatedItem::RawMutation { rows, reply } => match result {

@@ -1,10 +1,10 @@
-//! The controller that sets the width of bulk work from its effect on request latency.
+//! The controller that sets the concurrency of bulk work from its effect on request latency.
 //!
 //! Bulk work can delay a request at a core, at the disk, in the log or at a follower. Every such
 //! delay shows in the request's latency, so that is the signal. As in TCP's congestion control for
 //! background transfers (LEDBAT), it is compared with the latency while there is little bulk work.
-//! This baseline changes with the load, so every few seconds a *probe* period at the minimum width
-//! measures it again.
+//! This baseline changes with the load, so every few seconds a *probe* period at the minimum
+//! concurrency measures it again.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,22 +14,22 @@ use tokio::time::Instant;
 
 use super::Budget;
 
-/// How often the width of the budget for bulk work is adjusted.
-pub const PERIOD: Duration = Duration::from_millis(200);
+/// How often the allowed concurrency of bulk work is adjusted.
+pub const CONTROL_PERIOD: Duration = Duration::from_millis(200);
 /// After this many periods without a request, the node is idle.
 const IDLE_PERIODS: u32 = 5;
-/// While bulk work runs, it is throttled to the minimum in one of this many periods, to measure the
-/// baseline latency.
+/// Once every this many control periods, bulk work is throttled to the minimum, to measure the
+/// baseline latency of requests.
 const PROBE_PERIODS: u32 = 25;
-/// The initial width (allowed concurrency of bulk steps) on a node that serves requests.
-const WIDTH_INITIAL: f64 = 0.5;
-/// The minimum width (allowed concurrency): bulk work always gets this fraction of the time.
-pub(super) const WIDTH_MIN: f64 = 0.05;
+/// The initial concurrency of bulk steps on a node that serves requests.
+const CONCURRENCY_INITIAL: f64 = 0.5;
+/// The minimum concurrency: bulk work always gets this fraction of the time.
+pub(super) const CONCURRENCY_MIN: f64 = 0.05;
 /// The target ratio of request latency to its baseline.
 const SLOWDOWN_TARGET: f64 = 1.7;
-/// The largest factor by which the width changes in one period. It rises as fast as it falls, so
-/// that a flush or a slow sync does not throttle bulk work for seconds.
-const WIDTH_FACTOR_MAX: f64 = 1.6;
+/// The largest factor by which the concurrency of bulk work changes in one period. It rises as fast
+/// as it falls, so that a flush or a slow sync does not throttle bulk work for seconds.
+const CONCURRENCY_FACTOR_MAX: f64 = 1.6;
 /// The assumed network round trip, added to each latency. Without it, the controller would react to
 /// differences that no client notices.
 const ROUND_TRIP: Duration = Duration::from_micros(200);
@@ -64,9 +64,9 @@ impl Latencies {
     }
 }
 
-/// The inputs besides request latency that limit the width of bulk work.
+/// The inputs besides request latency that limit the concurrency of bulk work.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Conditions {
+pub struct ControllerInputs {
     /// See [`Engine::backlog`](holdfast_storage::engine::Engine::backlog).
     pub backlog: f64,
     /// Whether this node is a follower that is applying writes.
@@ -78,7 +78,7 @@ pub struct Controller {
     /// The baseline latency for each counter in [`Latencies`].
     baseline: Vec<Option<f64>>,
     /// The concurrency of bulk work that request latency allows, before other limits apply.
-    width: f64,
+    concurrency: f64,
     /// Whether bulk work was throttled to the minimum in the last period.
     was_minimum: bool,
     busy_periods: u32,
@@ -90,7 +90,7 @@ impl Default for Controller {
     fn default() -> Self {
         Controller {
             baseline: vec![None; methods::ALL.len() + 1],
-            width: WIDTH_INITIAL,
+            concurrency: CONCURRENCY_INITIAL,
             was_minimum: false,
             busy_periods: 0,
             idle_periods: IDLE_PERIODS,
@@ -101,20 +101,22 @@ impl Default for Controller {
 
 impl Controller {
     /// Ends a measurement period, and sets the allowed concurrency of bulk work for the next one.
-    pub fn adjust_width(&mut self, budget: &Budget, conditions: Conditions) {
+    pub fn adjust_concurrency(&mut self, budget: &Budget, conditions: ControllerInputs) {
         let period = std::mem::replace(&mut self.since, Instant::now())
             .elapsed()
-            .max(PERIOD);
+            .max(CONTROL_PERIOD);
         let used = budget.used.lock().take_seconds() / period.as_secs_f64();
-        let width = self.next_width(&budget.latencies, used, budget.cores as f64, conditions);
-        budget.width.store(width.to_bits(), Ordering::Relaxed);
+        let concurrency = self.next_concurrency(&budget.latencies, used, budget.cores as f64, conditions);
+        budget.concurrency.store(concurrency.to_bits(), Ordering::Relaxed);
     }
 
-    /// Computes the next width. `used` is the average number of steps that were running.
-    fn next_width(&mut self, latencies: &Latencies, used: f64, cores: f64, conditions: Conditions) -> f64 {
-        let is_unused = used < WIDTH_MIN && !self.was_minimum;
-        // Bulk work with a deadline runs with more than the minimum concurrency.
-        let is_baseline_period = is_unused || (self.was_minimum && used < WIDTH_INITIAL);
+    /// Computes the concurrency for the next period. `used` is the average number of steps that
+    /// were running.
+    fn next_concurrency(&mut self, latencies: &Latencies, used: f64, cores: f64, conditions: ControllerInputs) -> f64 {
+        let is_unused = used < CONCURRENCY_MIN && !self.was_minimum;
+        // Work with a deadline exceeds the minimum concurrency, so also check that little bulk work
+        // actually ran in this period.
+        let is_baseline_period = is_unused || (self.was_minimum && used < CONCURRENCY_INITIAL);
         let slowdown = self.slowdown(latencies, is_baseline_period);
         let was_probe = self.busy_periods == PROBE_PERIODS;
         self.busy_periods = if is_unused {
@@ -124,35 +126,36 @@ impl Controller {
         };
         self.idle_periods = slowdown.map_or(self.idle_periods.saturating_add(1), |_| 0);
         let is_idle = self.idle_periods >= IDLE_PERIODS;
-        let width = match slowdown {
-            _ if is_idle => WIDTH_INITIAL,
-            _ if is_unused => (self.width * 1.25).min(WIDTH_INITIAL),
+        let concurrency = match slowdown {
+            _ if is_idle => CONCURRENCY_INITIAL,
+            _ if is_unused => (self.concurrency * 1.25).min(CONCURRENCY_INITIAL),
             Some(slowdown) if !was_probe => {
-                let change = (SLOWDOWN_TARGET / slowdown).clamp(WIDTH_FACTOR_MAX.recip(), WIDTH_FACTOR_MAX);
-                // Only the concurrency that bulk work actually used is known not to slow down
-                // requests.
-                self.width.min(used.max(WIDTH_MIN) * WIDTH_FACTOR_MAX) * change
+                let change = (SLOWDOWN_TARGET / slowdown).clamp(CONCURRENCY_FACTOR_MAX.recip(), CONCURRENCY_FACTOR_MAX);
+                // Grow from the concurrency that bulk work actually used, because the effect of
+                // more on request latency has not been measured.
+                self.concurrency.min(used.max(CONCURRENCY_MIN) * CONCURRENCY_FACTOR_MAX) * change
             }
-            _ => self.width,
+            _ => self.concurrency,
         };
-        self.width = width.clamp(WIDTH_MIN, cores);
+        self.concurrency = concurrency.clamp(CONCURRENCY_MIN, cores);
         let limits = [
-            (!is_idle).then_some(self.width),
-            (!is_idle && self.busy_periods == PROBE_PERIODS).then_some(WIDTH_MIN),
+            (!is_idle).then_some(self.concurrency),
+            (!is_idle && self.busy_periods == PROBE_PERIODS).then_some(CONCURRENCY_MIN),
             conditions.follows_changes.then_some(cores * FOLLOWER_CORE_RATIO),
             (conditions.backlog > 0.0).then(|| 2.0 * cores * (1.0 - conditions.backlog).max(0.0).powi(3)),
         ];
-        let width = limits.into_iter().flatten().fold(f64::INFINITY, f64::min);
-        self.was_minimum = width <= WIDTH_MIN;
-        width.max(WIDTH_MIN)
+        let concurrency = limits.into_iter().flatten().fold(f64::INFINITY, f64::min);
+        self.was_minimum = concurrency <= CONCURRENCY_MIN;
+        concurrency.max(CONCURRENCY_MIN)
     }
 
     /// The ratio of this period's latency to the baseline. `None`: there were no requests.
     fn slowdown(&mut self, latencies: &Latencies, is_baseline_period: bool) -> Option<f64> {
         let (mut requests, mut sum) = (0.0, 0.0);
-        // While bulk work runs, the baseline latency is rarely sampled, so a low sample gets more
-        // weight. A high sample gets less, because the last bulk steps or their compaction may have
-        // caused it. So a lasting rise takes up to two minutes to become the baseline.
+        // While bulk work runs, the baseline latency is rarely sampled, so a sample below the
+        // baseline gets more weight. A sample above it gets less, because recent bulk work or its
+        // compaction may have caused it. So a lasting rise takes up to two minutes to become the
+        // baseline.
         let (down, up) = if self.busy_periods > 0 {
             (0.5, 0.125)
         } else {
@@ -165,8 +168,8 @@ impl Controller {
                 *baseline += (average - *baseline) * if average < *baseline { down } else { up };
             }
             requests += count;
-            // A method without a baseline latency counts as slowed down, until a period with
-            // minimal bulk work has measured its baseline.
+            // An RPC method without a baseline latency counts as twice as slow, until its baseline
+            // is measured in a period with minimal bulk work.
             sum += count * baseline.map_or(2.0, |baseline| average / baseline);
         }
         (requests > 0.0).then(|| (sum / requests).powi(3))
@@ -177,92 +180,92 @@ impl Controller {
 mod tests {
     use super::*;
 
-    /// The widths of 20 periods, after 600 periods of warm-up. A request takes `alone_ms`, plus
-    /// `harm` times that for each step in progress.
-    fn steady_widths(steering: &mut Controller, alone_ms: f64, harm: f64) -> Vec<f64> {
-        let (latencies, mut width) = (Latencies::new(), 2.0_f64);
+    /// The concurrency in each of 20 periods, after 600 periods of warm-up. A request takes
+    /// `alone_ms`, plus `harm` times that for each step in progress.
+    fn steady_concurrencies(controller: &mut Controller, alone_ms: f64, harm: f64) -> Vec<f64> {
+        let (latencies, mut concurrency) = (Latencies::new(), 2.0_f64);
         let period = |_| {
-            latencies.add(0, Duration::from_secs_f64(alone_ms / 1e3 * (1.0 + harm * width)));
-            width = steering.next_width(&latencies, width, 2.0, Conditions::default());
-            width
+            latencies.add(0, Duration::from_secs_f64(alone_ms / 1e3 * (1.0 + harm * concurrency)));
+            concurrency = controller.next_concurrency(&latencies, concurrency, 2.0, ControllerInputs::default());
+            concurrency
         };
         (0..620).map(period).collect::<Vec<_>>().split_off(600)
     }
 
     #[test]
     fn bulk_work_gets_what_requests_can_spare() {
-        let mut steering = Controller::default();
+        let mut controller = Controller::default();
         // Bulk work starts before the requests. Their latency then changes for unrelated reasons.
         for alone_ms in [5.0, 50.0, 5.0] {
-            let widths = steady_widths(&mut steering, alone_ms, 2.0);
-            let most = widths.iter().copied().fold(0.0, f64::max);
-            assert!((0.4..0.7).contains(&most), "{alone_ms}: {widths:?}");
+            let concurrencies = steady_concurrencies(&mut controller, alone_ms, 2.0);
+            let most = concurrencies.iter().copied().fold(0.0, f64::max);
+            assert!((0.4..0.7).contains(&most), "{alone_ms}: {concurrencies:?}");
         }
-        let harmless = steady_widths(&mut steering, 5.0, 0.0);
+        let harmless = steady_concurrencies(&mut controller, 5.0, 0.0);
         assert!(harmless.iter().sum::<f64>() >= 19.0 * 2.0, "{harmless:?}");
     }
 
-    /// The width after some periods in which requests take `ms`. Bulk work uses the fraction
-    /// `share` of the width.
-    fn width_after_periods(steering: &mut Controller, periods: usize, ms: u64, share: f64) -> f64 {
+    /// The allowed concurrency after some periods in which requests take `ms`. Bulk work uses the
+    /// fraction `share` of it.
+    fn concurrency_after_periods(controller: &mut Controller, periods: usize, ms: u64, share: f64) -> f64 {
         let latencies = Latencies::new();
-        (0..periods).fold(steering.width, |width, _| {
+        (0..periods).fold(controller.concurrency, |concurrency, _| {
             latencies.add(0, Duration::from_millis(ms));
-            steering.next_width(&latencies, width * share, 2.0, Conditions::default())
+            controller.next_concurrency(&latencies, concurrency * share, 2.0, ControllerInputs::default())
         })
     }
 
     #[test]
-    fn the_width_comes_back_soon_after_a_disturbance() {
+    fn concurrency_recovers_soon_after_a_disturbance() {
         // An erasure compaction uses none of its budget while it pauses after a long step.
         for (share, periods) in [(1.0, 6), (0.0, 12)] {
-            let mut steering = Controller::default();
-            width_after_periods(&mut steering, 5, 5, 0.0);
-            assert_eq!(width_after_periods(&mut steering, 5, 100, 1.0), WIDTH_MIN);
-            let width = width_after_periods(&mut steering, periods, 5, share);
-            assert!(width >= WIDTH_INITIAL, "{share}: {width}");
+            let mut controller = Controller::default();
+            concurrency_after_periods(&mut controller, 5, 5, 0.0);
+            assert_eq!(concurrency_after_periods(&mut controller, 5, 100, 1.0), CONCURRENCY_MIN);
+            let concurrency = concurrency_after_periods(&mut controller, periods, 5, share);
+            assert!(concurrency >= CONCURRENCY_INITIAL, "{share}: {concurrency}");
         }
     }
 
     #[test]
     fn one_slow_probe_does_not_make_slow_requests_usual() {
-        let mut steering = Controller::default();
-        width_after_periods(&mut steering, 5, 5, 0.0);
+        let mut controller = Controller::default();
+        concurrency_after_periods(&mut controller, 5, 5, 0.0);
         assert_eq!(
-            width_after_periods(&mut steering, PROBE_PERIODS as usize, 5, 1.0),
-            WIDTH_MIN
+            concurrency_after_periods(&mut controller, PROBE_PERIODS as usize, 5, 1.0),
+            CONCURRENCY_MIN
         );
-        let before = width_after_periods(&mut steering, 1, 20, WIDTH_MIN / 2.0);
-        assert!(width_after_periods(&mut steering, 3, 20, 1.0) < before / 2.0);
+        let before = concurrency_after_periods(&mut controller, 1, 20, CONCURRENCY_MIN / 2.0);
+        assert!(concurrency_after_periods(&mut controller, 3, 20, 1.0) < before / 2.0);
     }
 
     #[test]
     fn without_requests_only_the_engine_and_the_leader_set_limits() {
-        let width = |backlog, follows_changes| {
-            Controller::default().next_width(
+        let concurrency = |backlog, follows_changes| {
+            Controller::default().next_concurrency(
                 &Latencies::new(),
                 2.0,
                 2.0,
-                Conditions {
+                ControllerInputs {
                     backlog,
                     follows_changes,
                 },
             )
         };
-        assert_eq!(width(0.0, false), f64::INFINITY);
-        assert_eq!(width(0.5, false), 0.5);
-        assert_eq!(width(1.0, false), WIDTH_MIN);
-        assert_eq!(width(0.0, true), 0.5);
+        assert_eq!(concurrency(0.0, false), f64::INFINITY);
+        assert_eq!(concurrency(0.5, false), 0.5);
+        assert_eq!(concurrency(1.0, false), CONCURRENCY_MIN);
+        assert_eq!(concurrency(0.0, true), 0.5);
     }
 
     #[test]
-    fn an_unused_width_does_not_grow() {
-        let (mut steering, latencies) = (Controller::default(), Latencies::new());
+    fn unused_concurrency_does_not_grow() {
+        let (mut controller, latencies) = (Controller::default(), Latencies::new());
         for _ in 0..100 {
             latencies.add(0, Duration::from_millis(1));
             assert_eq!(
-                steering.next_width(&latencies, 0.0, 8.0, Conditions::default()),
-                WIDTH_INITIAL
+                controller.next_concurrency(&latencies, 0.0, 8.0, ControllerInputs::default()),
+                CONCURRENCY_INITIAL
             );
         }
     }

@@ -1,7 +1,7 @@
 //! The host of a simulated node. A run must be the same on each machine.
 
 use crate::budget::Priority;
-use crate::lifecycle::Tasks;
+use crate::lifecycle::TaskTracker;
 
 /// A fixed core count, so that a run does not depend on the machine.
 pub fn cores(_worker_threads: usize) -> usize {
@@ -20,7 +20,7 @@ pub fn yield_cpu() {}
 pub struct Threads;
 
 impl Threads {
-    pub(crate) fn start(_cores: usize, _tasks: Tasks) -> Self {
+    pub(crate) fn start(_cores: usize, _tasks: TaskTracker) -> Self {
         Threads
     }
 

@@ -23,7 +23,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
 use crate::budget::Priority;
-use crate::lifecycle::Tasks;
+use crate::lifecycle::TaskTracker;
 
 /// The nice increment of low-priority threads. With 10, such a thread gets a tenth of the CPU time
 /// of a normal one if both are always runnable.
@@ -53,11 +53,11 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct Threads {
     low: mpsc::Sender<Job>,
     normal: mpsc::Sender<Job>,
-    tasks: Tasks,
+    tasks: TaskTracker,
 }
 
 impl Threads {
-    pub(crate) fn start(cores: usize, tasks: Tasks) -> Self {
+    pub(crate) fn start(cores: usize, tasks: TaskTracker) -> Self {
         Threads {
             low: start_threads("holdfast-low", cores, NICE_INCREMENT),
             normal: start_threads("holdfast-bulk", cores, 0),
@@ -76,7 +76,8 @@ impl Threads {
         S: Send + 'static,
         T: Send + 'static,
     {
-        // A single-threaded runtime may have paused time, which would race ahead of a pool thread.
+        // Run inline on a single-threaded runtime. Tests may have paused its clock, which would
+        // skip ahead while a pool thread works.
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let read = read(&mut state);
             tokio::task::yield_now().await;
@@ -109,7 +110,7 @@ fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Job> {
     for _ in 0..threads {
         let jobs = jobs.clone();
         let started = thread::Builder::new().name(name.to_owned()).spawn(move || {
-            // On Linux, this changes only the calling thread.
+            // On Linux, this changes the priority of the calling thread only, not of the process.
             if nice > 0
                 && let Err(error) = rustix::process::nice(nice)
             {
@@ -149,7 +150,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn only_reads_that_can_wait_have_a_low_priority() {
-        let reads = Threads::start(1, Tasks::default());
+        let reads = Threads::start(1, TaskTracker::default());
         let own = thread_niceness();
         let (state, low) = reads.run(Priority::Low, 1, increment_state).await;
         assert_eq!((state, low), (2, (own + NICE_INCREMENT).min(19)));
@@ -166,7 +167,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_panic_ends_only_its_own_stream() {
-        let reads = Arc::new(Threads::start(1, Tasks::default()));
+        let reads = Arc::new(Threads::start(1, TaskTracker::default()));
         let stream = {
             let reads = reads.clone();
             tokio::spawn(async move {
@@ -180,7 +181,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_stop_waits_for_a_piece_whose_caller_has_left() {
-        let tasks = Tasks::default();
+        let tasks = TaskTracker::default();
         let reads = Threads::start(1, tasks.clone());
         let (finish, finished) = mpsc::channel::<()>();
         let read = reads.run(Priority::Low, finished, |finished| finished.recv().is_ok());

@@ -19,7 +19,7 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     let (Some(certificate), Some(tls)) = (&call.certificate, &shard.node.tls) else {
         return Ok(());
     };
-    let rules = rules::enforced(shard)?;
+    let rules = rules::enforced_rules(shard)?;
     // An overlong caller name could get roles through a wildcard rule, but would be too long for a
     // rule of its own that revokes them.
     if call.caller.as_str().len() > CALLER_BYTES_MAX

@@ -28,7 +28,7 @@ use holdfast_types::{OTHER_CALLERS, is_verified_name};
 use holdfast_wire::status::{Problem, Reason};
 use tokio::time::Instant;
 
-pub use self::allowance::Allowances;
+pub use self::allowance::DisclosureQuotas;
 use self::allowance::Reservation;
 pub use self::responses::Discloses;
 use crate::Calls;
@@ -40,7 +40,7 @@ const LISTING_ROLES: &[Role] = &[Reader, Pipeline, Application, Login];
 
 /// How a request selects its accounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Selection {
+pub enum AccountSelection {
     /// The response discloses no account.
     Nothing,
     /// The request names its accounts.
@@ -58,28 +58,29 @@ pub enum Selection {
 pub struct DisclosurePolicy {
     /// Whether each account gets an audit record. Otherwise the call gets one, with a count.
     by_name: bool,
-    /// The caller's allowance and the name of its setting, if these accounts count against it.
+    /// The caller's daily limit of accounts and the name of its setting, if these accounts count
+    /// against it.
     limit: Option<(usize, &'static str)>,
 }
 
 impl DisclosurePolicy {
-    /// The policy for a call. `None`: the call is neither limited nor audited. Fails if the request
-    /// lists all accounts and the caller may not.
-    pub fn of(calls: &Calls, call: &Call, selection: Selection) -> Result<Option<Self>, Failure> {
-        if selection == Selection::Nothing {
+    /// How the accounts that a call returns are limited and audited. `None`: they are neither
+    /// limited nor audited. Fails if the request lists all accounts and the caller may not.
+    pub fn of(calls: &Calls, call: &Call, selection: AccountSelection) -> Result<Option<Self>, Failure> {
+        if selection == AccountSelection::Nothing {
             return Ok(None);
         }
-        if selection == Selection::All {
+        if selection == AccountSelection::All {
             rules::require(&calls.shard, &call.caller, call.realm.as_ref(), LISTING_ROLES)?;
         }
-        let rules = rules::enforced(&calls.shard)?.filter(|rules| !rules.value.roles.is_empty());
+        let rules = rules::enforced_rules(&calls.shard)?.filter(|rules| !rules.value.roles.is_empty());
         let roles = rules.map(|rules| rules.value.roles_of(call.caller.as_str(), call.realm.as_ref()));
         Ok(Self::for_roles(&calls.node.config, roles.as_deref(), selection))
     }
 
     /// The policy for a caller with these roles. `roles` is `None` if no roles are enforced.
-    fn for_roles(config: &Config, roles: Option<&[Role]>, selection: Selection) -> Option<Self> {
-        let finds = matches!(selection, Selection::Found | Selection::All);
+    fn for_roles(config: &Config, roles: Option<&[Role]>, selection: AccountSelection) -> Option<Self> {
+        let finds = matches!(selection, AccountSelection::Found | AccountSelection::All);
         let Some(roles) = roles else {
             return finds.then_some(DisclosurePolicy {
                 by_name: false,
@@ -101,7 +102,7 @@ impl DisclosurePolicy {
         let limit = limit.filter(|(accounts, _)| *accounts > 0);
         let mut audited = config.audit.reads_by.iter();
         let by_name = audited.any(|name| roles.iter().any(|role| role.name() == name));
-        (by_name || limit.is_some() || selection != Selection::Named)
+        (by_name || limit.is_some() || selection != AccountSelection::Named)
             .then_some(DisclosurePolicy { by_name, limit })
     }
 
@@ -112,10 +113,10 @@ impl DisclosurePolicy {
             let taken = calls
                 .audit
                 .allowances
-                .take(allowance_holder(call), names, limit.0, Instant::now());
-            taken.map_err(|left| allowance_exceeded(call, limit, left))?;
+                .take(quota_holder(call), names, limit.0, Instant::now());
+            taken.map_err(|left| quota_exceeded(call, limit, left))?;
         }
-        audit::accounts_disclosed(calls, call, method, names, self.by_name);
+        audit::record_disclosure(calls, call, method, names, self.by_name);
         Ok(())
     }
 
@@ -126,9 +127,9 @@ impl DisclosurePolicy {
         let left = calls
             .audit
             .allowances
-            .reserve(allowance_holder(call), limit.0, Instant::now());
+            .reserve(quota_holder(call), limit.0, Instant::now());
         left.map(Some)
-            .map_err(|left| allowance_exceeded(call, limit, left).into())
+            .map_err(|left| quota_exceeded(call, limit, left).into())
     }
 
     /// Counts and audits the accounts in the response to a write.
@@ -137,23 +138,24 @@ impl DisclosurePolicy {
             calls
                 .audit
                 .allowances
-                .count_accounts(allowance_holder(call), accounts, Instant::now());
+                .count_accounts(quota_holder(call), accounts, Instant::now());
         }
-        audit::accounts_disclosed(calls, call, method, accounts, self.by_name);
+        audit::record_disclosure(calls, call, method, accounts, self.by_name);
     }
 }
 
 /// The caller name whose daily limit of accounts a call counts against. Unauthenticated callers
 /// share one limit, because they can choose any name.
-fn allowance_holder(call: &Call) -> &str {
+fn quota_holder(call: &Call) -> &str {
     match call.caller.as_str() {
         name if !is_verified_name(name) => OTHER_CALLERS,
         name => name,
     }
 }
 
-/// The error for a caller whose allowance is used up. It resets after `left`.
-fn allowance_exceeded(call: &Call, (limit, setting): (usize, &str), left: Duration) -> Problem {
+/// The error for a caller that has reached its daily limit of accounts. Its count resets after
+/// `left`.
+fn quota_exceeded(call: &Call, (limit, setting): (usize, &str), left: Duration) -> Problem {
     let caller = call.caller.as_str();
     let minutes = left.as_secs().div_ceil(60);
     let message = format!(
@@ -183,22 +185,22 @@ mod tests {
             Some((policy.by_name, policy.limit.map(|(limit, _)| limit)))
         };
         let counted = Some((false, None));
-        assert_eq!(decided(None, Selection::Batch), None);
-        assert_eq!(decided(None, Selection::All), counted);
+        assert_eq!(decided(None, AccountSelection::Batch), None);
+        assert_eq!(decided(None, AccountSelection::All), counted);
         for role in [Reader, Application, Login] {
-            assert_eq!(decided(Some(&[role]), Selection::Named), None);
-            assert_eq!(decided(Some(&[role]), Selection::Batch), counted);
+            assert_eq!(decided(Some(&[role]), AccountSelection::Named), None);
+            assert_eq!(decided(Some(&[role]), AccountSelection::Batch), counted);
             assert_eq!(
-                decided(Some(&[role]), Selection::Found),
+                decided(Some(&[role]), AccountSelection::Found),
                 Some((false, Some(100_000)))
             );
-            assert_eq!(decided(Some(&[role, Pipeline]), Selection::All), counted);
+            assert_eq!(decided(Some(&[role, Pipeline]), AccountSelection::All), counted);
         }
-        for selection in [Selection::Named, Selection::Batch, Selection::Found] {
+        for selection in [AccountSelection::Named, AccountSelection::Batch, AccountSelection::Found] {
             assert_eq!(decided(Some(&[Support]), selection), Some((true, Some(10_000))));
         }
         assert_eq!(
-            decided(Some(&[Support, Operator]), Selection::Named),
+            decided(Some(&[Support, Operator]), AccountSelection::Named),
             Some((true, None))
         );
     }

@@ -8,8 +8,9 @@ use holdfast_wire::status::{Problem, Reason};
 
 use crate::call::Call;
 
-/// Refuses an expired token, or a token caller that cannot have roles yet. Token callers are
-/// recognised by their name, because a forwarded call does not carry its token.
+/// Refuses an expired bearer token, and any caller with a token while the cluster cannot give roles
+/// to such callers. These callers are recognised by their name, because a forwarded call does not
+/// carry its token.
 pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     let name = call.caller.as_str();
     if !name.starts_with(TOKEN_CALLER) {
@@ -21,7 +22,7 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     // A leader of an earlier release would give a token caller the roles of the wildcard rule `*`.
     let until = if !shard.has(Feature::Tokens) {
         "the upgrade is final"
-    } else if rules::enforced(shard)?.is_none_or(|rules| rules.value.roles.is_empty()) {
+    } else if rules::enforced_rules(shard)?.is_none_or(|rules| rules.value.roles.is_empty()) {
         "roles are in force"
     } else {
         return Ok(());

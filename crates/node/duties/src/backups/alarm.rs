@@ -1,8 +1,8 @@
 //! The alarm BACKUP_FAILS.
 //!
 //! Each node judges the log archive by the age of its newest entry, so the alarm does not depend on
-//! the cause, or on whose turn it is. An archive also protects nothing until a full backup leads
-//! to it. Only the node that makes the full backups knows that.
+//! the cause, or on whose turn it is. The archived log is also useless without a full backup to
+//! replay it on. Only the node that makes the full backups knows whether one is missing.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use super::{Backups, Problem};
 
-/// The archive is late once its newest entry is this much older than the interval.
+/// The log archive is late once the age of its newest entry exceeds the archiving interval by this
+/// much.
 const LATENESS_MARGIN: Duration = Duration::from_secs(30);
 /// The alarm is raised once the archive has been late for this long. A cluster that starts, or
 /// regains its quorum, has an old archive and needs a moment to continue it.
@@ -50,8 +51,8 @@ pub fn condition(backups: &Backups) -> Option<Condition> {
         let why = why.map_or("no node keeps up with the log".into(), Problem::to_string);
         found.push(format!("{until}: {why}"));
     } else if let Some(why) = state.log_problem.as_ref().filter(|why| why.needs_operator()) {
-        // Report this error now, although other nodes may keep the archive up to date until it is
-        // this node's turn.
+        // This error needs an operator, so report it even while other nodes keep the log archive up
+        // to date.
         found.push(why.to_string());
     }
     if state

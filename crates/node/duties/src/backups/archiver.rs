@@ -1,4 +1,5 @@
-//! Copies committed log entries to the backup location. [`Turn`] decides which node does this.
+//! Copies committed log entries to the backup location. [`ArchiveTurn`] decides which node does
+//! this.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use holdfast_storage::schema::ledger;
 use holdfast_types::NodeId;
 use tokio::time::Instant;
 
-use super::turn::Turn;
-use super::{Problem, current_key, open_place};
+use super::turn::ArchiveTurn;
+use super::{Problem, current_key, open_backup_location};
 use crate::TICK;
 use crate::backups::Backups;
 
@@ -22,11 +23,13 @@ const LOG_FILE_BYTES: usize = 32 << 20;
 /// If this node's log lacks the next entry, it waits this many intervals for another node to
 /// archive the entry. Then it leaves a gap in the archive.
 const INTERVALS_BEFORE_A_GAP: u32 = 10;
-/// The pause between two checks of an archive that is due, but that no node has continued.
+/// The pause between two checks of the log archive while a new file is due, but no node has written
+/// it.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// How long this node waits to catch up, if the archive is ahead of it.
+/// How long this node waits to catch up if the log archive has entries that it has not applied yet.
 const BARRIER_WAIT: Duration = Duration::from_secs(2);
-/// How long a new cluster delays log archiving until its erasure ledger exists.
+/// The longest time that a new cluster waits for its erasure ledger to exist before it archives its
+/// log.
 const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Archives the log when it is this node's turn.
@@ -34,9 +37,9 @@ pub async fn archive_log(backups: Arc<Backups>) {
     let Some(section) = &backups.node.config.backup else {
         return;
     };
-    // Retries are short, because each check continues where the last one has failed. With a lower
-    // priority, the archive would fall behind on a busy node.
-    let place = open_place(&backups, section, Priority::Normal).await.fail_fast();
+    // Storage requests fail fast, because the next check resumes where the last one failed. They
+    // run at normal priority, or the archive would fall behind on a busy node.
+    let place = open_backup_location(&backups, section, Priority::Normal).await.fail_fast();
     let mut archiver = Archiver::new(&backups, section, place);
     loop {
         archiver.track_voters();
@@ -70,7 +73,8 @@ pub(crate) async fn archive_final_log(backups: &Backups, place: &Place) -> Resul
     if archiver.find_archive_end(Duration::ZERO).await? {
         continued = archiver.continue_archive(RateLimiter::new(f64::INFINITY)).await;
     }
-    // A locked bucket refuses the file if another node has just written it.
+    // A bucket with object lock refuses the write if another node has just stored the same file. So
+    // ignore an error if the entry is archived.
     match archiver.has_entry(applied).await? {
         true => Ok(()),
         false => continued.and(Err(Problem::NotCaughtUp)),
@@ -88,18 +92,20 @@ struct Archiver<'c> {
     is_same_history: bool,
     /// The file with the newest archived entry.
     end: Option<LogFile>,
-    /// Whether this node has written the file `end`.
+    /// Whether this node has written the newest archive file, `end`.
     is_mine: bool,
-    /// For how long this node has seen no new file. Time during which it could not check the
-    /// archive does not count, because the other nodes probably could not write it either.
+    /// For how long this node has seen no new file in the log archive. Time during which it could
+    /// not check the archive does not count, because the other nodes probably could not write it
+    /// either.
     stalled: Duration,
-    /// When `stalled` was last updated. `None`: the last check has failed.
+    /// When `stalled` was last updated. `None`: the last check of the archive has failed.
     stalled_updated: Option<Instant>,
     /// When the last check began.
     last_poll: Option<Instant>,
     /// The IDs of the voters, refreshed every second.
     voters: Vec<NodeId>,
-    /// Whether this node must archive now, out of turn, because the voters have changed.
+    /// Whether this node must archive the log now, without waiting for the other nodes, because the
+    /// voters have changed.
     is_urgent: bool,
     /// How many consecutive new archive files were encrypted with a key other than this node's.
     files_with_other_key: u32,
@@ -150,8 +156,8 @@ impl<'c> Archiver<'c> {
         Duration::from_secs(self.section.log_interval_seconds)
     }
 
-    /// After a change of voters, the old voters archive at once. A new voter lacks the entries
-    /// before its snapshot, and the nodes that have them may be removed next.
+    /// After a change of voters, the old voters archive their logs at once. A new voter lacks the
+    /// entries before its snapshot, and the nodes that have them may be removed next.
     fn track_voters(&mut self) {
         let status = self.backups.shard.group.status();
         let old = std::mem::replace(&mut self.voters, voters(&status));
@@ -160,18 +166,20 @@ impl<'c> Archiver<'c> {
         }
     }
 
-    fn turn(&self) -> Turn {
+    fn archive_turn(&self) -> ArchiveTurn {
         let status = self.backups.shard.group.status();
-        Turn::new(status.node_id, status.leader, &self.voters, self.interval())
+        ArchiveTurn::new(status.node_id, status.leader, &self.voters, self.interval())
     }
 
-    /// The age of the newest archived entry, if there are later ones. A new archive is due at once.
+    /// The age of the newest archived log entry, if later entries wait to be archived. An empty
+    /// archive counts as infinitely old, so that it is written at once.
     fn backlog_age(&self) -> Option<Duration> {
         let age = self.backups.backlog_age()?;
         Some(if self.end.is_some() { age } else { Duration::MAX })
     }
 
-    /// A node checks the archive when its turn begins, and at least once per interval.
+    /// A node checks the log archive when its turn to write it begins, and at least once per
+    /// archiving interval.
     fn is_poll_due(&self) -> bool {
         let since = self.last_poll.map_or(Duration::MAX, |last| last.elapsed());
         if since >= self.interval() {
@@ -180,7 +188,7 @@ impl<'c> Archiver<'c> {
         let state = self.backups.archive.lock();
         let is_hopeless = state.log_problem.as_ref().is_some_and(Problem::needs_operator);
         drop(state);
-        let is_due = |age| self.is_urgent || self.turn().has_begun(age, self.stalled + since);
+        let is_due = |age| self.is_urgent || self.archive_turn().has_begun(age, self.stalled + since);
         since >= RETRY_PAUSE && !is_hopeless && self.backlog_age().is_some_and(is_due)
     }
 
@@ -191,7 +199,7 @@ impl<'c> Archiver<'c> {
             return Ok(());
         }
         let age = self.backlog_age().unwrap_or_default();
-        if self.is_urgent || self.turn().allows_writing(age, self.stalled) {
+        if self.is_urgent || self.archive_turn().allows_writing(age, self.stalled) {
             let pace = RateLimiter::new(self.section.rate_mb_max as f64);
             self.continue_archive(pace).await?;
             self.is_urgent = false;
@@ -199,8 +207,9 @@ impl<'c> Archiver<'c> {
         Ok(())
     }
 
-    /// Finds the end of the archive, and checks that this node may continue it. `false`: it cannot
-    /// tell yet. A new archive waits for its ledger for at most `first_ledger`.
+    /// Finds the end of the log archive, and checks that this node may continue it. `false`: it
+    /// cannot tell yet. If the archive is new, this waits up to `first_ledger` for the erasure
+    /// ledger to exist.
     async fn find_archive_end(&mut self, first_ledger: Duration) -> Result<bool, Problem> {
         let stalled_updated = self.stalled_updated.take();
         if self.backups.shard.group.bootstrap_id().is_none() {
@@ -208,7 +217,8 @@ impl<'c> Archiver<'c> {
         }
         let is_reserved = self.backups.shard.check_location(&self.place).await?;
         if !is_reserved {
-            // Another folder may have been mounted at the backup location, so forget the known end.
+            // Another folder may have been mounted at the backup location, so forget where the
+            // archive ended.
             (self.is_same_history, self.end, self.is_mine) = (false, None, false);
         }
         let applied = self.backups.shard.group.applied_index();
@@ -245,7 +255,8 @@ impl<'c> Archiver<'c> {
             if group.read_barrier(Instant::now() + BARRIER_WAIT).await.is_err() {
                 return Ok(false);
             }
-            // Only committed entries are archived, and this node now has all of those.
+            // Only committed entries are archived, and after the read barrier this node has all of
+            // them. So an archive that is still ahead belongs to another log.
             if group.applied_index() < end.last {
                 return Err(Problem::OtherHistory(end.last));
             }
@@ -253,8 +264,8 @@ impl<'c> Archiver<'c> {
         let Some(own) = self.log.read(end.last, 1).await? else {
             return Ok(false);
         };
-        // If the entries cannot be compared, only the time reveals the archive of an earlier
-        // cluster with the same id.
+        // Fallback for entries that cannot be compared: an archive that ends before this cluster's
+        // bootstrap belongs to an earlier cluster with the same ID.
         let is_earlier = group
             .bootstrap_id()
             .is_some_and(|founding| (1..founding.time.0).contains(&end.time.0));
@@ -274,7 +285,8 @@ impl<'c> Archiver<'c> {
         match self.archive.read(end.clone(), &keys).await {
             Ok(archived) if archived.entries.last() == own.stored().next().as_ref() => Ok(true),
             Ok(_) => Err(Problem::OtherHistory(end.last)),
-            // A former key or a damaged file must not end all further backups.
+            // The file may be damaged, or encrypted with a former key. That must not block all
+            // further backups.
             Err(error)
                 if matches!(error, BackupError::Key(_) | BackupError::DamagedLog { .. })
                     || error.affects_one_backup() =>
@@ -293,7 +305,8 @@ impl<'c> Archiver<'c> {
         let encryption = match self.end.as_ref().filter(|_| !self.is_mine) {
             None => None,
             Some(end) => match self.archive.encryption(end).await {
-                // A damaged archive file is deleted once a full backup covers its entries.
+                // A damaged archive file is no error here, because it is deleted once a full backup
+                // covers its entries.
                 Err(BackupError::DamagedLog { .. }) => None,
                 Err(error) if error.affects_one_backup() => None,
                 read => read?,
@@ -307,7 +320,8 @@ impl<'c> Archiver<'c> {
             true => self.files_with_other_key + u32::from(is_new),
             false => 0,
         };
-        // One file with another key is normal right after a key change.
+        // A single archive file encrypted with another key is normal right after the backup key has
+        // changed.
         self.backups.archive.lock().has_other_key = self.files_with_other_key > 1;
         Ok(())
     }
@@ -329,8 +343,8 @@ impl<'c> Archiver<'c> {
                 break;
             };
             self.check_continuity(&part, next)?;
-            // An entry that sets the clock gets a file of its own, so that a restore finds it by
-            // the file's name.
+            // A log entry that sets the cluster's clock gets an archive file of its own, so that a
+            // restore finds it by the file's name.
             let clock_setting = part.clock_setting();
             if let Some(index) = clock_setting {
                 part.end_at(index.saturating_sub(1).max(part.first()));
@@ -341,8 +355,9 @@ impl<'c> Archiver<'c> {
                 // The file ends at the last entry whose digest is known. A restore compares the
                 // restored state with that digest.
                 Some((index, _)) => part.end_at(index),
-                // This node records a state digest every second. So if a full archive file has no
-                // digest, all its entries are from before this node started.
+                // This node records a state digest every second. So if no digest falls within a
+                // full-size archive file, its entries predate this process, and it is stored
+                // without one.
                 None if has_more => {}
                 None => break,
             }

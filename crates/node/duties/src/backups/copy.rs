@@ -1,8 +1,8 @@
 //! Copies this node's state into a scheduled backup.
 //!
-//! The state is read from a kept view. So if the node is restarted, or the backup location fails
-//! for long, the node continues its backup from the stored progress. No other node can do that,
-//! because each has the state of another log index by then.
+//! The state is read from a snapshot that the engine keeps across restarts. So if the node is
+//! restarted, or the backup location fails for long, the node continues its backup from the stored
+//! progress. No other node can do that, because each has the state of another log index by then.
 
 use std::io;
 use std::sync::Arc;
@@ -39,10 +39,10 @@ pub(super) struct BackupCopier<'c> {
     tick: Duration,
     /// Whether the engine may still have the snapshot of an interrupted backup.
     pub(super) may_resume: bool,
-    /// Whether the engine has released the view during the last attempt. The next attempt then
-    /// reads an ordinary view, which needs less disk space.
+    /// Whether the engine dropped the backup's resumable snapshot during the last attempt. The next
+    /// attempt then reads an ordinary snapshot, which needs less disk space.
     has_lost_view: bool,
-    /// When a copy that stored some rows last ended, or else when this node started.
+    /// When the last backup attempt that made progress ended, or else when this node started.
     progressed: Instant,
 }
 
@@ -122,11 +122,11 @@ impl<'c> BackupCopier<'c> {
         Ok(None)
     }
 
-    /// The time for a backup's name and manifest, in whole seconds. It orders the backups, so it
-    /// leaves out unconfirmed clock jumps, which may be undone.
+    /// The time for a backup's name and manifest, in whole seconds. Backups are ordered by this
+    /// time, so it excludes unconfirmed clock jumps, which may still be undone.
     pub(super) fn backup_time(&self) -> Millis {
         let shard = &self.backups.shard;
-        // A row that cannot be read has stopped the node.
+        // A read error can be ignored here, because it has already stopped the node.
         let recorded_ms = shard.unconfirmed_ms(&*shard.group.view()).unwrap_or_default();
         let (now, doubt) = shard.time_estimate(shard.group.state().stamp, recorded_ms);
         Millis(now.minus(doubt.unconfirmed_ms).0 / 1_000 * 1_000)
@@ -153,7 +153,8 @@ impl<'c> BackupCopier<'c> {
         Ok((export, source))
     }
 
-    /// Writes the rest of a backup. After a failure, it keeps what can be continued.
+    /// Writes the rest of a backup. After a failure, it keeps the partial backup if that can be
+    /// resumed.
     async fn copy_state(
         &mut self,
         export: StateExport,

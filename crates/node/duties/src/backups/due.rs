@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// Number of headers of log files that are read at the same time.
 const CONCURRENT_HEADER_READS: usize = 16;
-/// The progress of checking the archived log is stored after this many files.
+/// The check of the archived log stores its progress each time it has examined this many files.
 const EXAMINED_FILES: usize = if cfg!(test) { 2 } else { sizes::EXAMINED_FILES };
 /// A backup that is further in the future than this was made while the clocks were wrong.
 const FUTURE_BACKUP_MS_MAX: u64 = 300_000;
@@ -55,14 +55,14 @@ impl NextBackup {
     }
 }
 
-/// Examines the backups of a cluster.
+/// Decides when the next full backup is due, from the backups that exist.
 pub(super) struct Schedule<'p> {
     place: &'p Place,
     cluster: &'p str,
     interval_ms: u64,
     /// An incomplete backup counts as interrupted if its heartbeat has not changed for this long.
     silence: Duration,
-    /// The incomplete backup that is being watched.
+    /// The incomplete backup whose heartbeat this node monitors.
     watched: Option<WatchedBackup>,
     log: Option<LogSinceBackup>,
 }
@@ -73,17 +73,17 @@ struct LogSinceBackup {
     examined: Option<KeyCheckMark>,
     /// The number of log files that were checked since the progress was last stored.
     unstored_files: usize,
-    /// When all files were last listed, without a gap among them.
+    /// When a listing of all archived log files last found no gap.
     listed: Option<Instant>,
 }
 
 struct WatchedBackup {
     name: String,
     heartbeat: Option<Bytes>,
-    /// Since when the heartbeat has not changed, by this node's own clock.
+    /// When this node last saw the backup's heartbeat change, by its own clock.
     since: Instant,
-    /// How much longer to wait for the node that writes the backup, which can resume after a
-    /// restart.
+    /// Extra time to wait before the backup counts as interrupted, because its node can resume it
+    /// after a restart.
     grace: Duration,
 }
 
@@ -129,8 +129,8 @@ impl<'p> Schedule<'p> {
         now: Millis,
         sure: Millis,
     ) -> Result<NextBackup, BackupError> {
-        // If this check fails, the node that writes an incomplete backup may not reach the location
-        // either. So a failure restarts the timeout for that backup's heartbeat.
+        // If this node cannot reach the backup location, the node that is writing a backup may be
+        // unable to store heartbeats there, too. So an error below restarts the heartbeat timeout.
         let watched = self.watched.take();
         let (newest, unfinished) = self.newest(now).await?;
         let next = self.next_backup_after(newest, key, [now, sure]).await?;
@@ -180,7 +180,8 @@ impl<'p> Schedule<'p> {
         Ok(is_alive)
     }
 
-    /// Whether the newest complete backup makes another one due. Incomplete backups do not count.
+    /// Decides whether a full backup is due, given the newest complete one. Incomplete backups are
+    /// ignored.
     pub(super) async fn next_backup_after(
         &mut self,
         newest: Option<Manifest>,
@@ -191,8 +192,8 @@ impl<'p> Schedule<'p> {
             return Ok(NextBackup::Due(DueReason::First));
         };
         let shard = newest.shard()?;
-        // Ignore unconfirmed clock jumps here. A backup that only such a jump made due would get a
-        // name with the date from before the jump.
+        // A backup is recent if it is so with or without the unconfirmed clock jumps. A new backup
+        // would not help after such a jump, because its name would get the date from before it.
         let is_recent = |time: Millis| {
             let is_at =
                 |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_BACKUP_MS_MAX);
@@ -241,7 +242,8 @@ impl<'p> Schedule<'p> {
                 &archive.files_after(until).await?,
             ));
         }
-        // Files may overlap, so one that begins earlier may close a gap.
+        // If the new log files seem to have a gap, list all files. Their ranges may overlap, so a
+        // file that begins earlier may close the gap.
         let mut files = match found.filter(|found| found.gap.is_none()) {
             Some(found) => found.files,
             None => {
@@ -255,7 +257,8 @@ impl<'p> Schedule<'p> {
         };
         files.retain(|file| until.as_ref().is_none_or(|until| file > until));
 
-        // A node that got the key later than this one may have archived a part of the log.
+        // Check which key encrypts each file. A node that still had the old backup key may have
+        // archived a part of the log.
         for files in files.chunks(EXAMINED_FILES) {
             let reads = files.iter().cloned();
             let reads = reads.map(|file| async move { archive.encryption(&file).await });

@@ -18,19 +18,20 @@ use tokio::time::Instant;
 use super::alarm::track_restorability;
 use super::copy::BackupCopier;
 use super::due::{DueReason, NextBackup, Schedule};
-use super::{Problem, current_key, full_interval, open_place};
+use super::{Problem, current_key, full_interval, open_backup_location};
 use crate::backups::Backups;
 
 /// The delay after the start, and the longest interval between two ticks. At each tick, this node
 /// checks whether it archives the log and whether the key has changed. During a backup, it writes a
 /// heartbeat instead.
 const TICK_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// An incomplete backup counts as interrupted after this many ticks without a heartbeat.
+/// An incomplete backup counts as interrupted once the node that writes it has missed this many
+/// heartbeats.
 const MISSED_HEARTBEATS_MAX: u32 = 4;
 /// Pause between two checks for whether a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
-/// The interval between two deletions of expired backups, unless there is a new backup. If full
-/// backups are rare, the one before the last expires long before the next is made.
+/// How often expired backups are deleted, besides after each new backup. If full backups are rare,
+/// an old one may expire long before the next is made.
 const DELETION_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The pause before a failed backup is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
@@ -45,7 +46,7 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
     let tick = TICK_INTERVAL_MAX.min(Duration::from_secs(section.log_interval_seconds));
     let retries = RetryPolicy::default()
         .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is retried"));
-    let place = open_place(&backups, section, Priority::Scheduled)
+    let place = open_backup_location(&backups, section, Priority::Scheduled)
         .await
         .with_retries(retries);
     // Fail fast: the check for a due backup is retried anyway, and its failure raises the alarm.
@@ -60,8 +61,8 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
         copier: BackupCopier::new(&backups, section, &place, tick),
         deleted: None,
     };
-    // When to check next whether a backup is due, and the fingerprint of the backup key. If the key
-    // changes, the check runs at once.
+    // The time of the next check for a due backup, and the fingerprint of the backup key at the
+    // last check. If the key changes, the check runs at once.
     let mut planned: Option<(Instant, Option<String>)> = None;
     tokio::time::sleep(TICK_INTERVAL_MAX - tick).await;
     loop {
@@ -113,7 +114,9 @@ impl BackupMaker<'_> {
     /// Continues this node's backup, or makes one if it is due. Returns the pause until the next
     /// check.
     async fn back_up_if_due(&mut self, key: Option<&Key>, is_archiver: bool) -> Result<Duration, Problem> {
-        // The archiver reserves the backup location once it has found this cluster's history there.
+        // Make no full backup until the backup location is reserved for this cluster. The log
+        // archiver reserves it once it has verified that the archive there matches this cluster's
+        // log.
         if !self.backups.shard.check_location(&self.place.fail_fast()).await? {
             return Ok(Duration::ZERO);
         }
@@ -137,7 +140,8 @@ impl BackupMaker<'_> {
             NextBackup::Due(why) => {
                 let made = self.copier.make_backup(key).await?;
                 self.note_backup(&made, Some(why));
-                // The last log file with the old key may end after this backup's state.
+                // After a key change, check again at once. The last log file with the old key may
+                // end after this backup's state, and then another backup is due.
                 (
                     made,
                     if why == DueReason::Key {
@@ -161,7 +165,8 @@ impl BackupMaker<'_> {
         Ok(pause)
     }
 
-    /// Notes that a backup is complete. `why` is `None` for a backup that was resumed.
+    /// Notes that a backup is complete. `why` is the reason that it was due, or `None` for a backup
+    /// that was resumed.
     fn note_backup(&mut self, made: &Manifest, why: Option<DueReason>) {
         reached!("backup.full-complete");
         tracing::info!(

@@ -9,7 +9,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::schema::backup::{self as row, Backup};
 use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::convert::{members, time};
@@ -35,7 +35,8 @@ impl OnLeader<Backups> for v1::RecordBackupRequest {
             "the record of the newest backup",
             ReadFreshness::Applied,
             |view| {
-                // A backup time in the future would hide all later backups.
+                // A backup dated in the future would stay the newest one, and hide the backups that
+                // are made after it.
                 let log_clock = calls.shard.group.state().stamp.millis();
                 if backup.state_time > log_clock {
                     let violation =
@@ -45,12 +46,12 @@ impl OnLeader<Backups> for v1::RecordBackupRequest {
                 let found = row::read(&**view).map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
                 let expect = match found {
                     Some(found) if (backup.state_time..=log_clock).contains(&found.value.state_time) => {
-                        return Ok(Decision::keep(found.value));
+                        return Ok(WriteDecision::keep(found.value));
                     }
                     Some(found) => Expect::Stamp(found.stamp),
                     None => Expect::Absent,
                 };
-                Ok(Decision::write(row::mutation(&backup, expect), backup.clone()))
+                Ok(WriteDecision::write(row::mutation(&backup, expect), backup.clone()))
             },
         );
         let newest = change.await?;

@@ -11,42 +11,45 @@ use holdfast_types::NodeId;
 
 /// The shortest time between two nodes' turns to archive the log. It lets the earlier node store a
 /// file.
-const TURN_SPACING_MIN: Duration = Duration::from_secs(2);
+const ARCHIVE_TURN_SPACING_MIN: Duration = Duration::from_secs(2);
 
-/// This node's turn to continue the archive.
+/// When this node may archive new log entries. The voters take turns in a fixed order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Turn {
-    /// A node without a vote only checks the archive, after all turns.
+pub(super) struct ArchiveTurn {
+    /// A node without a vote never writes the log archive. It only checks it, after all voters have
+    /// had their turn.
     is_voter: bool,
-    /// The time that the nodes with earlier turns get to write the archive.
+    /// How long this node waits, so that the nodes before it can archive the log first.
     delay: Duration,
-    /// The age of the newest archived entry at which the turn begins.
+    /// This node's turn to archive the log begins when the newest archived entry is this old.
     due_age: Duration,
 }
 
-impl Turn {
-    /// Followers come in the order of their IDs. The leader is last, because it has other work.
+impl ArchiveTurn {
+    /// Computes this node's turn to archive the log. Followers come in the order of their IDs. The
+    /// leader is last, because it has other work.
     pub(super) fn new(me: NodeId, leader: Option<NodeId>, voters: &[NodeId], interval: Duration) -> Self {
         let is_voter = voters.contains(&me);
         let order = |id: NodeId| (leader == Some(id), id);
         let earlier = voters.iter().filter(|id| !is_voter || order(**id) < order(me));
-        let step = TURN_SPACING_MIN.max(interval / 5 / voters.len().max(1) as u32);
+        let step = ARCHIVE_TURN_SPACING_MIN.max(interval / 5 / voters.len().max(1) as u32);
         let delay = step * earlier.count() as u32;
-        Turn {
+        ArchiveTurn {
             is_voter,
             delay,
             due_age: interval - interval / 5 + delay,
         }
     }
 
-    /// Whether the turn has begun. `age` is that of the newest archived entry, and `stalled` is how
-    /// long this node has seen no new file. After an outage, the age alone would start all nodes at
-    /// once, although the first one is already catching up.
+    /// Whether it is this node's turn to archive the log. `age` is that of the newest archived
+    /// entry, and `stalled` is how long this node has seen no new file. After an outage, the age
+    /// alone would start all nodes at once, although the first one is already catching up.
     pub(super) fn has_begun(&self, age: Duration, stalled: Duration) -> bool {
         age >= self.due_age && stalled >= self.delay
     }
 
-    /// Whether a node that has just checked the archive continues it. The first node always does.
+    /// Whether this node may write to the log archive, which it has just checked. The node whose
+    /// turn is first always may.
     pub(super) fn allows_writing(&self, age: Duration, stalled: Duration) -> bool {
         self.is_voter && (self.delay.is_zero() || self.has_begun(age, stalled))
     }
@@ -60,7 +63,7 @@ mod tests {
 
     #[test]
     fn followers_archive_the_log_before_the_leader() {
-        let due = |leader| [1, 2, 3].map(|me| Turn::new(me, leader, &[1, 2, 3], MINUTE).due_age.as_secs());
+        let due = |leader| [1, 2, 3].map(|me| ArchiveTurn::new(me, leader, &[1, 2, 3], MINUTE).due_age.as_secs());
         assert_eq!(due(Some(1)), [56, 48, 52]);
         assert_eq!(due(Some(3)), [48, 52, 56]);
         assert_eq!(due(None), [48, 52, 56]);
@@ -70,9 +73,9 @@ mod tests {
     fn every_voter_has_its_turn_within_the_interval() {
         for (count, interval) in [(1, MINUTE), (2, MINUTE), (5, MINUTE), (7, 60 * MINUTE)] {
             let voters = Vec::from_iter(1..=count);
-            let age = interval - TURN_SPACING_MIN;
+            let age = interval - ARCHIVE_TURN_SPACING_MIN;
             for me in &voters {
-                let turn = Turn::new(*me, Some(1), &voters, interval);
+                let turn = ArchiveTurn::new(*me, Some(1), &voters, interval);
                 assert!(turn.allows_writing(age, age), "{me} of {count}");
             }
         }
@@ -81,7 +84,7 @@ mod tests {
     #[test]
     fn a_late_archive_that_grows_is_left_to_its_writer() {
         let writes = |me, stalled| {
-            let turn = Turn::new(me, Some(1), &[1, 2, 3], MINUTE);
+            let turn = ArchiveTurn::new(me, Some(1), &[1, 2, 3], MINUTE);
             turn.allows_writing(60 * MINUTE, Duration::from_secs(stalled))
         };
         let writers = |stalled| [1, 2, 3, 4].map(|me| writes(me, stalled));

@@ -9,26 +9,27 @@ use holdfast_markers::sizes::STEP_ITEMS_MAX;
 
 use super::{CHANGES_PER_ENTRY, URGENT_LOG_ENTRIES_MAX};
 
-/// How many items are removed for each one written. The surplus covers the pauses between rounds.
+/// How many expired items cleanup may have to remove for each item that clients write. It is above
+/// 1 to make up for the pauses between cleanup rounds.
 const REMOVALS_PER_WRITE: usize = 2;
-/// The most cleanups in an urgent step. This bounds its memory.
+/// The most item cleanups in an urgent (unthrottled) step. This bounds the step's memory.
 const CLEANUPS_MAX: usize = URGENT_LOG_ENTRIES_MAX * CHANGES_PER_ENTRY;
-/// The cap on the number of items that cleanup must catch up on. It bounds the time for which
-/// clients are slowed down after a long wait.
+/// The cap on the number of items that cleanup must catch up on. It bounds how long clients are
+/// slowed down after cleanup has not run for a long time.
 const DEBT_MAX: usize = 100_000;
 
 /// Computes the size of the next cleanup step.
 pub(super) struct CleanupPacer {
-    /// The count of written items when the last step began.
+    /// How many items clients had written when the last cleanup step began.
     written: u64,
     /// The debt: how many items must still be removed to keep up with the writes.
     owed: usize,
     /// The number of cleanups in the last step, and the number of items that they removed.
     cleanups: usize,
     items: usize,
-    /// The most log entries that one scheduled cleanup gets in the next step. It depends on how
-    /// many items were written during the last step. If the whole backlog were removed at once,
-    /// logins would have to wait.
+    /// The most log entries that one item cleanup may use in the next step. It depends on how many
+    /// items were written during the last step. If the whole backlog were removed at once, logins
+    /// would have to wait.
     pub(super) entries: usize,
 }
 
@@ -43,8 +44,8 @@ impl CleanupPacer {
         }
     }
 
-    /// Begins a step, and returns how many cleanups must run unthrottled to keep up with the
-    /// writes. `None`: a throttled step is enough.
+    /// Begins a cleanup step, and returns how many item cleanups must run unthrottled to keep up
+    /// with clients' writes. `None`: a throttled step is enough.
     pub(super) fn begin_step(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
         let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_WRITE));
@@ -54,8 +55,8 @@ impl CleanupPacer {
             .min(2 * self.entries)
             .clamp(1, URGENT_LOG_ENTRIES_MAX);
         let cleanups = (self.owed * self.cleanups).div_ceil(self.items);
-        // Steps grow gradually. Otherwise a long wait would be followed by a step that blocks all
-        // writes.
+        // Each step is at most twice as large as the last. Otherwise, after cleanup has not run for
+        // a long time, one huge step would block all writes.
         let most = (2 * self.cleanups).clamp(CHANGES_PER_ENTRY, CLEANUPS_MAX);
         (self.owed >= CHANGES_PER_ENTRY).then_some(cleanups.min(most))
     }

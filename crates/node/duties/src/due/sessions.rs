@@ -19,8 +19,8 @@ use super::{CHANGES_PER_ENTRY, URGENT_LOG_ENTRIES_MAX};
 use crate::runner::{Task, is_temporary};
 use crate::{PROPOSAL_TIMEOUT, item_cleanup};
 
-/// Removes or postpones each session that is due now. Later deadlines wait for the next round, so
-/// that a busy realm does not starve the others.
+/// Removes each session whose deadline has passed, or postpones its deadline. Later deadlines wait
+/// for the next round, so that a busy realm does not starve the others.
 pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> {
     let mut pace = CleanupPacer::new(calls.writer.items_written());
     let (mut until, mut after) = (None, None);
@@ -59,15 +59,15 @@ fn expiry_request(due: &DueSession) -> Request {
 
 /// Executes the expiry requests of one log entry.
 async fn expire_batch(calls: &Calls, task: &Task, requests: Vec<Request>) -> Result<(), Failure> {
-    let _turn = task.turn().await;
+    let _step_permit = task.acquire_step_permit().await;
     let deadline = Call::internal(PROPOSAL_TIMEOUT).deadline;
     let answers = write::run_all(&calls.writer, requests, deadline, None, ready(())).await?;
     for failure in answers.into_iter().filter_map(Result::err) {
         match failure.reason() {
-            // All transient: a merge's move of items ends soon, and a realm's purge deletes its
-            // deadlines.
+            // These errors end by themselves: an account merge soon finishes moving items, and the
+            // purge of a deleted realm removes its session deadlines.
             Reason::ItemsMoving | Reason::RealmDeleted | Reason::RealmNotFound => {}
-            // The next round begins at the same deadline.
+            // End this round. The next one retries, starting with the same session deadline.
             _ if is_temporary(&failure) => return Err(failure),
             // One session that cannot be removed must not block the others.
             _ => task.record_error(Err(failure)),

@@ -1,5 +1,6 @@
-//! Erasure compaction on one member: purges its Raft log up to the leader's order, and rewrites its
-//! files ([`holdfast_storage::rewriting`]). After a restart, an unfinished compaction starts over.
+//! Erasure compaction on one member: purges its Raft log up to the point that the leader has
+//! requested, and rewrites its files ([`holdfast_storage::rewriting`]). After a restart, an
+//! unfinished compaction starts over.
 
 use std::time::Duration;
 
@@ -52,11 +53,11 @@ async fn compact(privacy: &Privacy, task: &Task, order: Order) -> Result<(), Fai
     );
     note(ratio, None);
     loop {
-        let turn = task.turn().await;
+        let step_permit = task.acquire_step_permit().await;
         let Some(progress) = pass.step().await.map_err(failed)? else {
             break;
         };
-        drop(turn);
+        drop(step_permit);
         match progress {
             Progress::Waiting(obstacle) => {
                 note(ratio, Some(obstacle.to_string()));

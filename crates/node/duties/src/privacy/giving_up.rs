@@ -18,7 +18,8 @@ use crate::runner::{ScanStep, Task};
 
 const ROTATE_HINT: &str = "`holdfast key rotate --root-key-lost` saves them under a new root key";
 
-/// Replaces the keys that needed this root key, and returns the generation of the new ones.
+/// Replaces the data keys that were wrapped by a lost root key. Returns the generation of the new
+/// keys.
 pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure> {
     let shard = &writer.shard;
     let (term, mut stored) = (proposal::leader_term(shard)?, shard.read_applied(keys::read)?);
@@ -79,7 +80,7 @@ async fn require_key_lost_on_this_node(
 
 /// Fails with an explanation if another member may still be able to decrypt the secrets.
 async fn require_key_lost_on_other_nodes(shard: &Shard) -> Result<(), String> {
-    for other in overviews::of_others(shard, Deadline::after(Duration::from_secs(3)), false).await {
+    for other in overviews::fetch_from_other_members(shard, Deadline::after(Duration::from_secs(3)), false).await {
         let id = other.node_id;
         match other.status.and_then(|status| status.privacy) {
             None => {

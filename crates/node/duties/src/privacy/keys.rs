@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::Privacy;
 use crate::runner::Task;
 
-/// How long a leader without keys waits for another member to take over.
+/// How long a leader that cannot unwrap the data keys waits for another member to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The rows for a new cluster's encryption keys. They hold keys only if this node has a root key.
@@ -45,12 +45,12 @@ async fn propose_first_keys(shard: &Shard, stored: &mut Keys) -> Result<(), Fail
     let why = proposed
         .as_ref()
         .err()
-        .map(|failure| failure.clone().for_node().message().to_owned());
+        .map(|failure| failure.clone().into_peer_status().message().to_owned());
     shard.keys.note_problem(why);
     proposed
 }
 
-/// The failure of a leader whose root key does not work.
+/// The error that the leader returns if it cannot use its root key.
 pub(super) fn key_error(why: String) -> Failure {
     Failure::new(
         Reason::RootKeyMissing,
@@ -58,8 +58,8 @@ pub(super) fn key_error(why: String) -> Failure {
     )
 }
 
-/// Puts the keys into `stored.proposed`, wrapped by the newest root key. `wanted` says which keys
-/// to replace.
+/// Puts the next generation of data keys into `stored.proposed`, wrapped by the newest root key.
+/// `wanted` says which keys to replace.
 async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysRequest) -> Result<(), Failure> {
     let root = shard.keys.root().map_err(key_error)?;
     stored.generation += 1;
@@ -69,8 +69,8 @@ async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysReques
         .map(|key| shard.keys.get(stored, key.key_id()))
         .collect::<Result<_, _>>()?;
     let create_time_ms = shard.steady_now().0;
-    // A rotation that supersedes a pending one must still replace the receipt key, which may be
-    // stolen.
+    // If a pending rotation replaces the key that signs receipts, the rotation that supersedes it
+    // must do so too, because that key may be stolen.
     if !all.is_empty() && (wanted.receipt_key || !stored.proposed_verifier_key.is_empty()) {
         let key = shard.keys.new_receipt_key();
         stored.proposed_verifier_key = key.verifier_key();
@@ -130,7 +130,7 @@ pub async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> Result<
     store_keys(writer, &stored, term).await
 }
 
-/// Stores keys that a caller has asked for, and returns their generation.
+/// Stores the data keys of a rotation that an operator has requested, and returns their generation.
 pub(super) async fn store_keys(writer: &Writer, stored: &Record<Keys>, term: u64) -> Result<u64, Failure> {
     match writer.mutate(stored.mutation(), term).await? {
         true => Ok(stored.value.generation),
@@ -171,8 +171,8 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
     });
     let able: Vec<u64> = able.map(|member| member.node_id).collect();
     if is_stuck {
-        // If no member has the keys, this node stays the leader, because accounts can still be
-        // changed.
+        // If no member can unwrap the data keys, this node stays the leader, because it can still
+        // change accounts.
         for other in able {
             reached!("keys.leadership-handed-over");
             if shard
@@ -197,7 +197,7 @@ fn activate_proposed(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation
     let before = stored.value.current();
     let verifier_key = std::mem::take(&mut stored.value.proposed_verifier_key);
     if !verifier_key.is_empty() {
-        if shard.keys.is_inherited(&stored.value) {
+        if shard.keys.is_receipt_key_inherited(&stored.value) {
             let derived = shard.keys.signer(&stored.value)?.verifier_key();
             stored.value.replace_verifier_key(derived);
         }
@@ -207,7 +207,8 @@ fn activate_proposed(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation
     stored.value.resealed &= stored.value.current() == before;
     let mut mutation = stored.mutation();
     // The data files still have the keys wrapped by the old root key, so request an erasure
-    // compaction. After a new data key, the re-encryption scan requests it when it ends.
+    // compaction. If the data key has changed too, the re-encryption scan requests that compaction
+    // when it ends.
     if stored.value.resealed {
         mutation.extend(shard.read_applied(|view| ledger::append(view, [(None, &Erasure::Replaced)]))?);
     }

@@ -21,8 +21,9 @@ use crate::backups::read_key;
 
 /// The longest pause before a failed copy of the ledger is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// The backups are checked for erased data once in this many periods of copying the erasure ledger.
-/// They are also checked after an erasure compaction, and after a repair of the ledger.
+/// The backups are checked for erased data once every this many ledger intervals (the pauses
+/// between two copies of the erasure ledger). They are also checked after an erasure compaction,
+/// and after a repair of the ledger.
 const LEDGER_INTERVALS_PER_BACKUP_CHECK: u32 = 20;
 
 /// Copies the ledger periodically while this node leads, if a backup location is configured for it.
@@ -32,7 +33,8 @@ pub async fn run(privacy: Arc<Privacy>) {
     let interval = config.ledger_interval();
     let (mut place, mut copier, mut pause) = (None, LedgerCopier::new(interval), interval);
     let (mut predecessors, mut replaced_by) = (RelatedLedgerCursors::default(), String::new());
-    // When the ledger was last copied, and the erasure number that was requested then.
+    // When the erasure ledger was last copied, and up to which erasure a copy had been requested by
+    // then.
     let mut copied: Option<(Instant, u64)> = None;
     // When the backups were last checked, and the last erasure that all members had compacted by
     // then.
@@ -53,8 +55,8 @@ pub async fn run(privacy: Arc<Privacy>) {
             (copied, examined, copier) = (None, None, LedgerCopier::new(interval));
             continue;
         }
-        // A new fence makes a copy due at once, because the restore that set it waits for that
-        // copy.
+        // If a restore has just fenced this cluster, copy the erasure ledger at once, because the
+        // restore waits for that copy.
         if !is_due(copied, stages.asked, pause) && stages.replaced_by == replaced_by {
             continue;
         }
@@ -94,7 +96,7 @@ pub async fn run(privacy: Arc<Privacy>) {
         {
             examined = Some((Instant::now(), stages.clean));
             let why = mark_erasures_final(&privacy, place, &stages).await.err();
-            privacy.set_obstacle(
+            privacy.set_erasure_blocker(
                 Stage::Final,
                 why.map(|why| format!("no more erasures become final: {why}")),
             );
@@ -102,7 +104,7 @@ pub async fn run(privacy: Arc<Privacy>) {
     }
 }
 
-/// Raises or ends the alarm about the ledger.
+/// Raises or clears the alarm that the erasure ledger cannot be copied to the backup location.
 fn update_alarm(privacy: &Privacy, error: Option<&BackupError>) {
     let is_behind = |view: &dyn View| Ok(ledger::last(view)? > ledger::stages(view)?.value.recorded);
     let why = match error {
@@ -121,7 +123,7 @@ fn update_alarm(privacy: &Privacy, error: Option<&BackupError>) {
         }
         Some(error) => Some(format!("the ledger of erasures cannot be checked: {error}")),
     };
-    privacy.set_obstacle(Stage::Recorded, why);
+    privacy.set_erasure_blocker(Stage::Recorded, why);
 }
 
 async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier) -> Result<(), BackupError> {
@@ -150,14 +152,15 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
     // If this write fails, the next copy records the progress.
     drop(noted.await);
     copied?;
-    // With scheduled backups, the archiver reserves the location after it has compared the log.
+    // With scheduled backups, the log archiver reserves the backup location instead, after it has
+    // compared the archive with this node's log.
     if !is_reserved && shard.node.config.backup.is_none() {
         shard.reserve_location(place).await?;
     }
     Ok(())
 }
 
-/// Copies the ledger a last time when a node shuts down, whether it leads or not.
+/// Copies the erasure ledger a last time when a node shuts down, whether it leads or not.
 pub(crate) async fn copy_final_ledger(shard: &Shard, place: &Place) -> Result<(), BackupError> {
     let config = &shard.node.config;
     shard.check_location(place).await?;
@@ -171,7 +174,8 @@ pub(crate) async fn copy_final_ledger(shard: &Shard, place: &Place) -> Result<()
     copier.finish(&ledger, &*view, log_clock, key.as_ref()).await
 }
 
-/// Logs the entries that the last copy has repaired. Returns whether there were any.
+/// Logs the entries of the erasure ledger that the last copy has repaired in the backup location.
+/// Returns whether there were any.
 fn report_repairs(copier: &mut LedgerCopier) -> bool {
     let repaired = copier.take_repaired();
     for (first, last) in &repaired {
@@ -204,13 +208,13 @@ async fn check_related_clusters(
              --erasures-of {old}` with the directory of this cluster's leader. A copy for tests needs a backup location of its own instead"
         )
     });
-    privacy.set_obstacle(Stage::Repeated, why);
+    privacy.set_erasure_blocker(Stage::Repeated, why);
     Ok(())
 }
 
-/// Marks erasures as final once all members have compacted them, and the backup location has no
-/// data from before that compaction was requested. Reverts the mark if older data has appeared
-/// there.
+/// Marks erasures as final once all members have compacted the erased data out of their files, and
+/// the backup location has no data from before that compaction was requested. Reverts the mark if
+/// older data has appeared there.
 async fn mark_erasures_final(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
     let cluster_id = privacy.shard.node.cluster_id().to_string();
     let found = OldestData::read(place, &cluster_id)

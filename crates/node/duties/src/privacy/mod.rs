@@ -27,7 +27,7 @@ use holdfast_node_base::metric_definitions::{ERASURE_UNCLEAN_SECONDS, SECRETS_SE
 use holdfast_node_members::overviews;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::Writer;
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{self, ledger::Stages};
 use holdfast_types::{Feature, Millis};
@@ -65,7 +65,7 @@ enum Stage {
 }
 
 impl Privacy {
-    /// Creates the state of a node with no erasure compaction in progress.
+    /// Creates the initial state, in which no erasure compaction is in progress.
     pub fn new(writer: &Arc<Writer>) -> Self {
         Privacy {
             shard: writer.shard.clone(),
@@ -83,7 +83,7 @@ impl Privacy {
         Ok(self.shard.read_applied(schema::ledger::stages)?.value)
     }
 
-    fn set_obstacle(&self, stage: Stage, obstacle: Option<String>) {
+    fn set_erasure_blocker(&self, stage: Stage, obstacle: Option<String>) {
         let mut all = self.obstacles.lock();
         match obstacle {
             Some(why) => all.insert(stage, why),
@@ -91,9 +91,9 @@ impl Privacy {
         };
     }
 
-    /// What blocks each stage. Cleared on a node that no longer leads, because it would be
-    /// outdated.
-    fn obstacles(&self) -> BTreeMap<Stage, String> {
+    /// What blocks each stage of the pending erasures. This is cleared on a node that no longer
+    /// leads, because it would be outdated.
+    fn erasure_blockers(&self) -> BTreeMap<Stage, String> {
         let mut all = self.obstacles.lock();
         if !self.shard.leadership().is_me {
             all.clear();
@@ -101,15 +101,15 @@ impl Privacy {
         all.clone()
     }
 
-    /// This node's progress with erasures and keys.
-    pub fn of_this_node(&self) -> v1::NodePrivacy {
+    /// This node's progress in erasing data and unwrapping encryption keys.
+    pub fn node_progress(&self) -> v1::NodePrivacy {
         let (pass, keys) = (self.pass.lock().clone(), self.shard.keys.progress());
         v1::NodePrivacy {
             clean_number: self.shard.group.cleaned(),
             pass_ratio: pass.ratio,
             pass_obstacle: pass.obstacle.unwrap_or_default(),
-            leader_obstacles: self.obstacles().into_values().collect(),
-            oldest_unclean_time: self.oldest_unclean_erasure().map(time::timestamp),
+            leader_obstacles: self.erasure_blockers().into_values().collect(),
+            oldest_unclean_time: self.oldest_uncompacted_erasure().map(time::timestamp),
             key_generation: keys.generation,
             key_problem: keys.most_urgent_warning().unwrap_or_default(),
             keys_in_memory: self.shard.read_applied(schema::keys::read).is_ok_and(|stored| {
@@ -118,9 +118,9 @@ impl Privacy {
         }
     }
 
-    /// The progress of all members with erasures and keys, sorted by node ID.
-    pub async fn of_members(&self) -> Vec<v1::MemberPrivacy> {
-        let others = overviews::of_others(&self.shard, Deadline::after(Duration::from_secs(3)), false).await;
+    /// Each member's progress in erasing data and unwrapping encryption keys, sorted by node ID.
+    pub async fn member_progress(&self) -> Vec<v1::MemberPrivacy> {
+        let others = overviews::fetch_from_other_members(&self.shard, Deadline::after(Duration::from_secs(3)), false).await;
         let others = others.into_iter().map(|other| v1::MemberPrivacy {
             node_id: other.node_id,
             privacy: other.status.and_then(|status| status.privacy),
@@ -129,24 +129,25 @@ impl Privacy {
         let own = v1::MemberPrivacy {
             node_id: self.shard.node.id(),
             error: String::new(),
-            privacy: Some(self.of_this_node()),
+            privacy: Some(self.node_progress()),
         };
         let mut all: Vec<_> = others.chain([own]).collect();
         all.sort_by_key(|member| member.node_id);
         all
     }
 
-    /// Like [`Self::of_members`], but `None` if the membership changed while they were asked.
+    /// Like [`Self::member_progress`], but `None` if the membership changed while they were asked.
     async fn poll_members(&self) -> Option<Vec<v1::MemberPrivacy>> {
-        let all = self.of_members().await;
+        let all = self.member_progress().await;
         let asked = all.iter().map(|member| member.node_id);
         asked.eq(self.shard.group.members().into_keys()).then_some(all)
     }
 
     /// The time of the oldest erasure whose data is still in some member's files.
-    fn oldest_unclean_erasure(&self) -> Option<Millis> {
+    fn oldest_uncompacted_erasure(&self) -> Option<Millis> {
         let next = self.stages().ok()?.clean + 1;
-        // Checked first, so that the audit column family is read only if the entry exists.
+        // Check that the ledger entry exists first, to avoid a needless read of the audit column
+        // family.
         let read = |view: &dyn View| match schema::ledger::last(view)? >= next {
             true => schema::ledger::entry(view, next),
             false => Ok(None),
@@ -164,10 +165,10 @@ impl Privacy {
                 what,
             })
         };
-        let oldest = self.oldest_unclean_erasure();
+        let oldest = self.oldest_uncompacted_erasure();
         let age_ms = oldest.map_or(0, |oldest| self.shard.steady_now().0.saturating_sub(oldest.0));
         metrics::gauge!(ERASURE_UNCLEAN_SECONDS).set(Duration::from_millis(age_ms).as_secs_f64());
-        let mut obstacles = self.obstacles();
+        let mut obstacles = self.erasure_blockers();
         obstacles.remove(&Stage::Final);
         if let Some(oldest) = oldest.filter(|_| age_ms > LATE_ERASURE_MS) {
             let first = format!(
@@ -217,7 +218,8 @@ impl Privacy {
     }
 }
 
-/// Updates the stored stages of erasures. Returns the log index of the updated state.
+/// Updates the stored record of how far the erasures have progressed. Returns the log index of the
+/// updated state.
 pub async fn advance(writer: &Writer, change: impl Fn(&mut Stages)) -> Result<u64, Failure> {
     let changed = writer.change("the stages of erasures", ReadFreshness::Applied, |view| {
         let mut stages =
@@ -225,8 +227,8 @@ pub async fn advance(writer: &Writer, change: impl Fn(&mut Stages)) -> Result<u6
         let before = stages.value.clone();
         change(&mut stages.value);
         Ok(match stages.value == before {
-            true => Decision::keep(()),
-            false => Decision::write(stages.mutation(), ()),
+            true => WriteDecision::keep(()),
+            false => WriteDecision::write(stages.mutation(), ()),
         })
     });
     Ok(changed.await?.index)

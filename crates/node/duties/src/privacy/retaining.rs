@@ -1,8 +1,8 @@
 //! Applies the realms' retention rules: once a day, and after a realm's rules have changed.
 //!
-//! The accounts of a step count against the daily limits before they are changed. So no failure
-//! lets the rules exceed the limits. Once all limits are reached, the scan stops before the next
-//! account that is due, and resumes there the next day.
+//! Each step counts its accounts against the rules' daily limits before it changes them. So even a
+//! crash cannot make the scan exceed the limits. Once all limits are reached, the scan stops before
+//! the next account that is due, and resumes there the next day.
 //!
 //! The stored position moves past accounts only after they are changed, so a new leader skips none.
 
@@ -25,8 +25,8 @@ const DAY_MS: u64 = 86_400_000;
 /// The most accounts that a step examines, and the most that it changes.
 const STEP_ACCOUNTS_MAX: usize = 4_096;
 const STEP_CHANGES_MAX: usize = 32;
-/// The position is stored after this many steps that change nothing.
-const UNSTORED_STEPS_MAX: u32 = 100;
+/// The retention scan stores its position after this many steps that changed no account.
+const UNSAVED_SCAN_STEPS_MAX: u32 = 100;
 
 /// The effects that retention rules would have on a range of accounts.
 #[derive(Default)]
@@ -84,8 +84,9 @@ fn has_retention_rules(realm: &Realm) -> bool {
 
 /// The progress of a retention scan that is not stored yet.
 #[derive(Clone)]
-enum UnstoredProgress {
-    /// The scan's progress after this many steps that changed no account.
+enum UnsavedScanProgress {
+    /// The scan's progress, and the number of steps that have changed no account since it was last
+    /// stored.
     Read(Retaining, u32),
     /// The progress of a step that has changed accounts.
     Changed(Retaining),
@@ -94,7 +95,7 @@ enum UnstoredProgress {
 fn next_step(
     input: &StepInput,
     number: RealmNumber,
-    unstored: &mut Option<UnstoredProgress>,
+    unstored: &mut Option<UnsavedScanProgress>,
 ) -> Result<Option<ScanStep>, EngineError> {
     let (view, safe_time) = (&*input.view, input.safe_time);
     let is_paused = safe_time.0 < schema::ledger::stages(view)?.value.paused_until_ms;
@@ -108,14 +109,14 @@ fn next_step(
     let mut row = retaining::read(view, number)?;
     let (mut progress, steps) = match unstored.take() {
         None => (row.value.clone(), 0),
-        Some(UnstoredProgress::Read(progress, steps)) => (progress, steps),
-        Some(UnstoredProgress::Changed(progress)) => {
+        Some(UnsavedScanProgress::Read(progress, steps)) => (progress, steps),
+        Some(UnsavedScanProgress::Changed(progress)) => {
             row.value = progress;
             return Ok(Some(ScanStep::write(guarded_mutation(&row, &realm))));
         }
     };
     let (rules, day) = (&realm.value.config.retention, safe_time.0 / DAY_MS);
-    // Release 0.3.0 does not know the `is_behind` flag.
+    // Release 0.3.0 does not know the `is_behind` flag, so it is stored only once all members do.
     let has_backlog = input.state.has(Feature::IdleTime);
     if (progress.day, progress.revision) == (day, realm.value.revision) {
         let is_stopped = is_at_limit(rules, &progress) && (progress.is_behind || !has_backlog);
@@ -136,14 +137,15 @@ fn next_step(
     let ratio = last
         .as_ref()
         .map_or(1.0, |last| fraction_of_accounts_before(&realm.value, last));
-    // The write is skipped only if nothing but the position differs from the stored row.
+    // Copy the position into the stored row, so that the comparison below ignores it. The write is
+    // skipped only if nothing else differs.
     row.value.last_account.clone_from(&progress.last_account);
-    if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
-        *unstored = Some(UnstoredProgress::Read(progress, steps + 1));
+    if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSAVED_SCAN_STEPS_MAX {
+        *unstored = Some(UnsavedScanProgress::Read(progress, steps + 1));
         return Ok(Some(ScanStep::default().with_progress(ratio)));
     }
     if !chosen.is_empty() {
-        *unstored = Some(UnstoredProgress::Changed(progress.clone()));
+        *unstored = Some(UnsavedScanProgress::Changed(progress.clone()));
         rewind_scan(&mut progress, before);
     }
     row.value = progress;
@@ -159,7 +161,7 @@ fn next_step(
     }))
 }
 
-/// Begins a new day, or restarts the scan for a new revision of the realm.
+/// Starts the retention scan of a new day, or restarts it because the realm's rules have changed.
 fn begin_scan(progress: &mut Retaining, day: u64, revision: u64) {
     if progress.day != day {
         (progress.changed, progress.attribute_removals) = (0, 0);
@@ -172,8 +174,8 @@ fn begin_scan(progress: &mut Retaining, day: u64, revision: u64) {
 
 /// Moves the scan back to an earlier position, and keeps the daily counts.
 fn rewind_scan(progress: &mut Retaining, position: String) {
-    // An empty position together with the realm's current revision would mean that the scan is
-    // complete, not that it starts over.
+    // To restart from the beginning, the stored revision must be reset too. With the realm's
+    // current revision, an empty position means that the scan is complete.
     if position.is_empty() {
         progress.revision = 0;
     }

@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::TICK;
 
-/// The pause after the root key could not be used.
+/// The pause before the root key is tried again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
-/// The longest pause between two renewals. The token file may be replaced by one with a shorter
-/// lifetime.
+/// The longest pause between two renewals of the key service's token. It is short, because the
+/// token may be replaced by one that expires sooner.
 const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Unwraps new data keys as they are applied, as long as the node runs.
@@ -34,7 +34,8 @@ pub async fn unwrap_keys(shard: Arc<Shard>) {
             checked = Instant::now();
         }
         if stored.stamp.is_none() && shard.keys.root().is_ok() {
-            // A new cluster uses its first keys immediately, so wake up on the next applied entry.
+            // A new cluster uses its first data keys immediately. So check for them after each
+            // applied log entry.
             let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + TICK).await;
         } else if shard.keys.progress().problem.is_some() {
             sleep(RETRY_PAUSE).await;
@@ -44,7 +45,8 @@ pub async fn unwrap_keys(shard: Arc<Shard>) {
     }
 }
 
-/// Renews the tokens of transit servers. Ends at once if there are none.
+/// Renews this node's tokens for the key services (Vault transit) that hold its root keys. Returns
+/// at once if there are none.
 pub async fn renew_tokens(shard: Arc<Shard>) {
     let Ok(root) = shard.keys.root() else { return };
     let mut logged = Vec::new();
@@ -53,7 +55,8 @@ pub async fn renew_tokens(shard: Arc<Shard>) {
         if renewed.is_empty() {
             return;
         }
-        // A token that does not work fails the check, which raises the alarm.
+        // Renewal errors raise no alarm here. If a token no longer works, the periodic check of the
+        // root key fails and raises one.
         let errors: Vec<_> = renewed.iter().filter_map(|one| one.clone().err()).collect();
         for error in errors.iter().filter(|error| !logged.contains(*error)) {
             tracing::warn!(%error, "this node does not know when its token ends, and keeps trying");

@@ -17,10 +17,12 @@ use super::{Privacy, Stage, advance};
 use crate::TICK;
 use crate::runner::{ScanStep, Task};
 
-/// The most requests for an erasure compaction that are stored while their erasures are not final.
+/// The most requests for an erasure compaction that are remembered while backups may still hold the
+/// erased data.
 const COMPACTION_ORDERS_MAX: usize = 400;
 
-/// If a compaction round is due, prepares it and tells the members to run an erasure compaction.
+/// If an erasure compaction is due, removes what is left of the erased data from the state, and
+/// then tells the members to run that compaction.
 pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let (shard, stages) = (&privacy.shard, privacy.stages()?);
     let number = shard.read_applied(ledger::last)?;
@@ -46,7 +48,7 @@ pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Fail
             .read(move |input| redaction::rows_are_left(&input.view, number, input.state.stamp.millis()))
             .await?;
         let why = "the items of purged accounts, or the rows of a purged realm, are still being deleted";
-        privacy.set_obstacle(Stage::Ordered, rows_are_left.then(|| why.to_owned()));
+        privacy.set_erasure_blocker(Stage::Ordered, rows_are_left.then(|| why.to_owned()));
         if !rows_are_left {
             break;
         }
@@ -64,8 +66,8 @@ pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Fail
     };
     let ordered = advance(&privacy.writer, |stages| {
         if stages.order().number < number {
-            // The last compaction request whose erasures are final is kept, to detect older backups
-            // that reappear.
+            // Drop the compaction requests whose erased data is gone from all backups, except the
+            // newest. That one is needed to notice if an older backup reappears.
             stages.orders.retain(|earlier| earlier.number >= stages.settled);
             // If too many compaction requests are stored, drop one. Its erasures then become final
             // together with those of the new request.
@@ -84,12 +86,13 @@ pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Fail
     Ok(())
 }
 
-/// Marks erasures as clean once all members have finished their compaction.
+/// Marks erasures as clean (gone from all data files) once all members have finished their erasure
+/// compaction.
 pub async fn mark_compacted_erasures(privacy: &Privacy) -> Result<(), Failure> {
     let stages = privacy.stages()?;
     let ordered = stages.order().number;
     if ordered <= stages.clean {
-        privacy.set_obstacle(Stage::Clean, None);
+        privacy.set_erasure_blocker(Stage::Clean, None);
         return Ok(());
     }
     let Some(mut members) = privacy.poll_members().await else {
@@ -112,7 +115,7 @@ pub async fn mark_compacted_erasures(privacy: &Privacy) -> Result<(), Failure> {
             )
         });
     let late: Vec<String> = late.collect();
-    privacy.set_obstacle(Stage::Clean, (!late.is_empty()).then(|| late.join("; ")));
+    privacy.set_erasure_blocker(Stage::Clean, (!late.is_empty()).then(|| late.join("; ")));
     let clean = members.iter().map(clean_of).min().unwrap_or(0).min(ordered);
     if clean > stages.clean {
         advance(&privacy.writer, |stages| stages.clean = stages.clean.max(clean)).await?;

@@ -17,12 +17,12 @@ use super::is_temporary;
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(300);
 /// A task is also stuck if a round takes no step for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// Each start and each election causes temporary errors. The status has them only if they span this
-/// time.
+/// Each start and each election causes temporary errors. A task's status shows them only once they
+/// have lasted this long.
 const TRANSIENT_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(super) struct Report {
+pub(super) struct TaskReport {
     name: &'static str,
     pub(super) rounds: u64,
     round: RoundProgress,
@@ -43,15 +43,16 @@ struct RoundProgress {
     has_failed: bool,
 }
 
-impl Report {
+impl TaskReport {
     pub(super) fn new(name: &'static str) -> Self {
-        // Registered at zero, because a counter that first appears with an error shows no increase.
+        // Register the counters at zero. Prometheus sees no increase in a counter whose first
+        // sample is already 1.
         for counter in [DUTY_STEPS_TOTAL, DUTY_ERRORS_TOTAL] {
             metrics::counter!(counter, "duty" => name).increment(0);
         }
-        Report {
+        TaskReport {
             name,
-            ..Report::default()
+            ..TaskReport::default()
         }
     }
 
@@ -68,15 +69,15 @@ impl Report {
         self.pause(Duration::ZERO);
         self.round.steps += 1;
         self.round.ratio = ratio.or(self.round.ratio);
-        // A successful step does not end the series of failures at once, because a round may
-        // restart and fail at the same row.
+        // One successful step does not mark the task as healthy again, because each round may
+        // restart, take some steps, and fail at the same row.
         self.failing.take_if(|(_, last)| last.elapsed() > FAILURE_TIMEOUT);
     }
 
     pub(super) fn fail(&mut self, failure: Failure, time: Millis) {
         metrics::counter!(DUTY_ERRORS_TOTAL, "duty" => self.name).increment(1);
         let is_temporary = is_temporary(&failure);
-        let (why, now) = (failure.for_node().message().to_owned(), Instant::now());
+        let (why, now) = (failure.into_peer_status().message().to_owned(), Instant::now());
         let is_known =
             self.failing.is_some() && self.last_error.as_ref().is_some_and(|(last, _)| *last == why);
         if is_temporary || is_known {
@@ -105,7 +106,7 @@ impl Report {
         self.failing = None;
     }
 
-    pub(super) fn why_stuck(&self) -> Option<String> {
+    pub(super) fn stall_reason(&self) -> Option<String> {
         let name = self.name;
         if self
             .round
@@ -151,8 +152,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_temporary_error_is_shown_only_if_it_lasts() {
-        let mut report = Report::new("scan");
-        let fail = |report: &mut Report, reason, why: &str| {
+        let mut report = TaskReport::new("scan");
+        let fail = |report: &mut TaskReport, reason, why: &str| {
             report.fail(Failure::new(reason, why), Millis(1));
             report.end_round(Millis(1));
             let shown = report.to_message();
@@ -177,31 +178,31 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn steps_before_the_same_error_are_no_progress() {
-        let mut report = Report::new("scan");
+        let mut report = TaskReport::new("scan");
         for minute in 0..=5 {
-            assert_eq!(report.why_stuck(), None);
+            assert_eq!(report.stall_reason(), None);
             report.begin_round();
             report.record_step(None);
             report.fail(Failure::new(Reason::DiskFull, "no room"), Millis(minute));
             report.end_round(Millis(minute));
             sleep(MINUTE).await;
         }
-        assert_eq!(report.why_stuck().unwrap(), "scan keeps failing: no room");
+        assert_eq!(report.stall_reason().unwrap(), "scan keeps failing: no room");
         // The alarm clears before a long round has ended.
         report.begin_round();
         sleep(5 * MINUTE).await;
         report.record_step(None);
-        assert_eq!(report.why_stuck(), None);
+        assert_eq!(report.stall_reason(), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_round_is_stuck_if_it_neither_steps_nor_rests() {
-        let mut report = Report::new("scan");
+        let mut report = TaskReport::new("scan");
         report.begin_round();
         report.pause(60 * MINUTE);
         sleep(89 * MINUTE).await;
-        assert_eq!(report.why_stuck(), None);
+        assert_eq!(report.stall_reason(), None);
         sleep(2 * MINUTE).await;
-        assert!(report.why_stuck().unwrap().contains("no step"));
+        assert!(report.stall_reason().unwrap().contains("no step"));
     }
 }

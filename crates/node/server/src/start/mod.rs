@@ -105,7 +105,7 @@ pub async fn start(
     transport::install_recorder();
     let tls = certificates::load(&config)?;
     let configured_id = config.node.id;
-    Box::pin(node_id::choose(&mut config, &*engine, tls.as_ref())).await?;
+    Box::pin(node_id::choose_node_id(&mut config, &*engine, tls.as_ref())).await?;
     let exporter = SpanExporter::start(&config)?;
     let listeners = Listeners::bind(&config, tls.as_ref()).await?;
     let addresses = listeners.addresses();
@@ -126,7 +126,7 @@ pub async fn start(
     Box::pin(stopping::withdraw_stop_record_at_start(&observer.shard)).await;
     Box::pin(holdfast_node_duties::fence::check_at_start(&observer.shard)).await;
     let mut background = holdfast_node_background::start(&observer, &health);
-    if let Err(error) = Box::pin(bootstrap::try_at_start(&observer.shard)).await {
+    if let Err(error) = Box::pin(bootstrap::try_bootstrap_at_start(&observer.shard)).await {
         observer.node.lifecycle.advance(Phase::Stopped);
         observer.shard.group.shutdown().await;
         return Err(error);
@@ -189,15 +189,15 @@ fn build_layers(shard: Shard, exporter: Option<SpanExporter>) -> Arc<Observer> {
 }
 
 impl NodeHandle {
-    /// The node's Raft group, for comparing replicas.
+    /// The node's Raft group. Tests use it to compare replicas.
     pub fn group(&self) -> &Group {
         &self.observer.shard.group
     }
 
     /// For tests: makes the next rounds of all background tasks fail, or lets them succeed again.
     #[doc(hidden)]
-    pub fn plant_failure_of_duties(&self, is_planted: bool) {
-        self.observer.duties.plant_failure(is_planted);
+    pub fn inject_background_task_failure(&self, is_planted: bool) {
+        self.observer.duties.inject_failure(is_planted);
     }
 
     /// Waits until the node fails, and returns the reason. The caller should then end the process.
@@ -210,7 +210,7 @@ impl NodeHandle {
         NodeProbe::new(&self.observer).readiness() == Readiness::Ready
     }
 
-    /// Whether the node has any part of a log.
+    /// Whether the node has stored any part of a Raft log.
     pub fn has_data(&self) -> bool {
         joining::has_data(&self.observer.shard)
     }
@@ -235,7 +235,7 @@ impl NodeHandle {
     }
 
     /// Tells a node that was rebuilt how much damaged data it still keeps. `None`: none.
-    pub fn keeps_damaged_data(&self, damaged: Option<DamagedData>) {
+    pub fn report_damaged_data(&self, damaged: Option<DamagedData>) {
         self.observer.members.rebuilding.set_damaged_data(damaged);
     }
 
@@ -250,7 +250,7 @@ impl NodeHandle {
         observer.node.lifecycle.advance(Phase::Stopping);
         if observer.node.fatal.reason().is_none() {
             // Clients that do not disconnect (a watch stream, a dead client) keep their connections
-            // until the end.
+            // until the end of the shutdown.
             let staying = wait_for_servers(take_tasks(&self.public), DISCONNECT_TIMEOUT).await;
             add_tasks(&self.public, staying);
             let left = observer.node.tasks.idle(Deadline::after(DRAIN_TIMEOUT)).await;
@@ -277,7 +277,7 @@ impl NodeHandle {
         }
         if observer.node.fatal.reason().is_none() {
             let deadline = began + ARCHIVE_DEADLINE;
-            Box::pin(stopping::archive_rest(
+            Box::pin(stopping::archive_remaining_log(
                 &observer.shard,
                 &observer.backups,
                 deadline,
@@ -304,7 +304,7 @@ async fn wait_for_servers(servers: Vec<JoinHandle<()>>, within: Duration) -> Vec
     let deadline = Deadline::after(within);
     let mut left = Vec::new();
     for mut server in servers {
-        if tokio::time::timeout(deadline.left(), &mut server).await.is_err() {
+        if tokio::time::timeout(deadline.remaining(), &mut server).await.is_err() {
             left.push(server);
         }
     }
@@ -326,8 +326,8 @@ fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
         election_timeout_ms_max: config.raft.election_timeout_ms_max,
         log_entries_kept: config.history.log_entries / 20,
         log_entries_kept_max: config.history.log_entries,
-        // The engine has half of the memory budget, and a quarter of that for memtables. It flushes
-        // by itself when seven eighths of them are full.
+        // The storage engine gets half of the memory budget, and uses a quarter of that for
+        // memtables. This threshold is below the engine's own, which is 7/8 of the memtable space.
         flush_bytes: (config.limits.memory_budget_mib << 20) / 8 * 3 / 4,
         log_disk_free_bytes_min: config.disk.reserve_mib * 1024 * 1024 * 2,
         is_log_archived: config.backup.is_some(),

@@ -54,7 +54,7 @@ impl SubjectLookup<'_> {
     ) -> Result<T, Failure> {
         let mut readings = [Reading::new(RowExpectation::Present)];
         let completed = reading::complete(self.view, &mut readings, |_, view| read(view));
-        let completed = tokio::time::timeout(self.deadline.left(), completed).await;
+        let completed = tokio::time::timeout(self.deadline.remaining(), completed).await;
         let completed = completed.map_err(|_| Problem::deadline(OutcomeView::NotApplied))?;
         let result = completed.and_then(|()| readings[0].take().expect("the reading is complete"));
         result.map_err(|error| self.shard.stop_on_unreadable_row(&error))
@@ -66,7 +66,7 @@ impl SubjectLookup<'_> {
 
     /// The purged realms that the caller may know of, oldest first.
     fn purged_realms(&self) -> Result<Vec<PurgedRealm>, Failure> {
-        match rules::enforced(self.shard)? {
+        match rules::enforced_rules(self.shard)? {
             Some(rules) if !rules.value.allow(self.caller.as_str(), None, ROLES) => Ok(Vec::new()),
             _ => purged_realm::named(&**self.view, self.realm)
                 .map_err(|error| self.shard.stop_on_unreadable_row(&error)),

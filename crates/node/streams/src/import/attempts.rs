@@ -105,7 +105,7 @@ impl ItemSender {
         let calls = &*self.calls;
         let call = self.call_with_deadline(Deadline::after(ITEM_RETRY_WINDOW));
         proposal::leader_term(&calls.shard).ok()?;
-        let _turn = calls.node.budget.early_turn()?;
+        let _step_permit = calls.node.budget.try_permit_to_prepare()?;
         access::admit(&calls.shard, ImportSteps::CALLERS, &call)
             .await
             .ok()?;
@@ -186,7 +186,7 @@ impl ItemSender {
                 | Reason::ClockSkew
         );
         let is_stopping = self.calls.node.lifecycle.phase() >= Phase::Stopping;
-        passes && give_up.left() >= RETRY_PAUSE * 2 && !is_stopping
+        passes && give_up.remaining() >= RETRY_PAUSE * 2 && !is_stopping
     }
 }
 

@@ -52,7 +52,7 @@ impl OnLeader<Streams> for ImportSteps {
             && (results.is_empty() || began.elapsed() < JOB_TIME_MAX)
             && results.iter().all(Result::is_ok)
         {
-            let _turn = budget.turn(&budget.imports).await;
+            let _step_permit = budget.acquire_step_permit(&budget.imports).await;
             let step = items.by_ref().take(budget.step_accounts()).collect();
             match execute_in_one_entry(&options, birth, step, calls, call, permit.clone(), ready(())).await {
                 Ok(more) => results.extend(more),

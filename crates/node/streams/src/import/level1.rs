@@ -12,7 +12,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_write::level1::import_order::ItemTurn;
+use holdfast_node_write::level1::import_order::ItemDependencies;
 use holdfast_types::Millis;
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::internal::{ExtendedImportStep, ImportStep};
@@ -65,7 +65,7 @@ impl Import<'_> {
 
 impl ItemSender {
     /// Waits for earlier conflicting items, then retries this item until it has a final result.
-    async fn retry_item<M>(self, step: M, index: u64, mut turn: ItemTurn) -> ItemResults
+    async fn retry_item<M>(self, step: M, index: u64, mut turn: ItemDependencies) -> ItemResults
     where
         M: OnLeader<Streams, Response = v1::ImportItemResult>,
     {

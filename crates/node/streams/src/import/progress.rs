@@ -23,7 +23,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::realms;
-use holdfast_node_write::change::{Decision, ReadFreshness};
+use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_node_write::{feature_level, proposal};
 use holdfast_storage::schema::import::{self as row, ImportProgress, ImportSegment};
 use holdfast_types::{Feature, Millis, RequestId};
@@ -58,7 +58,7 @@ impl OnLeader<Streams> for ImportCheckpoint {
         };
         if let Some(feature) = feature {
             proposal::leader_term(&calls.shard)?;
-            feature_level::ensure(&calls.writer, feature, call.deadline).await?;
+            feature_level::ensure_feature(&calls.writer, feature, call.deadline).await?;
         }
         let change = calls
             .writer
@@ -77,13 +77,13 @@ impl OnLeader<Streams> for ImportCheckpoint {
                 import::require_unchanged_restore(before.and_then(|before| before.restore), self.restore)?;
                 let progress = apply_checkpoint(before, options.import_id, &self, now, window_ms);
                 if before.is_some_and(|before| is_same_progress(before, &progress)) {
-                    return Ok(Decision::keep(progress));
+                    return Ok(WriteDecision::keep(progress));
                 }
                 let expect = found
                     .as_ref()
                     .map_or(Expect::Absent, |found| Expect::Stamp(found.stamp));
                 let mutation = row::mutation(realm, options.import_id, &call.caller, &progress, expect);
-                Ok(Decision::write(mutation, progress))
+                Ok(WriteDecision::write(mutation, progress))
             });
         Ok(progress_to_message(&change.await?.value))
     }

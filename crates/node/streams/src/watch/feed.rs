@@ -266,7 +266,7 @@ impl Feed {
             .iter_mut()
             .for_each(|change| redactor.redact_change(change));
         let cursor = Cursor {
-            cluster: shard.node.token_cluster(),
+            cluster: shard.node.cluster_id_prefix(),
             realm: self.realm.value.number,
             shard: SHARD,
             purges_after: self.purges_after,

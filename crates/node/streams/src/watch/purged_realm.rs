@@ -55,7 +55,7 @@ pub(super) async fn send_purges(
         ));
     }
     let realm = Arc::new(realm);
-    while !call.deadline.passed() {
+    while !call.deadline.has_passed() {
         let (view, purged) = (shard.group.view(), realm.clone());
         let read =
             move |position: &mut StreamPosition| next_accounts(&*view, &purged, &mut position.accounts);
@@ -64,7 +64,7 @@ pub(super) async fn send_purges(
         let found = found.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         let is_idle = found.is_empty();
         let cursor = Cursor {
-            cluster: shard.node.token_cluster(),
+            cluster: shard.node.cluster_id_prefix(),
             realm: realm.number,
             shard: SHARD,
             purges_after: Stamp(0),

@@ -56,7 +56,7 @@ impl Subscription {
                 .is_some();
         if let Some(cursor) = &cursor {
             let belongs =
-                (cursor.cluster, cursor.shard, cursor.realm) == (shard.node.token_cluster(), SHARD, number);
+                (cursor.cluster, cursor.shard, cursor.realm) == (shard.node.cluster_id_prefix(), SHARD, number);
             check_position_origin(CURSOR_FIELD, belongs, cursor.position.index <= fresh.index + 1)?;
         } else if !is_registered {
             // A deleted realm serves only existing consumers, because they must still delete their
@@ -156,7 +156,7 @@ fn first_position(
             }
         }
         Start::Token(token) => {
-            let belongs = token.cluster == shard.node.token_cluster()
+            let belongs = token.cluster == shard.node.cluster_id_prefix()
                 && token.shard == SHARD
                 && token.realm == realm.number;
             check_position_origin(TOKEN_FIELD, belongs, token.index < next)?;

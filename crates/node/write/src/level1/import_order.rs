@@ -27,14 +27,14 @@ pub struct ImportOrder {
 }
 
 /// One item's position in the order: the earlier items that it must wait for.
-pub struct ItemTurn {
+pub struct ItemDependencies {
     earlier: Vec<watch::Receiver<bool>>,
     finished: watch::Sender<bool>,
 }
 
 impl ImportOrder {
     /// Adds the next item of the stream.
-    pub fn add(&mut self, item: &v1::ImportItem) -> ItemTurn {
+    pub fn add(&mut self, item: &v1::ImportItem) -> ItemDependencies {
         if self.newest.len() >= self.prune_at {
             self.newest.retain(|_, finished| !*finished.borrow());
             self.prune_at = self.newest.len() * 2 + 64;
@@ -46,11 +46,11 @@ impl ImportOrder {
         for key in keys {
             self.newest.insert(key, watched.clone());
         }
-        ItemTurn { earlier, finished }
+        ItemDependencies { earlier, finished }
     }
 }
 
-impl ItemTurn {
+impl ItemDependencies {
     /// Waits until the earlier items with the same keys are finished. If one of them fails without
     /// a final result, this never returns. The failure ends the stream, and both items are sent
     /// again, so the later one must not have taken effect by then.

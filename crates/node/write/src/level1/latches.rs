@@ -127,7 +127,8 @@ impl Drop for HeldKey {
             next
         };
         if let Some(next) = next {
-            // If the request gave up just now, the key is dropped again here, outside the lock.
+            // If the waiting request has just given up, the send fails. The key is then released
+            // again here, outside the lock.
             drop(next.send(HeldKey {
                 queues: self.queues.clone(),
                 key: self.key,

@@ -40,7 +40,7 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::evaluation::{
-    EVALUATIONS_MAX, NoPlan, applied_answer, contention_error, count_evaluation, current_stamp, evaluate_on,
+    EVALUATIONS_MAX, NoPlanReason, applied_answer, contention_error, count_evaluation, current_stamp, evaluate_on_rows,
     outcome_label, require_disk_space_for, require_rights,
 };
 use super::proposal::{ProposalOutcome, leader_term, proposal_outcome, propose};
@@ -118,7 +118,7 @@ async fn run_with_retries(
                 continue;
             }
             Err(no_plan) => {
-                if attempt > 0 && matches!(no_plan, NoPlan::Replayed(_)) {
+                if attempt > 0 && matches!(no_plan, NoPlanReason::Replayed(_)) {
                     reached!("write.twin-won");
                 }
                 let (outcome, answer) = no_plan.answer(&writer.shard, request)?;
@@ -129,8 +129,8 @@ async fn run_with_retries(
         let realm = realms::by_number(&writer.shard, &writer.shard.group.view(), request.realm)?;
         require_rights(&writer.shard, request, &realm.value, &plan.rights)?;
         attempt += 1;
-        // Checked only now, because the outcome of an earlier call must be returned even if the
-        // disk is full.
+        // Disk space is checked only after the evaluation, because a retry must get its recorded
+        // outcome even if the disk is full.
         require_disk_space_for(&writer.node, request)?;
         let mutation =
             encode_plan(&rows, &plan).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
@@ -160,14 +160,15 @@ async fn take_latches(writer: &Writer, request: &Request, deadline: Deadline) ->
     stages::enter(Stage::Latch);
     let began = Instant::now();
     let realm = realms::by_number(&writer.shard, &writer.shard.group.view(), request.realm)?;
-    // The simulation skips latches at random, because correctness must depend on guards only.
+    // The simulation skips latches at random, to test that the entries' guards (preconditions on
+    // rows) alone ensure correctness.
     let keys = if unlucky!("write.latches-skipped") {
         Vec::new()
     } else {
         accounts::latch_keys(request, &realm.value.config)
     };
     let keys = keys.into_iter().map(|key| (request.realm, key));
-    let latches = tokio::time::timeout(deadline.left(), writer.latches.acquire(keys)).await;
+    let latches = tokio::time::timeout(deadline.remaining(), writer.latches.acquire(keys)).await;
     handle!(histogram LATCH_WAIT_SECONDS).record(began.elapsed().as_secs_f64());
     latches.map_err(|_| Problem::deadline(OutcomeView::NotApplied).into())
 }
@@ -184,7 +185,7 @@ async fn confirm_leadership(shard: &Shard, deadline: Deadline) -> Result<(), Fai
 struct EvaluatedRequest {
     rows: RowView,
     index: u64,
-    evaluation: Result<Plan, NoPlan>,
+    evaluation: Result<Plan, NoPlanReason>,
 }
 
 /// Evaluates the request on the current applied state.
@@ -197,9 +198,9 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<EvaluatedRequest, Failur
     let (wall, doubt) = shard.time_estimate(state.stamp, shard.unconfirmed_ms(&*view)?);
     let rows = RowView::new(view, realm)
         .for_write_evaluation(&state, doubt.unconfirmed_ms)
-        .sharing(shard.realms.inhabited(request.realm));
+        .sharing(shard.realms.has_had_accounts_flag(request.realm));
     let log_clock = current_stamp(state.stamp, wall).millis();
-    let evaluation = evaluate_on(&rows, wall, log_clock, doubt, request).map_err(unreadable)?;
+    let evaluation = evaluate_on_rows(&rows, wall, log_clock, doubt, request).map_err(unreadable)?;
     Ok(EvaluatedRequest {
         rows,
         index,

@@ -15,9 +15,10 @@ use super::entry::Entry;
 /// Maximum number of entries in flight: while one is committed, the next is evaluated.
 const IN_FLIGHT_MAX: usize = 2;
 
-/// The entries in flight, each evaluated on top of the one before.
+/// The log entries that are proposed but not yet applied. Each was evaluated on the writes of the
+/// one before.
 #[derive(Default)]
-pub(super) struct Chain {
+pub(super) struct InFlightEntries {
     /// The term in which the entries were proposed.
     pub(super) term: u64,
     /// The state after the last entry. `None`: no entry is in flight.
@@ -26,14 +27,14 @@ pub(super) struct Chain {
     pub(super) written: VecDeque<Arc<Written>>,
     /// Whether each entry was applied, oldest first. Unset until its outcome is known.
     pub(super) outcomes: VecDeque<Arc<OnceLock<bool>>>,
-    /// The number of client calls in each entry, and when it was proposed.
+    /// For each entry in flight: how many client calls it holds, and when it was proposed.
     proposals: VecDeque<(usize, Instant)>,
     pace: CommitDelay,
     /// Notified whenever the outcome of an entry becomes known.
     settled: Arc<Notify>,
 }
 
-impl Chain {
+impl InFlightEntries {
     /// Whether this entry may be proposed now.
     pub(super) fn may_propose(&self, entry: &Entry<'_>) -> bool {
         match self.outcomes.len() {
@@ -44,7 +45,8 @@ impl Chain {
 
     /// Until when this entry is delayed to collect more requests, although no entry is in flight.
     pub(super) fn delayed_until(&self, entry: &Entry<'_>) -> Option<Instant> {
-        // Bulk work sends its next step only after this one, so a delay would collect nothing.
+        // An entry with bulk work is not delayed: that work sends no more requests until this entry
+        // is applied.
         let may_wait = self.outcomes.is_empty() && !entry.is_full() && !entry.has_bulk_work();
         self.pace.delayed_until(entry.evaluations()).filter(|_| may_wait)
     }
@@ -91,7 +93,7 @@ impl Chain {
                     self.pace.record_commit(calls, waiting, proposed.elapsed());
                 }
                 if self.outcomes.is_empty() {
-                    // The next entry is evaluated on the applied state.
+                    // With no entry in flight, the next entry is evaluated on the applied state.
                     self.tip = None;
                 }
                 return true;
@@ -100,7 +102,7 @@ impl Chain {
         }
     }
 
-    /// Ends the chain: from now on, nothing is evaluated on these entries.
+    /// Ends the chain of entries in flight, so that no later request is evaluated on their writes.
     pub(super) fn end(&mut self) {
         self.tip = None;
         if !planted!("overlay-outlives-its-term") {
@@ -120,7 +122,7 @@ mod tests {
 
     #[test]
     fn applied_entries_leave_in_their_order() {
-        let mut chain = Chain::default();
+        let mut chain = InFlightEntries::default();
         let mut add = || chain.append_entry(1, State::new(SHARD), Written::default(), 1);
         let (first, second) = (add(), add());
         second(true);
@@ -134,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_refused_entry_does_not_wait_for_the_one_before_it() {
-        let mut chain = Chain::default();
+        let mut chain = InFlightEntries::default();
         let mut add = || chain.append_entry(1, State::new(SHARD), Written::default(), 1);
         let (_first, second) = (add(), add());
         second(false);

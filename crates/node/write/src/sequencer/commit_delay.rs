@@ -18,8 +18,8 @@ const DELAY_MIN: Duration = Duration::from_millis(1);
 const DELAYED_CALLS_MAX: usize = 32;
 /// The window of the moving average of commit latency, in commits.
 const MEAN_WINDOW: u32 = 16;
-/// The minimum commit latency decays over a few times this many commits, because the network or the
-/// members may have changed.
+/// The window of the lowest observed commit latency, in commits. An old minimum fades after a few
+/// windows, because the network or the members may have changed.
 const MINIMUM_WINDOW: u32 = 512;
 
 /// The latency of recent commits, from which the delay of the next entry follows.
@@ -29,7 +29,7 @@ pub(super) struct CommitDelay {
     mean: Duration,
     /// When the next entry may be proposed. `None`: at any time.
     due: Option<Instant>,
-    /// How many callers were writing when the last entry was applied.
+    /// How many write calls were in progress when the last log entry was applied.
     writers: usize,
 }
 
@@ -44,7 +44,8 @@ impl CommitDelay {
         self.shortest = Some(shortest);
         self.mean = self.mean - self.mean / MEAN_WINDOW + took / MEAN_WINDOW;
         let hold = (2 * self.mean.saturating_sub(shortest)).min(DELAY_MAX);
-        // After a lone write, the next one is probably from the same caller, and no other follows.
+        // Do not delay after an entry with a single call. There is probably only one writer, so
+        // waiting would collect no other request.
         self.due = (calls > 1 && hold >= DELAY_MIN).then(|| Instant::now() + hold);
     }
 

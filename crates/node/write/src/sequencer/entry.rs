@@ -18,7 +18,7 @@ use holdfast_types::{AccessRules, Family, Rejection, Stamp};
 use holdfast_wire::status::Reason;
 
 use super::tally::OutcomeCounts;
-use super::{Chain, EvaluatedItem};
+use super::{InFlightEntries, EvaluatedItem};
 use crate::evaluator::{EvaluationResult, Evaluator, IS_VERIFIED, PlannedWrite};
 use crate::jobs::{Answer, Job, RawMutation};
 use crate::queue::QueueItem;
@@ -27,9 +27,10 @@ use crate::{Writer, evaluation, preparation, usage};
 /// An entry takes no more jobs once it has this many requests, or [`ENTRY_BYTES`] of rows.
 const ENTRY_REQUESTS: usize = 256;
 const ENTRY_BYTES: usize = 512 * 1024;
-/// Once an entry has rows with this many bytes, the remaining requests of its last job must be sent
-/// again. A small request may rewrite a record of a MiB, so a job's rows may be far larger than
-/// its message. If members could not receive an entry, nothing after it would be committed either.
+/// The hard size limit for the rows of a log entry. Requests that no longer fit fail, and must be
+/// sent again. A small request may rewrite a record of a MiB, so a job's rows may be far larger
+/// than its message. If members could not receive an entry, nothing after it would be committed
+/// either.
 const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How many requests are evaluated before yielding to other tasks. Each takes about 30 microseconds
 /// if it must be evaluated again.
@@ -46,7 +47,7 @@ pub(super) struct Entry<'c> {
     /// The access rules, including changes in flight, so that stopping a caller takes effect at
     /// once.
     rules: Option<Arc<Versioned<AccessRules>>>,
-    /// The restored cluster that has fenced this one, if any.
+    /// The ID of the restored cluster that has replaced this one and stopped its writes, if any.
     successor: Option<String>,
     /// Change events, in order.
     events: Vec<Bytes>,
@@ -73,7 +74,8 @@ pub(super) struct FinishedEntry {
     pub(super) term: u64,
     /// The digest of the state that the entry was evaluated on.
     pub(super) base: [u8; 16],
-    /// Whether the entry's answers depend on a time that the log clock has not reached.
+    /// Whether the requests were evaluated at a time ahead of the log clock (the newest entry's
+    /// time).
     pub(super) has_moved_clock: bool,
     pub(super) command: Command,
     /// The state once the entry is applied.
@@ -85,7 +87,7 @@ pub(super) struct FinishedEntry {
 
 impl<'c> Entry<'c> {
     /// Begins an entry on top of the entries in flight.
-    pub(super) fn begin(writer: &'c Arc<Writer>, chain: &Chain, term: u64) -> Result<Self, Failure> {
+    pub(super) fn begin(writer: &'c Arc<Writer>, chain: &InFlightEntries, term: u64) -> Result<Self, Failure> {
         let in_progress = chain.written.iter().cloned().collect();
         let on = Evaluator::new(&writer.shard, term, in_progress, chain.tip.clone())?;
         let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);
@@ -125,13 +127,14 @@ impl<'c> Entry<'c> {
         self.evaluations >= ROUND_REQUESTS || self.bytes >= ENTRY_BYTES
     }
 
-    /// Whether the entry has imports or internal writes.
+    /// Whether the log entry contains import items or writes of background tasks.
     pub(super) fn has_bulk_work(&self) -> bool {
         !self.prepared.iter().all(EvaluatedItem::is_interactive)
     }
 
     pub(super) async fn add_item(&mut self, waiting: QueueItem) {
-        // The entry may have waited for the entries in flight since the clock was last read.
+        // Read the clock again, because this entry may have waited for earlier entries since the
+        // last reading.
         self.on.read_clock();
         match waiting {
             QueueItem::Job(job) => self.add_job(job).await,
@@ -154,13 +157,13 @@ impl<'c> Entry<'c> {
             job.progress.mark_waiting();
             return preparation::defer_and_fetch(self.writer, QueueItem::Job(job));
         };
-        // Each write advances the state's timestamp, so a new timestamp shows that the job wrote
-        // rows.
+        // Each write advances the state's timestamp, so a changed timestamp shows that this job
+        // wrote rows.
         let changes = self.on.state.stamp != undo.stamp;
         if !changes && planted!("answer-before-its-predecessor") {
             return job.finish(answers);
         }
-        // The job now waits for the entry to be proposed.
+        // The job now waits for the log entry to be proposed, which counts as the stage `Latch`.
         job.timeline.enter(Stage::Latch);
         self.prepared.push(EvaluatedItem::Job {
             job,
@@ -177,8 +180,8 @@ impl<'c> Entry<'c> {
         }
     }
 
-    /// Adds the rows of a job's requests. Returns the answers for when the entry is applied, or
-    /// `None` if a request needs a row that is not in memory.
+    /// Adds the writes of a job's requests to the entry. Returns the answers to send once the entry
+    /// is applied, or `None` if a request needs a row that is not in memory.
     async fn add_requests(&mut self, job: &mut Job, replaced: &mut Vec<Replaced>) -> Option<Vec<Answer>> {
         let (length, is_import) = (job.requests.len(), job.is_import());
         let mut answers = Vec::with_capacity(length);
@@ -239,8 +242,8 @@ impl<'c> Entry<'c> {
             Ok(change) => change,
             Err(no_plan) => return no_plan.answer(&writer.shard, request),
         };
-        // A fenced cluster still runs cleanup and re-encryption. They have no request ID, and erase
-        // no account.
+        // A cluster that a restore has fenced refuses writes, except for cleanup and re-encryption.
+        // Those requests have no request ID, and erase no account.
         if request.request_id.is_some() || !erasures.is_empty() {
             fence::refuse_if_fenced(self.successor.as_deref())?;
         }
@@ -327,7 +330,8 @@ impl<'c> Entry<'c> {
         self.prepared.push(EvaluatedItem::RawMutation { rows, reply });
     }
 
-    /// Adds the rows of one change, with the next stamp. Fails if its secrets cannot be encrypted.
+    /// Adds the rows of one change to the entry, with the next timestamp. Fails if its secrets
+    /// cannot be encrypted.
     fn add_write(&mut self, mut mutation: Mutation, replaced: &mut Vec<Replaced>) -> Result<(), EngineError> {
         keys::seal(&mut mutation.writes, self.key_id, &self.writer.shard.keys.ring)?;
         let stamp = self.on.state.stamp.next(self.on.wall);
@@ -367,7 +371,7 @@ impl<'c> Entry<'c> {
         let sequenced = Sequenced {
             base: self.on.state.digest,
             seed: rand::random(),
-            // The stamp advances even if the entry has no rows.
+            // The log entry gets a new timestamp even if it writes no rows.
             stamp: self.on.state.stamp.next(self.on.wall),
             rows: rows.freeze(),
             evaluated: self.evaluated,

@@ -23,7 +23,8 @@ impl OutcomeCounts {
         }
     }
 
-    /// Counts all requests as `guard_failed`, when they must be evaluated again.
+    /// Counts all requests with the outcome `guard_failed`. Used when their log entry had no
+    /// effect, so that they are evaluated again.
     pub(super) fn count_as_failed(self) {
         let requests = self.0.into_values().sum();
         metrics::counter!(EVALUATIONS_TOTAL, "outcome" => "guard_failed").increment(requests);

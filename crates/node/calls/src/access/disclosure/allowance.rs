@@ -16,7 +16,7 @@ const QUOTA_PERIOD: Duration = Duration::from_secs(86_400);
 
 /// The accounts that each caller has seen, by the caller's name.
 #[derive(Debug, Default)]
-pub struct Allowances(Mutex<BTreeMap<String, SeenAccounts>>);
+pub struct DisclosureQuotas(Mutex<BTreeMap<String, SeenAccounts>>);
 
 /// A reservation for a write. It counts as one account until it is dropped.
 pub(crate) type Reservation = Arc<()>;
@@ -29,7 +29,7 @@ struct SeenAccounts {
     changing: Reservation,
 }
 
-impl Allowances {
+impl DisclosureQuotas {
     /// Counts these accounts, unless the caller would then have seen more than `limit`. The error
     /// is the time until its count resets.
     pub(super) fn take(
@@ -50,7 +50,8 @@ impl Allowances {
         })
     }
 
-    /// Reserves allowance for the account of one write. The error is as for [`Self::take`].
+    /// Reserves one account of the caller's daily limit for a write. The error is as for
+    /// [`Self::take`].
     pub(super) fn reserve(&self, caller: &str, limit: usize, now: Instant) -> Result<Reservation, Duration> {
         self.with_caller(caller, now, |seen| {
             match seen.accounts.len() + Arc::strong_count(&seen.changing) <= limit {
@@ -91,7 +92,7 @@ mod tests {
 
     #[test]
     fn each_account_counts_once_for_a_day() {
-        let (allowances, first) = (Allowances::default(), Instant::now());
+        let (allowances, first) = (DisclosureQuotas::default(), Instant::now());
         let take = |caller, accounts: &[&str], now| allowances.take(caller, accounts, 3, now);
         assert_eq!(take("crm", &["ann", "bob", "ann"], first), Ok(()));
         let later = first + QUOTA_PERIOD / 4;

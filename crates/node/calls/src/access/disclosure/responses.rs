@@ -5,13 +5,13 @@ use holdfast_wire::convert::items::{account_of, lists_all_accounts};
 use holdfast_wire::v1;
 use holdfast_wire::v1::search_accounts_request::Query;
 
-use super::Selection;
+use super::AccountSelection;
 use crate::forwardable::Forwardable;
 
 /// A request whose response may disclose accounts.
 pub trait Discloses: Forwardable {
     /// How the request selects its accounts.
-    fn selection(&self) -> Selection;
+    fn selection(&self) -> AccountSelection;
 
     /// The names of the accounts of which the response discloses any data.
     fn disclosed_accounts<'a>(&'a self, response: &'a Self::Response) -> Vec<&'a str>;
@@ -27,8 +27,8 @@ macro_rules! discloses {
     ($selection:expr, $disclosed_accounts:expr, $redact:expr; $($request:ident,)+) => {
         $(
             impl Discloses for v1::$request {
-                fn selection(&self) -> Selection {
-                    let selection: fn(&Self) -> Selection = $selection;
+                fn selection(&self) -> AccountSelection {
+                    let selection: fn(&Self) -> AccountSelection = $selection;
                     selection(self)
                 }
 
@@ -70,16 +70,16 @@ fn accounts_of_transaction(request: &v1::TransactRequest) -> Vec<&str> {
 }
 
 /// How a search selects its accounts. A search without a condition counts as a list.
-fn selection_of_search(search: &v1::SearchAccountsRequest) -> Selection {
+fn selection_of_search(search: &v1::SearchAccountsRequest) -> AccountSelection {
     match &search.query {
-        None => Selection::All,
-        Some(Query::Time(range)) if range.start_time.is_none() && range.end_time.is_none() => Selection::All,
-        Some(_) => Selection::Found,
+        None => AccountSelection::All,
+        Some(Query::Time(range)) if range.start_time.is_none() && range.end_time.is_none() => AccountSelection::All,
+        Some(_) => AccountSelection::Found,
     }
 }
 
 discloses! {
-    |_| Selection::All, |_, response| account_names(&response.accounts),
+    |_| AccountSelection::All, |_, response| account_names(&response.accounts),
     |response, redactor| redactor.redact(&mut response.accounts);
     ListAccountsRequest,
 }
@@ -91,25 +91,25 @@ discloses! {
 }
 
 discloses! {
-    |_| Selection::Batch, |_, response| account_names(&response.accounts),
+    |_| AccountSelection::Batch, |_, response| account_names(&response.accounts),
     |response, redactor| redactor.redact(&mut response.accounts);
     BatchGetAccountsRequest,
 }
 
 discloses! {
-    |_| Selection::Batch, |_, response| account_names(response.results.iter().flat_map(|result| &result.account)),
+    |_| AccountSelection::Batch, |_, response| account_names(response.results.iter().flat_map(|result| &result.account)),
     |response, redactor| redactor.redact(response.results.iter_mut().flat_map(|result| &mut result.account));
     BatchLookupAccountsRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| account_names(response.results.iter().flat_map(|result| &result.account)),
+    |_| AccountSelection::Named, |_, response| account_names(response.results.iter().flat_map(|result| &result.account)),
     |response, redactor| redactor.redact(response.results.iter_mut().flat_map(|result| &mut result.account));
     BatchChangeAccountsRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| account_names(&response.account),
+    |_| AccountSelection::Named, |_, response| account_names(&response.account),
     |response, redactor| redactor.redact(&mut response.account);
     CreateAccountRequest,
     GetAccountRequest,
@@ -130,68 +130,69 @@ discloses! {
 }
 
 discloses! {
-    |_| Selection::Named, |request, _| vec![request.name.as_str()],
+    |_| AccountSelection::Named, |request, _| vec![request.name.as_str()],
     |response, redactor| response.changes.iter_mut().for_each(|change| redactor.redact_change(change));
     ListAccountChangesRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |request, _| vec![request.name.as_str()];
+    |_| AccountSelection::Named, |request, _| vec![request.name.as_str()];
     ListCredentialsRequest,
     ListConsentsRequest,
 }
 
 discloses! {
-    |_| Selection::Batch, |_, response| response.keys.iter().map(|key| key.name.as_str()).collect();
+    |_| AccountSelection::Batch, |_, response| response.keys.iter().map(|key| key.name.as_str()).collect();
     BatchGetPurposeKeysRequest,
 }
 
 discloses! {
-    |_| Selection::All, |_, response| response.effects.iter().map(|effect| effect.name.as_str()).collect();
+    |_| AccountSelection::All, |_, response| response.effects.iter().map(|effect| effect.name.as_str()).collect();
     ListRetentionEffectsRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| Some(response.name.as_str()).into_iter().filter(|name| !name.is_empty()).collect();
+    |_| AccountSelection::Named, |_, response| Some(response.name.as_str()).into_iter().filter(|name| !name.is_empty()).collect();
     CheckIdentifierRequest,
 }
 
 discloses! {
-    |list| if lists_all_accounts(&list.parent) { Selection::All } else { Selection::Named }, |_, response| item_owners(&response.items);
+    |list| if lists_all_accounts(&list.parent) { AccountSelection::All } else { AccountSelection::Named }, |_, response| item_owners(&response.items);
     ListItemsRequest,
 }
 
 discloses! {
-    |_| Selection::Batch, |_, response| item_owners(&response.items);
+    |_| AccountSelection::Batch, |_, response| item_owners(&response.items);
     BatchGetItemsRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |request, response| vec![if response.account.is_empty() { account_of(&request.name) } else { &response.account }];
+    |_| AccountSelection::Named, |request, response| vec![if response.account.is_empty() { account_of(&request.name) } else { &response.account }];
     IncrementItemRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| item_owners(response.item.as_slice());
+    |_| AccountSelection::Named, |_, response| item_owners(response.item.as_slice());
     GetItemRequest,
     TakeItemRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |_, response| item_owners(response.item.as_slice()),
+    |_| AccountSelection::Named, |_, response| item_owners(response.item.as_slice()),
     |response, redactor| redactor.redact(&mut response.account);
     LookupItemRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |request, _| accounts_of_transaction(request),
+    |_| AccountSelection::Named, |request, _| accounts_of_transaction(request),
     |response, redactor| redactor.redact(&mut response.account);
     TransactRequest,
 }
 
 discloses! {
-    |_| Selection::Named, |request, response| {
-        // A failed transaction is skipped, because its account name may be any text.
+    |_| AccountSelection::Named, |request, response| {
+        // Failed transactions are skipped, because their account names may be invalid, arbitrary
+        // text.
         let done = request.transactions.iter().zip(&response.results).filter(|(_, result)| result.error.is_none());
         done.flat_map(|(one, _)| accounts_of_transaction(one)).collect()
     },
@@ -203,7 +204,7 @@ discloses! {
 }
 
 discloses! {
-    |_| Selection::Nothing, |_, _| Vec::new();
+    |_| AccountSelection::Nothing, |_, _| Vec::new();
     AddCredentialRequest,
     ReplaceCredentialRequest,
     RevokeCredentialRequest,
