@@ -1,7 +1,8 @@
 //! Finds the lines that access the same account or claim.
 //!
-//! A *touch* is the hash of an account or claim that a line accesses. A hash collision only defers
-//! a line needlessly.
+//! A *claim* is the row that reserves a unique identifier. A *touch* is the hash of an account or
+//! claim that a line accesses. A hash collision is harmless: the line is only evaluated later, in
+//! input order.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,7 +17,7 @@ use crate::{Result, Stage};
 pub(crate) struct LineBitmap(Vec<AtomicU64>);
 
 impl LineBitmap {
-    fn up_to(index: u64) -> Self {
+    fn with_max_index(index: u64) -> Self {
         LineBitmap((0..=index / 64).map(|_| AtomicU64::new(0)).collect())
     }
 
@@ -24,13 +25,14 @@ impl LineBitmap {
         self.0[index as usize / 64].fetch_or(1 << (index % 64), Ordering::Relaxed);
     }
 
-    pub(crate) fn has(&self, index: u64) -> bool {
+    pub(crate) fn contains(&self, index: u64) -> bool {
         self.0[index as usize / 64].load(Ordering::Relaxed) & 1 << (index % 64) != 0
     }
 }
 
 pub(crate) struct Collisions {
-    /// The lines that access an account or claim that an earlier line accesses too.
+    /// The lines that share an account or a claim (unique identifier) with an earlier line. They
+    /// must be evaluated in input order.
     pub(crate) deferred: LineBitmap,
     /// For each account or claim that several lines access, the first of those lines.
     pub(crate) first: LineBitmap,
@@ -38,20 +40,20 @@ pub(crate) struct Collisions {
 
 impl Load<'_> {
     pub(crate) fn find_collisions(&self) -> Result<Collisions> {
-        let (order, files, last) = (
-            self.order,
+        let (params, files, last) = (
+            self.params,
             self.layout.touch_files(),
             self.checkpoint.lock().read.index,
         );
         let found = Collisions {
-            deferred: LineBitmap::up_to(last),
-            first: LineBitmap::up_to(last),
+            deferred: LineBitmap::with_max_index(last),
+            first: LineBitmap::with_max_index(last),
         };
-        order
+        params
             .observer
             .begin(Stage::Comparing, 0, Some(files.len() as u64));
         let compare = |file: usize| {
-            let mut sorter = Sorter::new(&order.folder, order.limits.sort_bytes);
+            let mut sorter = Sorter::new(&params.folder, params.limits.sort_bytes);
             for pair in self.spill.pairs(file)? {
                 sorter.add(&pair?.0, b"")?;
             }
@@ -67,11 +69,11 @@ impl Load<'_> {
                 }
                 Ok(())
             })?;
-            order.observer.advance(1);
+            params.observer.advance(1);
             Ok(())
         };
         map_in_order(
-            order.limits.sort_threads(),
+            params.limits.sort_threads(),
             files.len(),
             files.map(Ok),
             compare,

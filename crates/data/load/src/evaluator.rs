@@ -1,4 +1,5 @@
-//! Evaluates an item as a leader does, but without a request record and without events.
+//! Evaluates an import item as the leader does, but writes no idempotency record and no change
+//! events.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -38,8 +39,8 @@ pub(crate) fn state_at(stamp: Stamp) -> State {
 #[derive(Default)]
 pub(crate) struct ItemOutcome {
     pub(crate) result: v1::ImportItemResult,
-    /// The rows to write, with secrets already encrypted. They exclude the realm's usage and its
-    /// first-account marker.
+    /// The rows to write, with secrets already encrypted. The realm's usage, and the row that marks
+    /// the realm as having had accounts, are written once at the end of the load.
     pub(crate) writes: Vec<Write>,
     pub(crate) growth: Usage,
 }

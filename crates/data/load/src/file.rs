@@ -16,8 +16,8 @@ use holdfast_import::{
 use holdfast_wire::convert::realms;
 use parking_lot::Mutex;
 
-use self::digest::{Digest, InputPrefix, VerifyingReader};
-use crate::load::{Directory, Load, ResumeParameters};
+use self::digest::{InputDigest, InputPrefix, VerifyingReader};
+use crate::load::{LoadDirectory, Load, ResumeParameters};
 use crate::reading::{Batch, Line};
 use crate::sorter::Sorter;
 use crate::{Error, LoadParams, Result, Stage, blocks};
@@ -28,36 +28,37 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Loads a file, or resumes its load. With `shows_columns`, the guessed meaning of each column is
 /// shown on `screen`.
 pub fn from_file(
-    order: &LoadParams,
-    reading: &InputOptions,
+    params: &LoadParams,
+    input_options: &InputOptions,
     screen: Box<dyn ReportDisplay>,
     shows_columns: bool,
 ) -> Result<Summary> {
-    let directory = Directory::open(order)?;
-    let file = reading.file.metadata().ok().filter(|file| file.is_file());
-    if let Some(file) = file.filter(|_| reading.foreign.is_given()) {
-        // The quick checks of the file's encoding and content belong to this stage, too.
-        order.observer.begin(Stage::Surveying, 0, Some(file.len()));
+    let directory = LoadDirectory::open(params)?;
+    let file = input_options.file.metadata().ok().filter(|file| file.is_file());
+    if let Some(file) = file.filter(|_| input_options.foreign.is_given()) {
+        // Report the stage now, because `Input::open` already checks the file's encoding and
+        // content.
+        params.observer.begin(Stage::Surveying, 0, Some(file.len()));
     }
-    let mut input = Input::open(reading.clone(), Some(realms::to_message(&order.realm)))?;
+    let mut input = Input::open(input_options.clone(), Some(realms::to_message(&params.realm)))?;
     let options = v1::ImportOptions {
-        mode: v1::ImportMode::from(reading.mode).into(),
-        restore: reading.restore,
+        mode: v1::ImportMode::from(input_options.mode).into(),
+        restore: input_options.restore,
         ..v1::ImportOptions::default()
     };
-    let written = size_and_mtime(reading, &input);
-    let load = directory.begin(resume_parameters(reading, &input)?, options, input.source.bytes())?;
+    let written = size_and_mtime(input_options, &input);
+    let load = directory.begin(resume_parameters(input_options, &input)?, options, input.source.bytes())?;
     load.finish(|| {
         let import_id = load.evaluator.options.import_id;
         let saved = SavedProgress::open(import_id, &[]);
-        let mut report = Report::new(import_id, input.unit(), reading.rejects.clone(), saved, screen)
-            .with_mode(reading.mode);
+        let mut report = Report::new(import_id, input.unit(), input_options.rejects.clone(), saved, screen)
+            .with_mode(input_options.mode);
         report.begin(0)?;
-        match reading.rejects.as_ref().map(|list| list.canonicalize()) {
-            None => order
+        match input_options.rejects.as_ref().map(|list| list.canonicalize()) {
+            None => params
                 .observer
                 .say("without --rejects FILE, only the first rejected lines are listed"),
-            Some(Ok(list)) if list.starts_with(order.folder.canonicalize()?) => {
+            Some(Ok(list)) if list.starts_with(params.folder.canonicalize()?) => {
                 return Err(holdfast_formats::Error::invalid(
                     "--rejects names a file in the folder that the load deletes",
                 )
@@ -65,18 +66,18 @@ pub fn from_file(
             }
             Some(_) => {}
         }
-        let claims = Sorter::new(&order.folder, 4 * order.limits.sort_bytes);
-        let observer = &order.observer;
+        let claims = Sorter::new(&params.folder, 4 * params.limits.sort_bytes);
+        let observer = &params.observer;
         input.survey(claims, &|text| observer.say(text), &|bytes| observer.advance(bytes))?;
-        let wanted = input.conversion_settings(None);
-        read_file(&load, &input, &wanted, |meanings| {
+        let conversion = input.conversion_settings(None);
+        read_file(&load, &input, &conversion, |meanings| {
             report.set_column_meanings(meanings, shows_columns)
         })?;
         // The file may have been written to during the load, for example by an unfinished copy.
-        if size_and_mtime(reading, &input) != written {
+        if size_and_mtime(input_options, &input) != written {
             let why = format!(
                 "{} was changed or removed during the load, so no cluster was made",
-                reading.file.display()
+                input_options.file.display()
             );
             return Err(holdfast_formats::Error::invalid(why)
                 .hint("if its content is the same, run the command again; otherwise empty the data directory first")
@@ -85,32 +86,32 @@ pub fn from_file(
         if let Some(mapping) = input.origin.mapping() {
             require_fields(&load, mapping)?;
         }
-        report_lines(&load, &wanted, &mut report)?;
+        report_lines(&load, &conversion, &mut report)?;
         report.finish(false, |_, _| Ok(()))
     })
 }
 
 /// The size and modification time of the file. `None` for a stream, or if the file is gone.
-fn size_and_mtime(reading: &InputOptions, input: &Input) -> Option<(u64, SystemTime)> {
-    let metadata = input.source.bytes().and(reading.file.metadata().ok())?;
+fn size_and_mtime(input_options: &InputOptions, input: &Input) -> Option<(u64, SystemTime)> {
+    let metadata = input.source.bytes().and(input_options.file.metadata().ok())?;
     Some((metadata.len(), metadata.modified().ok()?))
 }
 
-fn resume_parameters(reading: &InputOptions, input: &Input) -> Result<ResumeParameters> {
+fn resume_parameters(input_options: &InputOptions, input: &Input) -> Result<ResumeParameters> {
     let content = input
         .source
         .bytes()
-        .map(|_| saved_id::digest_prefix(&reading.file, u64::MAX))
+        .map(|_| saved_id::digest_prefix(&input_options.file, u64::MAX))
         .transpose()?;
     let foreign = (
-        reading.foreign.resume_fingerprint(input.origin.mapping()),
-        reading.foreign.has_credentials(),
+        input_options.foreign.resume_fingerprint(input.origin.mapping()),
+        input_options.foreign.has_credentials(),
     );
     let facts = [
         ("the input", format!("{content:?}")),
         (
             "--mode, --restore or --encoding",
-            format!("{:?}", (reading.mode, reading.restore, reading.encoding)),
+            format!("{:?}", (input_options.mode, input_options.restore, input_options.encoding)),
         ),
         (
             "the mapping or another option for files of other programs",
@@ -123,14 +124,14 @@ fn resume_parameters(reading: &InputOptions, input: &Input) -> Result<ResumePara
 fn read_file(
     load: &Load<'_>,
     input: &Input,
-    wanted: &ConversionSettings,
+    conversion: &ConversionSettings,
     show: impl FnOnce(ColumnMeanings),
 ) -> Result<()> {
     let bookmark = load.checkpoint.lock().read.bookmark.clone();
     let earlier =
         bookmark.map(|bookmark| blocks::decode::<(u64, InputPrefix)>(&bookmark).map(|(read, _)| read));
     let (found, seen) = earlier.transpose()?.unzip();
-    let (mut found, digest) = (found.unwrap_or(0), Digest::new(seen));
+    let (mut found, digest) = (found.unwrap_or(0), InputDigest::new(seen));
     let read_rest = || {
         let mut records =
             input.open_records_with(|bytes| Box::new(VerifyingReader(bytes, digest.clone())))?;
@@ -141,13 +142,13 @@ fn read_file(
         let (parser, has_item_numbers, lines) = (
             records.parser(),
             records.has_item_numbers(),
-            load.order.limits.batch_lines,
+            load.params.limits.batch_lines,
         );
         let batches = std::iter::from_fn(|| next_batch(&mut records, lines, &mut found, &digest).transpose());
         load.read(input.source.bytes(), batches, |batch| {
             let records = batch.into_iter().filter_map(|found| parser.parse(found));
             let lines = records.map(|record| {
-                let (pending, item) = wanted.convert(record, &parser, has_item_numbers)?;
+                let (pending, item) = conversion.convert(record, &parser, has_item_numbers)?;
                 let note = [&blocks::encode(&pending)[..], &pending.text].concat();
                 Ok(Line {
                     index: pending.index,
@@ -164,8 +165,8 @@ fn read_file(
     })
 }
 
-/// Skips the records that an earlier run has read. They are still parsed until every mapped field
-/// has been seen.
+/// Skips the records that an interrupted run has read. They are parsed until every field of the
+/// mapping has occurred, so that `require_fields` does not report one as missing.
 fn skip_records(records: &mut Records, count: u64, mut mapping: Option<&Mapping>) -> Result<()> {
     for _ in 0..count {
         let found = records
@@ -183,7 +184,7 @@ fn next_batch(
     records: &mut Records,
     lines_max: usize,
     found: &mut u64,
-    digest: &Mutex<Digest>,
+    digest: &Mutex<InputDigest>,
 ) -> Result<Option<Batch<Vec<UnparsedRecord>>>> {
     let (mut lines, mut bytes) = (Vec::with_capacity(lines_max), 0);
     while lines.len() < lines_max
@@ -203,19 +204,19 @@ fn next_batch(
     }))
 }
 
-/// Fails if a mapped field never occurred, which a stream reveals only at its end. A mistyped name
-/// of a field that blocks accounts would let blocked users log in.
+/// Fails if the mapping names a field that no record has. For a stream, that is known only at its
+/// end. If the name of a ban field were mistyped, banned users could log in.
 fn require_fields(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
     survey::require_mapped_fields_seen(mapping)
         .or_else(|error| load.discard_progress().and(Err(error.into())))
 }
 
-fn report_lines(load: &Load<'_>, wanted: &ConversionSettings, report: &mut Report) -> Result<()> {
-    let mut repeats = wanted.repeated_user_check();
-    load.settle(|settling, line| {
+fn report_lines(load: &Load<'_>, conversion: &ConversionSettings, report: &mut Report) -> Result<()> {
+    let mut repeats = conversion.repeated_user_check();
+    load.run_final_stages(|settling, line| {
         let (mut pending, text) = blocks::decode::<PendingRecord>(&line.note)?;
         pending.text = text.to_vec();
-        if settling.collides(&line) {
+        if settling.line_collides(&line) {
             (pending, _) = repeats((pending, line.decode_item()?));
         }
         let result = if pending.is_unparsable() {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, LoadParams, Result};
 
-/// The state before the first line. All its rows are in the family `Meta`.
+/// The rows that exist before the first input line is loaded. All are in the column family `Meta`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct InitialState {
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -24,7 +24,7 @@ pub(crate) struct InitialState {
 }
 
 impl InitialState {
-    pub(crate) fn new(order: &LoadParams, stamp: Stamp) -> Result<Self> {
+    pub(crate) fn new(params: &LoadParams, stamp: Stamp) -> Result<Self> {
         let mut new = InitialState {
             rows: BTreeMap::new(),
             realm: bootstrap::DEFAULT,
@@ -32,7 +32,7 @@ impl InitialState {
         };
         let default = bootstrap::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL);
         new.add(default.map_err(holdfast_formats::Error::internal)?);
-        let mut loaded = order.realm.clone();
+        let mut loaded = params.realm.clone();
         loaded.config.search.complete();
         new.add(match loaded.id == RealmId::default_realm() {
             true => realm::mutation(&loaded, Expect::Absent),
@@ -40,16 +40,16 @@ impl InitialState {
         });
         new.realm = loaded.number;
         let (mut stored, mut visit) = (keys::read(&new)?, visit::read(&new)?);
-        if let Some(root) = &order.root {
-            let receipt_key = ReceiptKey::new(&order.cluster.cluster_id.to_string(), DataKey::random());
-            let wrapped = order
+        if let Some(root) = &params.root {
+            let receipt_key = ReceiptKey::new(&params.cluster.cluster_id.to_string(), DataKey::random());
+            let wrapped = params
                 .runtime
                 .block_on(root.wrap(&[receipt_key.seed().clone(), DataKey::random()]))?;
             stored.value = keys::Keys::first(&receipt_key, wrapped, stamp.millis());
             new.add(stored.mutation());
         }
-        // Mark both background sweeps as done. Otherwise the first leader would scan all rows for
-        // older formats.
+        // Mark the background sweeps of accounts and of passkeys as done. Otherwise the first
+        // leader would scan all rows for older formats.
         visit.value = visit::Visit::without_accounts(stored.value.current());
         new.add(visit.mutation());
         new.add(passkey_sweep::step(&new, &Keyring::default())?.unwrap_or_default());
@@ -69,10 +69,10 @@ impl InitialState {
     }
 
     /// Unwraps the data keys. Also returns the ID of the key that encrypts new rows.
-    pub(crate) fn open_keys(&self, order: &LoadParams) -> Result<(Keyring, Option<u8>)> {
+    pub(crate) fn open_keys(&self, params: &LoadParams) -> Result<(Keyring, Option<u8>)> {
         let stored = keys::read(self)?.value;
-        let ring = match (&order.root, stored.current()) {
-            (Some(root), Some(_)) => order
+        let ring = match (&params.root, stored.current()) {
+            (Some(root), Some(_)) => params
                 .runtime
                 .block_on(holdfast_restore::open_keys(root, &stored))?,
             (None, None) => Keyring::default(),

@@ -9,8 +9,8 @@ use prost::Message;
 use crate::evaluator::ItemOutcome;
 use crate::{Error, Result};
 
-/// The journal's compression level. A fast one suffices, because most of the gain comes from the
-/// overlap of a line's text and its item.
+/// The journal's compression level. A fast one suffices, because most redundancy is easy to find:
+/// each entry has the same data as raw text and as a parsed item.
 const ZSTD_LEVEL: i32 = -1;
 
 /// A [line](crate::reading::Line), and the result of evaluating it on the empty state.
@@ -21,7 +21,8 @@ pub(crate) struct Entry {
     pub(crate) index: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) note: Bytes,
-    /// The import item. It stays encoded, because few lines need it again.
+    /// The import item. It stays encoded, because only lines that collide or are deferred decode
+    /// it.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub(crate) item: Option<Bytes>,
     /// `None`: no rows were spilled, and any item must be evaluated later, in input order.
@@ -43,14 +44,14 @@ struct Entries {
 }
 
 impl Entry {
-    pub(crate) fn set_outcome(&mut self, verdict: ItemOutcome) {
+    pub(crate) fn set_outcome(&mut self, outcome: ItemOutcome) {
         Usage {
             accounts: self.accounts,
             held_accounts: self.held_accounts,
             account_bytes: self.account_bytes,
             ..
-        } = verdict.growth;
-        self.result = Some(verdict.result);
+        } = outcome.growth;
+        self.result = Some(outcome.result);
     }
 
     pub(crate) fn usage_growth(&self) -> Usage {

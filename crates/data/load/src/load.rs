@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::evaluator::{Evaluator, SHARD, now, state_at};
 use crate::initial_state::InitialState;
-use crate::spill::{Spill, SpillLayout};
+use crate::spill::{SpillFiles, SpillLayout};
 use crate::{Error, LoadParams, Result, blocks};
 
 /// The settings and inputs that must not change when a load resumes, keyed by their names in error
@@ -35,7 +35,7 @@ pub(crate) struct Checkpoint {
     pub(crate) layout: SpillLayout,
     /// The durable length of each temporary file.
     pub(crate) lengths: Vec<u64>,
-    pub(crate) read: Position,
+    pub(crate) read: InputPosition,
     /// Whether the input has been read to its end.
     pub(crate) is_read: bool,
     /// The number of rows in the staged tables of all completely sorted files.
@@ -46,51 +46,51 @@ pub(crate) struct Checkpoint {
 
 /// How far the input has been read.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Position {
+pub(crate) struct InputPosition {
     /// The index of the last line.
     pub(crate) index: u64,
     /// The progress: bytes of a file, or users of a database view.
     pub(crate) units: u64,
-    /// The input's own state for resuming at this position.
+    /// Opaque data with which the reader of the file or view resumes at this position.
     pub(crate) bookmark: Option<Vec<u8>>,
 }
 
 /// A data directory that a load may fill.
-pub(crate) struct Directory<'o> {
-    order: &'o LoadParams,
+pub(crate) struct LoadDirectory<'o> {
+    params: &'o LoadParams,
     target: LoadTarget,
     earlier: Option<Checkpoint>,
 }
 
 /// A load in progress.
 pub(crate) struct Load<'o> {
-    pub(crate) order: &'o LoadParams,
+    pub(crate) params: &'o LoadParams,
     target: LoadTarget,
     pub(crate) checkpoint: Mutex<Checkpoint>,
     pub(crate) evaluator: Evaluator,
-    pub(crate) spill: Spill,
+    pub(crate) spill: SpillFiles,
     pub(crate) layout: SpillLayout,
 }
 
-const RELEASE: &str = env!("CARGO_PKG_VERSION");
+const CURRENT_RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The associated data with which the key of the temporary files is encrypted.
 const KEY_ASSOCIATED_DATA: &[u8] = b"load";
 
-impl<'o> Directory<'o> {
-    pub(crate) fn open(order: &'o LoadParams) -> Result<Self> {
-        let (target, noted) = LoadTarget::open(order.engine.clone(), SHARD)?;
+impl<'o> LoadDirectory<'o> {
+    pub(crate) fn open(params: &'o LoadParams) -> Result<Self> {
+        let (target, noted) = LoadTarget::open(params.engine.clone(), SHARD)?;
         let decode = |noted: Vec<u8>| match blocks::decode::<&str>(&noted)? {
-            (RELEASE, rest) => Ok(blocks::decode::<Checkpoint>(rest)?.0),
+            (CURRENT_RELEASE, rest) => Ok(blocks::decode::<Checkpoint>(rest)?.0),
             (other, _) => Err(Error::Changed(format!("the release (it was {other})"))),
         };
-        // Ignore an earlier load that read nothing: it may have been refused, so its options need
-        // not match.
+        // Ignore a checkpoint without progress. That load may have failed because of a wrong
+        // option, so the operator must be able to change the options.
         let earlier = noted
             .map(decode)
             .transpose()?
             .filter(|earlier| earlier.read.bookmark.is_some());
-        Ok(Directory {
-            order,
+        Ok(LoadDirectory {
+            params,
             target,
             earlier,
         })
@@ -103,27 +103,27 @@ impl<'o> Directory<'o> {
         options: v1::ImportOptions,
         input_bytes: Option<u64>,
     ) -> Result<Load<'o>> {
-        let Directory {
-            order,
+        let LoadDirectory {
+            params,
             target,
             earlier,
         } = self;
         facts.extend([
-            ("cluster.id".into(), order.cluster.cluster_id.to_string()),
-            ("the realm's name".into(), order.realm.id.to_string()),
-            ("a rule of the realm".into(), format!("{:?}", order.realm.config)),
-            ("--actor or --reason".into(), format!("{:?}", order.context)),
+            ("cluster.id".into(), params.cluster.cluster_id.to_string()),
+            ("the realm's name".into(), params.realm.id.to_string()),
+            ("a rule of the realm".into(), format!("{:?}", params.realm.config)),
+            ("--actor or --reason".into(), format!("{:?}", params.context)),
         ]);
         let is_new = earlier.is_none();
         let mut checkpoint =
-            earlier.map_or_else(|| Checkpoint::new(order, facts.clone(), input_bytes), Ok)?;
+            earlier.map_or_else(|| Checkpoint::new(params, facts.clone(), input_bytes), Ok)?;
         if let Some((name, _)) = facts
             .into_iter()
             .find(|(name, fact)| checkpoint.facts.get(name) != Some(fact))
         {
             return Err(Error::Changed(name));
         }
-        let (ring, key_id) = checkpoint.initial_state.open_keys(order)?;
+        let (ring, key_id) = checkpoint.initial_state.open_keys(params)?;
         let mut key = checkpoint.key.clone();
         match key_id {
             Some(id) if is_new => {
@@ -136,20 +136,20 @@ impl<'o> Directory<'o> {
         }
         let key = key[..].try_into().map_err(Error::damaged)?;
         let options = import::options(v1::ImportOptions {
-            parent: accounts::realm_name(&order.realm.id),
+            parent: accounts::realm_name(&params.realm.id),
             import_id: checkpoint.import_id.clone(),
-            context: order.context.clone(),
+            context: params.context.clone(),
             ..options
         });
         let options = options.map_err(|why| holdfast_formats::Error::invalid(Problem::from(why).message))?;
         if is_new {
-            checkpoint.store(order, &target)?;
-            remove_temporary_files(order)?;
+            checkpoint.store(params, &target)?;
+            remove_temporary_files(params)?;
         } else {
-            order.observer.say("resuming the load");
+            params.observer.say("resuming the load");
         }
         Ok(Load {
-            order,
+            params,
             target,
             evaluator: Evaluator {
                 options,
@@ -157,7 +157,7 @@ impl<'o> Directory<'o> {
                 ring: Arc::new(ring),
                 key_id,
             },
-            spill: Spill::open(order.folder.clone(), key, &checkpoint.lengths)?,
+            spill: SpillFiles::open(params.folder.clone(), key, &checkpoint.lengths)?,
             layout: checkpoint.layout,
             checkpoint: Mutex::new(checkpoint),
         })
@@ -165,26 +165,26 @@ impl<'o> Directory<'o> {
 }
 
 impl Checkpoint {
-    fn new(order: &LoadParams, facts: ResumeParameters, input_bytes: Option<u64>) -> Result<Self> {
-        let layout = SpillLayout::new(input_bytes, order.limits.range_bytes);
+    fn new(params: &LoadParams, facts: ResumeParameters, input_bytes: Option<u64>) -> Result<Self> {
+        let layout = SpillLayout::new(input_bytes, params.limits.range_bytes);
         Ok(Checkpoint {
             facts,
             import_id: new_request_id().to_string(),
-            initial_state: InitialState::new(order, Stamp::first_of(now()))?,
+            initial_state: InitialState::new(params, Stamp::first_of(now()))?,
             key: rand::random::<[u8; 32]>().to_vec(),
             layout,
             lengths: vec![0; layout.row_files().end],
-            read: Position::default(),
+            read: InputPosition::default(),
             is_read: false,
             sorted_rows: 0,
             summary: None,
         })
     }
 
-    fn store(&self, order: &LoadParams, target: &LoadTarget) -> Result<()> {
-        Ok(order
+    fn store(&self, params: &LoadParams, target: &LoadTarget) -> Result<()> {
+        Ok(params
             .runtime
-            .block_on(target.note(blocks::encode(&(RELEASE, self))))?)
+            .block_on(target.note(blocks::encode(&(CURRENT_RELEASE, self))))?)
     }
 }
 
@@ -193,7 +193,7 @@ impl Load<'_> {
     pub(crate) fn update_checkpoint(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<()> {
         let mut checkpoint = self.checkpoint.lock();
         change(&mut checkpoint);
-        checkpoint.store(self.order, &self.target)
+        checkpoint.store(self.params, &self.target)
     }
 
     pub(crate) fn write(&self, stamp: Stamp, writes: &[Write]) -> Result<()> {
@@ -205,18 +205,18 @@ impl Load<'_> {
                 None => batch.delete(family, key.clone()),
             }
         }
-        self.order.engine.write(batch)?;
+        self.params.engine.write(batch)?;
         Ok(())
     }
 
     /// Discards the progress, so that the next load starts from the beginning.
     pub(crate) fn discard_progress(&self) -> Result<()> {
-        self.update_checkpoint(|checkpoint| checkpoint.read = Position::default())?;
-        remove_temporary_files(self.order)
+        self.update_checkpoint(|checkpoint| checkpoint.read = InputPosition::default())?;
+        remove_temporary_files(self.params)
     }
 
-    /// Calls `store`, unless an earlier run has completed it. Then bootstraps the cluster in the
-    /// directory.
+    /// Calls `store` to load all rows, unless an earlier run has completed that. Then bootstraps
+    /// the cluster in the data directory.
     pub(crate) fn finish(&self, store: impl FnOnce() -> Result<Summary>) -> Result<Summary> {
         let earlier = self.checkpoint.lock().summary.clone();
         let summary = match earlier {
@@ -227,7 +227,7 @@ impl Load<'_> {
             checkpoint.summary = Some(serde_json::json!(summary).to_string());
             checkpoint.lengths.fill(0);
         })?;
-        remove_temporary_files(self.order)?;
+        remove_temporary_files(self.params)?;
         let stamp = self
             .evaluator
             .stamp(self.checkpoint.lock().read.index)
@@ -238,21 +238,21 @@ impl Load<'_> {
             digest: rand::random(),
             ..state_at(stamp)
         };
-        self.order
+        self.params
             .runtime
-            .block_on(self.target.bootstrap(state, &self.order.cluster))?;
+            .block_on(self.target.bootstrap(state, &self.params.cluster))?;
         Ok(summary)
     }
 }
 
-fn remove_temporary_files(order: &LoadParams) -> Result<()> {
-    if order.folder.try_exists()? {
-        std::fs::remove_dir_all(&order.folder)?;
+fn remove_temporary_files(params: &LoadParams) -> Result<()> {
+    if params.folder.try_exists()? {
+        std::fs::remove_dir_all(&params.folder)?;
         // Sync the removal. Erasure compaction would not find files that reappear after a power
         // failure.
-        if let Some(parent) = order.folder.parent() {
+        if let Some(parent) = params.folder.parent() {
             std::fs::File::open(parent)?.sync_all()?;
         }
     }
-    Ok(order.runtime.block_on(order.engine.staging().discard(0))?)
+    Ok(params.runtime.block_on(params.engine.staging().discard(0))?)
 }

@@ -41,7 +41,7 @@ pub struct Limits {
     pub threads: usize,
     /// The memory of each sorting thread.
     pub sort_bytes: usize,
-    /// How much of the input should fall into one range of slots.
+    /// The target number of input bytes per key range. Each range's rows are sorted separately.
     pub range_bytes: u64,
     /// The maximum number of lines that a thread takes at once.
     pub batch_lines: usize,
@@ -50,8 +50,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// More sorting threads would each have too little memory, and would write too many small
-    /// tables.
+    /// The maximum number of sorting threads. They share a memory budget, so more threads would
+    /// write too many small tables.
     const SORT_THREADS_MAX: usize = 8;
 
     pub(crate) fn sort_threads(&self) -> usize {

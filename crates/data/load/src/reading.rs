@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::initial_state::InitialState;
 use crate::journal::{self, Entry};
-use crate::load::{Load, Position};
+use crate::load::{Load, InputPosition};
 use crate::spill::JOURNAL_FILE_NUMBER;
 use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};
@@ -38,19 +38,19 @@ pub(crate) struct Line {
     pub(crate) note: Vec<u8>,
 }
 
-/// Lines that are not converted yet.
+/// A batch of raw input lines, not yet converted to import items.
 pub(crate) struct Batch<T> {
     pub(crate) lines: T,
-    /// `units` and `bookmark` are the [`Position`] after the last line.
+    /// `units` and `bookmark` are the [`InputPosition`] after the last line.
     pub(crate) units: u64,
     pub(crate) bookmark: Vec<u8>,
-    /// Whether the input may still turn out to differ from the earlier run's. If so, no checkpoint
-    /// may include this batch.
+    /// Whether a resumed load has yet to confirm that its input equals the interrupted run's. Until
+    /// then, no checkpoint may include this batch.
     pub(crate) is_unverified: bool,
 }
 
-/// A view of the empty state that records which claims are read. Every claim that a line writes is
-/// read first.
+/// A view of the empty state that records which claims (rows that reserve unique identifiers) are
+/// read. That covers writes too, because a line reads each claim before it writes it.
 struct ClaimTrackingView {
     state: Arc<InitialState>,
     hashes: Mutex<Vec<u64>>,
@@ -100,7 +100,7 @@ impl Load<'_> {
         mut batches: impl Iterator<Item = Result<Batch<T>>> + Send,
         convert: impl Fn(T) -> Result<Vec<Line>> + Sync,
     ) -> Result<()> {
-        let (limits, observer) = (self.order.limits, &self.order.observer);
+        let (limits, observer) = (self.params.limits, &self.params.observer);
         let (state, mut read, mut is_read) = {
             let checkpoint = self.checkpoint.lock();
             (
@@ -118,7 +118,7 @@ impl Load<'_> {
         observer.begin(Stage::Reading, read.units, total);
         let work = |batch: Batch<T>| {
             let entries = self.evaluate_lines(&state, convert(batch.lines)?)?;
-            let read = Position {
+            let read = InputPosition {
                 index: entries.last().map_or(0, |last| last.index),
                 units: batch.units,
                 bookmark: Some(batch.bookmark),
@@ -150,7 +150,7 @@ impl Load<'_> {
                     work,
                     |(next, packed)| {
                         observer.advance(next.units.saturating_sub(read.units));
-                        read = Position {
+                        read = InputPosition {
                             index: next.index.max(read.index),
                             ..next
                         };
@@ -171,7 +171,7 @@ impl Load<'_> {
         unsynced.map_or(Ok(()), |round| self.sync_round(round))
     }
 
-    fn sync_round(&self, round: (Vec<u64>, Position, bool)) -> Result<()> {
+    fn sync_round(&self, round: (Vec<u64>, InputPosition, bool)) -> Result<()> {
         self.spill.sync()?;
         self.update_checkpoint(|checkpoint| (checkpoint.lengths, checkpoint.read, checkpoint.is_read) = round)
     }
@@ -181,9 +181,9 @@ impl Load<'_> {
     fn check_disk_space(
         &self,
         lengths: &[u64],
-        read: &Position,
+        read: &InputPosition,
         total: Option<u64>,
-        tells: bool,
+        reports_estimate: bool,
     ) -> Result<()> {
         // The sorted tables replace the temporary row files. While a file is being sorted, its
         // sorted runs and its tables need space too, so count the largest files twice more.
@@ -194,14 +194,14 @@ impl Load<'_> {
             + 2 * rows
                 .iter()
                 .rev()
-                .take(self.order.limits.sort_threads())
+                .take(self.params.limits.sort_threads())
                 .sum::<u64>();
         let scaled =
             |to: u64, from: u64| (u128::from(peak) * u128::from(to) / u128::from(from.max(1))) as u64;
         let needed = total.map_or(0, |total| scaled(total, read.units)).max(peak);
-        if tells {
+        if reports_estimate {
             let mib = |bytes: u64| thousands(bytes.div_ceil(1 << 20));
-            self.order.observer.say(&match total {
+            self.params.observer.say(&match total {
                 Some(_) => format!("the load needs about {} MiB of the disk", mib(needed)),
                 None => format!(
                     "the load needs about {} MiB of the disk for a million lines",
@@ -210,7 +210,7 @@ impl Load<'_> {
             });
         }
         let needed_bytes = needed - spilled;
-        match self.order.engine.usage()?.disk_free_bytes {
+        match self.params.engine.usage()?.disk_free_bytes {
             Some(free_bytes) if free_bytes < needed_bytes => Err(Error::NoRoom {
                 needed_bytes,
                 free_bytes,
@@ -246,7 +246,7 @@ impl Load<'_> {
         let Some(item) = item else { return Ok(entry) };
         entry.item = Some(item.encode_to_vec().into());
         view.hashes.lock().extend(account_hash(&item.account_id));
-        let verdict = self.evaluator.evaluate_item(view.clone(), realm, item)?;
+        let outcome = self.evaluator.evaluate_item(view.clone(), realm, item)?;
         for hash in view.hashes.lock().drain(..) {
             let touch = u128::from(hash) << 64 | u128::from(index);
             self.spill
@@ -254,10 +254,10 @@ impl Load<'_> {
         }
         // `Meta` rows, such as the erasure ledger's last number, are shared by all lines. So a line
         // that writes one is deferred.
-        if verdict.writes.iter().any(|write| write.row().0 == Family::Meta) {
+        if outcome.writes.iter().any(|write| write.row().0 == Family::Meta) {
             return Ok(entry);
         }
-        for write in &verdict.writes {
+        for write in &outcome.writes {
             let (family, key) = write.row();
             if let Some(value) = write.value(self.evaluator.stamp(index)) {
                 self.spill.add(
@@ -267,7 +267,7 @@ impl Load<'_> {
                 )?;
             }
         }
-        entry.set_outcome(verdict);
+        entry.set_outcome(outcome);
         Ok(entry)
     }
 }

@@ -26,25 +26,25 @@ pub(crate) struct FinalStage<'l> {
 }
 
 impl Load<'_> {
-    /// Runs the stages after `reading`. `each` must ask for the [result](FinalStage::line_result)
-    /// of every line, but may skip a line that duplicates the account of an earlier one.
-    pub(crate) fn settle(
+    /// Runs the stages after `reading`, and calls `each` for every line in order. `each` must call
+    /// [`FinalStage::line_result`], unless the line duplicates an earlier line's account.
+    pub(crate) fn run_final_stages(
         &self,
         mut each: impl FnMut(&mut FinalStage<'_>, Entry) -> Result<()>,
     ) -> Result<()> {
         let collisions = self.find_collisions()?;
         let tables = self.sort_row_files(&collisions.deferred)?;
-        let (order, staging) = (self.order, self.order.engine.staging());
-        order
+        let (params, staging) = (self.params, self.params.engine.staging());
+        params
             .observer
             .begin(Stage::Settling, 0, Some(self.spill.bytes(JOURNAL_FILE_NUMBER)));
         // Discard whatever an interrupted run wrote in this stage.
         for family in Family::STATE {
-            order.runtime.block_on(staging.clear(family))?;
+            params.runtime.block_on(staging.clear(family))?;
         }
-        order.runtime.block_on(staging.ingest(&tables))?;
+        params.runtime.block_on(staging.ingest(&tables))?;
         let initial_state = self.checkpoint.lock().initial_state.clone();
-        order.engine.write(initial_state.batch())?;
+        params.engine.write(initial_state.batch())?;
         let mut settling = FinalStage {
             load: self,
             collisions,
@@ -52,14 +52,14 @@ impl Load<'_> {
             usage: Usage::default(),
             has_account: !tables.is_empty(),
         };
-        let threads = order.limits.sort_threads();
+        let threads = params.limits.sort_threads();
         map_in_order(
             threads,
             4 * threads,
             self.spill.pairs(JOURNAL_FILE_NUMBER)?,
             |(_, packed)| Ok((packed.len(), journal::decompress_entries(&packed)?)),
             |(bytes, entries)| {
-                order.observer.advance(bytes as u64);
+                params.observer.advance(bytes as u64);
                 entries
                     .into_iter()
                     .try_for_each(|entry| each(&mut settling, entry))
@@ -71,32 +71,32 @@ impl Load<'_> {
 
 impl FinalStage<'_> {
     /// Whether another line accesses the same account or claim.
-    pub(crate) fn collides(&self, line: &Entry) -> bool {
-        self.collisions.deferred.has(line.index) || self.collisions.first.has(line.index)
+    pub(crate) fn line_collides(&self, line: &Entry) -> bool {
+        self.collisions.deferred.contains(line.index) || self.collisions.first.contains(line.index)
     }
 
     /// The result of a line. A deferred line is evaluated and written now. `None`: the line has no
     /// item.
     pub(crate) fn line_result(&mut self, line: Entry) -> Result<Option<v1::ImportItemResult>> {
-        if line.result.is_some() && !self.collisions.deferred.has(line.index) {
+        if line.result.is_some() && !self.collisions.deferred.contains(line.index) {
             self.usage = self.usage + line.usage_growth();
             return Ok(line.result);
         }
         let Some(item) = line.decode_item()? else {
             return Ok(None);
         };
-        let view: Arc<dyn View> = self.load.order.engine.view().into();
+        let view: Arc<dyn View> = self.load.params.engine.view().into();
         // Reread the realm, because an identifier in an older canonical form changes the realm's
         // row.
         self.realm = read_realm(&*view, self.realm.value.number, Some(&self.realm))?;
-        let verdict = self.load.evaluator.evaluate_item(view, &self.realm, item)?;
-        self.usage = self.usage + verdict.growth;
-        if !verdict.writes.is_empty() {
+        let outcome = self.load.evaluator.evaluate_item(view, &self.realm, item)?;
+        self.usage = self.usage + outcome.growth;
+        if !outcome.writes.is_empty() {
             self.has_account = true;
             self.load
-                .write(self.load.evaluator.stamp(line.index), &verdict.writes)?;
+                .write(self.load.evaluator.stamp(line.index), &outcome.writes)?;
         }
-        Ok(Some(verdict.result))
+        Ok(Some(outcome.result))
     }
 
     fn write_realm_usage(self) -> Result<()> {
@@ -107,7 +107,7 @@ impl FinalStage<'_> {
         }
         let (realm, bytes) = (&self.realm.value, self.usage.bytes().unsigned_abs());
         if (1..bytes).contains(&realm.config.share.stored_bytes_max) {
-            self.load.order.observer.say(&format!(
+            self.load.params.observer.say(&format!(
                 "warning: the realm has {bytes} bytes, which is more than its quota, so it refuses new data"
             ));
         }

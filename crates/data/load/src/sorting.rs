@@ -24,7 +24,7 @@ use crate::{Error, Result, Stage, blocks};
 struct TableMetadata {
     file: usize,
     rows: u64,
-    /// The number of the file's rows up to the end of this table.
+    /// The total number of rows in this table and all earlier tables of the same file.
     through: u64,
 }
 
@@ -32,9 +32,9 @@ impl Load<'_> {
     /// The staged tables, and the number of their rows by file.
     fn staged_tables(&self) -> Result<(Vec<StagedTable>, BTreeMap<usize, u64>)> {
         let tables = self
-            .order
+            .params
             .runtime
-            .block_on(self.order.engine.staging().staged())?;
+            .block_on(self.params.engine.staging().staged())?;
         let mut counts = BTreeMap::new();
         for table in &tables {
             let (note, _) = blocks::decode::<TableMetadata>(&table.note)?;
@@ -49,12 +49,12 @@ impl Load<'_> {
 
     /// Returns the tables with the rows of all lines that are not deferred.
     pub(crate) fn sort_row_files(&self, deferred: &LineBitmap) -> Result<Vec<StagedTable>> {
-        let (order, (tables, earlier)) = (self.order, self.staged_tables()?);
+        let (params, (tables, earlier)) = (self.params, self.staged_tables()?);
         let next = tables.last().map_or(0, |last| last.number + 1);
-        order.runtime.block_on(order.engine.staging().discard(next))?;
+        params.runtime.block_on(params.engine.staging().discard(next))?;
         let next = AtomicU64::new(next);
         let files = self.layout.row_files().filter(|file| self.spill.bytes(*file) > 0);
-        order.observer.begin(
+        params.observer.begin(
             Stage::Sorting,
             0,
             Some(files.clone().map(|file| self.spill.bytes(file)).sum()),
@@ -65,11 +65,11 @@ impl Load<'_> {
                 checkpoint.lengths[file] = 0;
                 checkpoint.sorted_rows += rows;
             })?;
-            order.observer.advance(self.spill.bytes(file));
+            params.observer.advance(self.spill.bytes(file));
             self.spill.remove(file)
         };
         map_in_order(
-            order.limits.sort_threads(),
+            params.limits.sort_threads(),
             self.layout.row_files().len(),
             files.map(Ok),
             sort,
@@ -88,12 +88,12 @@ impl Load<'_> {
     /// Stages the rows of a file, skipping the first `done`. Returns the file's total number of
     /// rows.
     fn sort_file(&self, file: usize, done: u64, deferred: &LineBitmap, next: &AtomicU64) -> Result<u64> {
-        let order = self.order;
-        let mut sorter = Sorter::new(&order.folder, order.limits.sort_bytes);
+        let params = self.params;
+        let mut sorter = Sorter::new(&params.folder, params.limits.sort_bytes);
         for pair in self.spill.pairs(file)? {
             let (key, value) = pair?;
             let stamp = envelope::decode(&value).map_err(Error::damaged)?.stamp;
-            if !deferred.has(self.evaluator.line_index(stamp)) {
+            if !deferred.contains(self.evaluator.line_index(stamp)) {
                 sorter.add(&key, &value)?;
             }
         }
@@ -108,16 +108,16 @@ impl Load<'_> {
                 through,
             });
             let number = next.fetch_add(1, Ordering::Relaxed);
-            Ok(order
+            Ok(params
                 .runtime
-                .block_on(order.engine.staging().stage(number, family, rows, note.into()))?)
+                .block_on(params.engine.staging().stage(number, family, rows, note.into()))?)
         };
         let (mut last, mut count, mut rows, mut bytes) = (Bytes::new(), 0, Vec::new(), 0);
         sorter.visit(|(key, value)| {
             if key == last {
                 return Err(Error::damaged("two lines have written the same row"));
             }
-            if key.first() != last.first() || bytes >= order.limits.sort_bytes {
+            if key.first() != last.first() || bytes >= params.limits.sort_bytes {
                 stage(&last, count, std::mem::take(&mut rows))?;
                 bytes = 0;
             }

@@ -34,8 +34,8 @@ impl SpillLayout {
         1..1 + self.0.div_ceil(2)
     }
 
-    /// The numbers of the files of rows. The first file has the families whose keys do not begin
-    /// with a slot.
+    /// The numbers of the temporary files that hold rows: one per slot range, preceded by one for
+    /// the column families whose keys have no slot.
     pub(crate) fn row_files(self) -> Range<usize> {
         self.touch_files().end..self.touch_files().end + 1 + self.0
     }
@@ -58,14 +58,14 @@ impl SpillLayout {
 
 /// The temporary files. Each is open only while in use, because there may be more than the limit on
 /// open files allows.
-pub(crate) struct Spill {
+pub(crate) struct SpillFiles {
     folder: PathBuf,
     key: [u8; 32],
     /// The length of each file, and the block being buffered for it.
     ends: Vec<Mutex<(u64, Vec<u8>)>>,
 }
 
-impl Spill {
+impl SpillFiles {
     /// Opens the files, and truncates them to the lengths of a checkpoint.
     pub(crate) fn open(folder: PathBuf, key: [u8; 32], lengths: &[u64]) -> Result<Self> {
         fs::create_dir_all(&folder)?;
@@ -73,7 +73,7 @@ impl Spill {
             .iter()
             .map(|length| Mutex::new((*length, Vec::new())))
             .collect();
-        let spill = Spill { folder, key, ends };
+        let spill = SpillFiles { folder, key, ends };
         for (number, length) in lengths.iter().enumerate() {
             let file = File::options()
                 .create(true)

@@ -102,7 +102,7 @@ impl LoadFixture {
 
     fn load(&self, cut: Option<(Stage, u64)>) -> Result<Summary> {
         let [peer, client, admin] = ["a:1", "a:2", "a:3"].map(str::to_owned);
-        let order = LoadParams {
+        let params = LoadParams {
             engine: Arc::new(self.disk.open().unwrap()),
             folder: self.home.path().join("load"),
             cluster: NewCluster {
@@ -138,7 +138,7 @@ impl LoadFixture {
             rejects: Some(self.home.path().join("rejects")),
             ..InputOptions::default()
         };
-        from_file(&order, &reading, Box::new(SilentScreen), false)
+        from_file(&params, &reading, Box::new(SilentScreen), false)
     }
 
     fn interrupt_load(&self, stage: Stage, steps: u64) {

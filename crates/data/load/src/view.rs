@@ -9,7 +9,7 @@ use holdfast_wire::convert::realms;
 use serde_json::json;
 
 use crate::evaluator::CALLER;
-use crate::load::{Directory, Load};
+use crate::load::{LoadDirectory, Load};
 use crate::reading::{Batch, Line};
 use crate::{LoadParams, Result, blocks};
 
@@ -18,13 +18,13 @@ const USER_BYTES: u64 = 700;
 /// The batch size for queuing users that could not be loaded cleanly.
 const QUEUE_BATCH_USERS: usize = 2_000;
 
-/// Loads the database view of a move, or resumes its load. `confirm` is the realm's ID, or empty.
-/// The ID allows the load to take the move over from another cluster.
-pub fn from_view(mut order: LoadParams, moving: &Move, confirm: &str) -> Result<Summary> {
-    let (runtime, generation) = (order.runtime.clone(), order.realm.revision);
-    let cluster = order.cluster.cluster_id.to_string();
-    let loader = runtime.block_on(moving.loader(&realms::to_message(&order.realm), &cluster))?;
-    order.realm.config.mirror = Some(Mirror {
+/// Bulk-loads the PostgreSQL view of a move, or resumes that load. `confirm` is empty, or the
+/// realm's ID to confirm that this cluster replaces the move's current target.
+pub fn from_view(mut params: LoadParams, moving: &Move, confirm: &str) -> Result<Summary> {
+    let (runtime, generation) = (params.runtime.clone(), params.realm.revision);
+    let cluster = params.cluster.cluster_id.to_string();
+    let loader = runtime.block_on(moving.loader(&realms::to_message(&params.realm), &cluster))?;
+    params.realm.config.mirror = Some(Mirror {
         source: loader.source.clone(),
         caller: CALLER.to_owned(),
         is_switched: false,
@@ -36,16 +36,16 @@ pub fn from_view(mut order: LoadParams, moving: &Move, confirm: &str) -> Result<
         ..v1::ImportOptions::default()
     };
     let load =
-        Directory::open(&order)?.begin(loader.facts.clone(), options, Some(loader.estimate * USER_BYTES))?;
+        LoadDirectory::open(&params)?.begin(loader.facts.clone(), options, Some(loader.estimate * USER_BYTES))?;
     let id = load.evaluator.options.import_id.to_string();
     match load.checkpoint.lock().read.bookmark {
-        None => runtime.block_on(loader.begin(&id, confirm))?,
+        None => runtime.block_on(loader.begin_load(&id, confirm))?,
         Some(_) => runtime.block_on(loader.require_queue_complete_since_load(&id))?,
     }
     load.finish(|| {
         read_view(&load, &loader)?;
         let (users, queued) = queue_failed_users(&load, &loader)?;
-        runtime.block_on(loader.end(&id, users))?;
+        runtime.block_on(loader.mark_copy_complete(&id, users))?;
         Ok(Summary {
             document: json!({ "users": users, "queued": queued }),
             text: format!(
@@ -67,7 +67,7 @@ fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
     };
     let mut units = read.units;
     let pages = std::iter::from_fn(|| {
-        let page = load.order.runtime.block_on(loader.page(after.take()?.as_deref()));
+        let page = load.params.runtime.block_on(loader.read_page(after.take()?.as_deref()));
         Some(page.map_err(Into::into).map(|(rows, last)| {
             let before = units;
             (after, units) = (last.map(Some), units + rows.count());
@@ -81,7 +81,7 @@ fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
     });
     load.read(Some(loader.estimate), pages, |(before, rows)| {
         let lines = (before + 1..)
-            .zip(loader.items(rows))
+            .zip(loader.import_items(rows))
             .map(|(index, (item, has_problem))| Line {
                 index,
                 note: blocks::encode(&(&item.account_id, has_problem)),
@@ -94,9 +94,9 @@ fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
 /// Queues the users that could not be loaded cleanly, for the live migration to handle. Returns the
 /// total number of users, and the number queued.
 fn queue_failed_users(load: &Load<'_>, loader: &Loader<'_>) -> Result<(u64, u64)> {
-    let queue = |ids: Vec<String>| load.order.runtime.block_on(loader.queue(&ids));
+    let queue = |ids: Vec<String>| load.params.runtime.block_on(loader.queue_users(&ids));
     let (mut users, mut queued, mut waiting) = (0, 0, Vec::new());
-    load.settle(|settling, line| {
+    load.run_final_stages(|settling, line| {
         let ((id, has_problem), _) = blocks::decode::<(String, bool)>(&line.note)?;
         users += 1;
         if settling.line_result(line)?.is_none_or(|result| result.code != 0) || has_problem {

@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_client::v1;
 use holdfast_formats::providers::Converted;
 
-use crate::put_back::{self, Arguments, PutBack};
+use crate::put_back::{self, PutBackArguments, PutBack};
 use crate::restrictions::{
-    CODE, EXPIRE_TIME, FIELD, active_bans, ban_codes, end_ms, is_lockout, restrictions_of_row,
+    BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH, active_bans, ban_codes, end_ms, is_lockout, restrictions_of_row,
 };
 use crate::session::Session;
 use crate::{RetryableResult, message_with_hint};
 
-/// The flags of each ban of an account, by the ban's code.
+/// For each ban code of an account, the codes that this ban sets in the source row (its *flags*).
 type FlagsByBan = BTreeMap<String, BTreeSet<String>>;
 
 impl Session<'_> {
@@ -30,12 +30,12 @@ impl Session<'_> {
         now_ms: i64,
     ) -> RetryableResult<&'static [&'static str]> {
         let bans = active_bans(&account.restrictions, now_ms);
-        let mut changes = vec![change_of_bans(account, row, None)];
-        changes.extend(bans.map(|ban| change_of_bans(account, row, Some(ban))));
+        let mut changes = vec![change_with_only_ban(account, row, None)];
+        changes.extend(bans.map(|ban| change_with_only_ban(account, row, Some(ban))));
         let mut put_back = PutBack::prepare(self.db, &self.migration.settings).await?;
         let calls = Box::pin(put_back.arguments(self, changes)).await?;
-        self.db.batch_execute(put_back::BEGIN).await?;
-        let flags = Box::pin(self.find_flags(&put_back, &calls, account, now_ms)).await;
+        self.db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
+        let flags = Box::pin(self.find_ban_flags(&put_back, &calls, account, now_ms)).await;
         self.db.batch_execute("ROLLBACK").await?;
         let stored = row.item.account.as_ref().map_or(&[][..], |row| &row.restrictions);
         Ok(match flags {
@@ -47,16 +47,17 @@ impl Session<'_> {
                 (self.migration.notify)(&format!(
                     "warning: the bans of {name} count as different, because a dry run has failed: {why}"
                 ));
-                &[FIELD]
+                &[RESTRICTIONS_PATH]
             }
         })
     }
 
-    /// Makes the `calls`: one without bans, and then one for each active ban of the account.
-    async fn find_flags(
+    /// Finds the ban codes that `put_back` writes to the row for each ban. `calls` has one call
+    /// without bans, and then one for each active ban of the account.
+    async fn find_ban_flags(
         &self,
         put_back: &PutBack,
-        calls: &[Arguments],
+        calls: &[PutBackArguments],
         account: &v1::Account,
         now_ms: i64,
     ) -> RetryableResult<FlagsByBan> {
@@ -73,8 +74,8 @@ impl Session<'_> {
     }
 }
 
-/// A change that leaves the account with only this ban.
-fn change_of_bans(
+/// A synthetic change for the dry run, in which the account has only `ban`, or no restriction.
+fn change_with_only_ban(
     account: &v1::Account,
     row: &Converted,
     ban: Option<&v1::Restriction>,
@@ -86,9 +87,9 @@ fn change_of_bans(
     v1::AccountChange {
         name: account.name.clone(),
         account: Some(account),
-        // Many functions write all columns, whatever has changed.
+        // Include the secrets, because `put_back` may write all columns, whatever has changed.
         secrets: row.item.secrets.clone(),
-        fields: vec![FIELD.to_owned()],
+        fields: vec![RESTRICTIONS_PATH.to_owned()],
         ..v1::AccountChange::default()
     }
 }
@@ -123,11 +124,11 @@ fn differing_paths(
         }
     }
     if is_unexplained || !active_bans(account, now_ms).all(|ban| is_in(row, ban) || is_covered(ban)) {
-        &[FIELD]
+        &[RESTRICTIONS_PATH]
     } else if is_longer {
-        &[CODE, EXPIRE_TIME]
+        &[BAN_CODE_PATH, BAN_EXPIRY_PATH]
     } else {
-        &[CODE]
+        &[BAN_CODE_PATH]
     }
 }
 
@@ -154,24 +155,24 @@ mod tests {
         check(
             |code| (code != "unconfirmed").then_some("banned"),
             &[
-                ("fraud", "banned", &[CODE]),
-                ("fraud spam=50", "banned", &[CODE]),
-                ("banned fraud", "banned", &[CODE]),
-                ("unconfirmed fraud", "unconfirmed banned", &[CODE]),
-                ("fraud=50 login_failures=20", "banned=50", &[CODE]),
-                ("fraud=50", "banned", &[CODE, EXPIRE_TIME]),
-                ("unconfirmed spam=50", "unconfirmed banned", &[CODE, EXPIRE_TIME]),
-                ("unconfirmed fraud", "unconfirmed", &[FIELD]),
-                ("unconfirmed fraud", "unconfirmed banned=50", &[FIELD]),
-                ("unconfirmed login_failures=20", "unconfirmed banned", &[FIELD]),
-                ("fraud", "unconfirmed", &[FIELD]),
-                ("fraud", "unconfirmed banned", &[FIELD]),
-                ("fraud", "banned=50", &[FIELD]),
-                ("fraud spam=50", "spam=50", &[FIELD]),
-                ("fraud login_failures=20", "login_failures=20", &[FIELD]),
-                ("login_failures=20", "banned", &[FIELD]),
-                ("login_failures", "", &[FIELD]),
-                ("expired=5", "banned", &[FIELD]),
+                ("fraud", "banned", &[BAN_CODE_PATH]),
+                ("fraud spam=50", "banned", &[BAN_CODE_PATH]),
+                ("banned fraud", "banned", &[BAN_CODE_PATH]),
+                ("unconfirmed fraud", "unconfirmed banned", &[BAN_CODE_PATH]),
+                ("fraud=50 login_failures=20", "banned=50", &[BAN_CODE_PATH]),
+                ("fraud=50", "banned", &[BAN_CODE_PATH, BAN_EXPIRY_PATH]),
+                ("unconfirmed spam=50", "unconfirmed banned", &[BAN_CODE_PATH, BAN_EXPIRY_PATH]),
+                ("unconfirmed fraud", "unconfirmed", &[RESTRICTIONS_PATH]),
+                ("unconfirmed fraud", "unconfirmed banned=50", &[RESTRICTIONS_PATH]),
+                ("unconfirmed login_failures=20", "unconfirmed banned", &[RESTRICTIONS_PATH]),
+                ("fraud", "unconfirmed", &[RESTRICTIONS_PATH]),
+                ("fraud", "unconfirmed banned", &[RESTRICTIONS_PATH]),
+                ("fraud", "banned=50", &[RESTRICTIONS_PATH]),
+                ("fraud spam=50", "spam=50", &[RESTRICTIONS_PATH]),
+                ("fraud login_failures=20", "login_failures=20", &[RESTRICTIONS_PATH]),
+                ("login_failures=20", "banned", &[RESTRICTIONS_PATH]),
+                ("login_failures", "", &[RESTRICTIONS_PATH]),
+                ("expired=5", "banned", &[RESTRICTIONS_PATH]),
             ],
         );
     }
@@ -185,10 +186,10 @@ mod tests {
                 _ => Some("banned"),
             },
             &[
-                ("unconfirmed fraud", "banned", &[CODE]),
-                ("unconfirmed spam=50", "banned", &[CODE, EXPIRE_TIME]),
-                ("unconfirmed fraud", "unconfirmed", &[FIELD]),
-                ("dropped fraud", "banned", &[FIELD]),
+                ("unconfirmed fraud", "banned", &[BAN_CODE_PATH]),
+                ("unconfirmed spam=50", "banned", &[BAN_CODE_PATH, BAN_EXPIRY_PATH]),
+                ("unconfirmed fraud", "unconfirmed", &[RESTRICTIONS_PATH]),
+                ("dropped fraud", "banned", &[RESTRICTIONS_PATH]),
             ],
         );
     }

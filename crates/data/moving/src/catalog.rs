@@ -64,13 +64,13 @@ pub(crate) async fn listed_tables(db: &Client, settings: &Settings) -> Retryable
 async fn query_relations(
     db: &Client,
     settings: &Settings,
-    with_constant: bool,
+    with_untriggered: bool,
     query: &str,
 ) -> RetryableResult<Vec<Row>> {
     let tables = settings
         .tables
         .iter()
-        .filter(|(_, column)| with_constant || !column.is_empty());
+        .filter(|(_, column)| with_untriggered || !column.is_empty());
     let tables: Vec<&String> = tables.map(|(name, _)| name).collect();
     Ok(db
         .query(&format!("{RELATIONS_SQL} {query}"), &[&settings.view, &tables])
@@ -183,7 +183,8 @@ pub(crate) struct Schema {
     pub(crate) equalities: BTreeMap<u32, String>,
     /// Whether the view's ID is text, so that only its exact spelling finds a user.
     pub(crate) has_text_id: bool,
-    /// The collations in which different texts are equal, except that of the view's ID.
+    /// The nondeterministic collations, in which different strings can be equal. Excludes the
+    /// collation of the view's ID.
     pub(crate) loose_collations: Vec<u32>,
     /// The columns of all tables that are read or listed.
     pub(crate) columns: BTreeMap<(u32, u32), TableColumn>,

@@ -21,14 +21,14 @@ use self::collisions::CollisionFinder;
 use crate::ids::IdCheck;
 use crate::put_back::PutBack;
 use crate::session::Session;
-use crate::view::{self, Columns, User, View};
+use crate::view::{self, ViewColumns, User, View};
 use crate::{
     Move, Progress, RetryableResult, catalog, encoding, message_with_hint, problems, realm, timeline,
     without_retry,
 };
 
-/// The disk space of a typical account, an estimate like the rate below. `docs/performance.md` has
-/// measurements.
+/// The estimated disk space of a typical account. `docs/performance.md` has measurements of this
+/// and of the copy rate.
 const ACCOUNT_BYTES: u64 = 704;
 const USERS_PER_SECOND: u32 = 3_500;
 
@@ -163,7 +163,7 @@ impl Move {
 
     /// Guesses what the columns mean, from their names and the first rows.
     async fn draft_mapping(&self, db: &Client) -> RetryableResult<()> {
-        let columns = Columns::read(db, &self.settings).await?;
+        let columns = ViewColumns::read(db, &self.settings).await?;
         let rules = self.get_realm().await?.config.unwrap_or_default();
         let guess =
             providers::View::new(&Mapping::default(), &columns.names, &rules).map_err(view::mapping_error)?;
@@ -182,7 +182,7 @@ impl Move {
             }
         };
         for row in &rows {
-            // The check that follows names each row that cannot be converted.
+            // Ignore conversion errors here, because `check_users` reports them later.
             drop(guess.count(&mut census, &view::cells(row)));
         }
         let text = format!(
@@ -206,7 +206,7 @@ impl Session<'_> {
         let estimate = view.estimate_users(db).await?;
         let mut pages = self.compared_pages();
         while let Some((page, mut results)) = pages.try_next().await? {
-            results.retain(|_, result| problems::kind_of(result) == problems::UNREADABLE);
+            results.retain(|_, result| problems::kind_of_rejection(result) == problems::UNREADABLE);
             for problem in problems::from_results(&page, &results) {
                 let mut what = format!("{}: {}", problem.kind, problem.detail);
                 if checked.findings.len() >= FINDING_KINDS_MAX && !checked.findings.contains_key(&what) {
@@ -248,8 +248,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Rereads each two users that seem to share an identifier, in one query. The collision may be
-    /// false, because the identifier may have moved between the reads of two pages.
+    /// Rereads each pair of users that seem to share an identifier, in one query. The identifier
+    /// may only have passed from one user to the other during the scan.
     async fn confirm_collisions(&self, pairs: &[String], checked: &mut Checked) -> RetryableResult<()> {
         let ids = pairs.iter().flat_map(|pair| pair.split(' ')).map(str::to_owned);
         let users = self.view.users(self.db, &ids.collect()).await?;

@@ -38,7 +38,7 @@ impl Move {
         };
         if self.warned.lock().replace(fault.clone()).as_ref() != Some(&fault) {
             (self.notify)(&format!("warning: {fault}"));
-            state::note(db, &fault).await?;
+            state::store_note(db, &fault).await?;
         }
         // The row lock prevents a concurrent change of the phase.
         let sql = "SELECT holdfast_move.set_fence($2)

@@ -7,7 +7,7 @@ use holdfast_sinks::{AttemptError, Error, ErrorKind};
 use serde::Serialize;
 use tokio_postgres::Client;
 
-use crate::session::Lock;
+use crate::session::AdvisoryLock;
 use crate::state::{Phase, State};
 use crate::{Move, RetryableResult, problems, realm, refusal, timeline, without_retry};
 
@@ -23,17 +23,18 @@ impl Move {
     /// nodes are stopped permanently. It is ignored while one of them answers.
     pub async fn force_back(&self, lost: Option<&str>) -> Result<Forced, Error> {
         without_retry(Box::pin(async {
-            let (db, state) = self.begin_step(&[]).await?;
+            let (db, state) = self.connect_with_step_lock(&[]).await?;
             if let Some(target) = &state.target
                 && target.split(' ').next() != Some(self.realm.as_str())
             {
                 return Err(refusal(format!("this move goes to {target}"), "check --realm"));
             }
-            // In this phase, a running `run` could open the realm again at any time.
+            // Make sure that `run` is stopped. In this phase, it could reopen the realm for writes
+            // at any time.
             if state.phase == Phase::Opening {
-                Lock::Run.take(&db).await?;
+                AdvisoryLock::Run.take(&db).await?;
             }
-            let found = match self.target().await {
+            let found = match self.fetch_target_id().await {
                 Ok(found) => {
                     if state.target.as_ref().is_some_and(|target| *target != found) {
                         require_declared_lost(&state, lost, &format!("the endpoints lead to {found}"))?;
@@ -49,14 +50,14 @@ impl Move {
                 .await?;
             // Change the queue only on the first attempt, while the source still refuses writes. On
             // a retry, the queue may hold newer writes of the source, which must be copied.
-            if state.phase.has_fence() || timeline::is_new(&db).await? {
+            if state.phase.has_fence() || timeline::has_unhandled_failover(&db).await? {
                 make_queue_compare_only(&db).await?;
             }
             if let Some(found) = found {
                 Box::pin(self.close_realm(&db, &state, &found)).await?;
             }
             timeline::allow_writes(&db).await?;
-            self.enter(&db, state, Phase::Forced).await?;
+            self.enter_phase(&db, state, Phase::Forced).await?;
             Ok(Forced {
                 complete_time: State::read(&db).await?.complete_time,
             })
@@ -64,7 +65,8 @@ impl Move {
         .await
     }
 
-    /// Closes the realm `found`. In a restored cluster, it is open if it was open in the backup.
+    /// Closes the realm for writes. `found` identifies the realm and cluster that the endpoints
+    /// lead to. A restored cluster needs this too, if the realm was open in the backup.
     async fn close_realm(&self, db: &Client, state: &State, found: &str) -> RetryableResult<()> {
         if state.target.is_none() {
             self.require_no_other_realm(state).await?;
@@ -85,8 +87,8 @@ impl Move {
         self.require_not_finished(state, &realm).await?;
         let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
         if realm::is_mirror_of(&realm, state) {
-            // Store the target before closing the realm, because a retry could not tell that the
-            // closed realm had been open.
+            // Record a restored cluster as the target first. Once the realm is closed, a retry
+            // could not tell that it had accepted writes.
             if is_open {
                 realm::set_restored_target(db, found).await?;
             }
@@ -114,8 +116,8 @@ impl Move {
     }
 }
 
-/// Turns all queued imports and retries into comparisons, so that `verify` reports the newer
-/// accounts.
+/// Turns all queued imports and retries into comparisons. Accounts that are newer than their rows
+/// are then reported by `verify`, not overwritten.
 async fn make_queue_compare_only(db: &Client) -> RetryableResult<()> {
     problems::stop_retries(db).await?;
     Ok(db

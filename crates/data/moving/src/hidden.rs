@@ -9,14 +9,14 @@ use holdfast_sinks::AttemptError;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::released::Setup;
+use crate::released::SetupVersion;
 use crate::view::{User, Users};
 use crate::{RetryableResult, message_with_hint, refusal};
 
 /// How many pages of a table are read at once.
 const PAGES_PER_READ: i32 = 64;
 
-fn function_error(name: &str, error: tokio_postgres::Error) -> AttemptError {
+fn add_privilege_hint(name: &str, error: tokio_postgres::Error) -> AttemptError {
     match error.code() {
         Some(&SqlState::INSUFFICIENT_PRIVILEGE) => refusal(
             message_with_hint(&error.into()),
@@ -26,15 +26,15 @@ fn function_error(name: &str, error: tokio_postgres::Error) -> AttemptError {
     }
 }
 
-/// The IDs of those users that have a row which the view hides.
+/// The IDs of the `users` that are absent from the view, but still have a row in a table.
 pub(crate) async fn hidden_ids(db: &Client, users: &Users) -> RetryableResult<BTreeSet<String>> {
     let ids: Vec<&String> = users.keys().filter(|id| !users[*id].has_row()).collect();
-    if ids.is_empty() || Setup::detect(db).await? == Setup::Release4 {
+    if ids.is_empty() || SetupVersion::detect(db).await? == SetupVersion::Release4 {
         return Ok(BTreeSet::new());
     }
     let sql = "SELECT id FROM holdfast_move.with_rows($1) id WHERE id = ANY ($1)";
     let rows = db.query(sql, &[&ids]).await;
-    let rows = rows.map_err(|error| function_error("with_rows", error))?;
+    let rows = rows.map_err(|error| add_privilege_hint("with_rows", error))?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
@@ -53,8 +53,8 @@ pub(crate) struct PageRange {
 }
 
 impl PageRange {
-    /// The ranges of all tables with triggers. A row that moves to a later page is queued by its
-    /// trigger.
+    /// The page ranges of all tables with triggers. The scan may miss a row that an update moves to
+    /// another page, but the trigger queues that user.
     pub(crate) async fn all(db: &Client) -> RetryableResult<Vec<Self>> {
         let sql = "SELECT tgrelid,
                           generate_series(0, pg_relation_size(tgrelid) / current_setting('block_size')::int - 1, $1::int)
@@ -73,7 +73,7 @@ impl PageRange {
         let rows = db
             .query(sql, &[&self.table, &self.first_page, &PAGES_PER_READ])
             .await;
-        let rows = rows.map_err(|error| function_error("ids_in", error))?;
+        let rows = rows.map_err(|error| add_privilege_hint("ids_in", error))?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 }

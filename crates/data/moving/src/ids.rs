@@ -19,7 +19,7 @@ use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
 use self::origins::{Column, ColumnReference, Comparison, FromSource, QueryFacts, ViewQueries};
-use self::tree::Tree;
+use self::tree::NodeTree;
 use crate::catalog::{self, Schema, TableColumn};
 use crate::settings::Settings;
 use crate::{RetryableResult, refusal};
@@ -45,7 +45,7 @@ impl IdCheck {
         let views = schema
             .queries
             .iter()
-            .map(|(view, text)| Some((*view, Tree::parse(text)?)));
+            .map(|(view, text)| Some((*view, NodeTree::parse(text)?)));
         let views: Option<BTreeMap<_, _>> = views.collect();
         let views = views.ok_or_else(|| Error::invalid("the stored query of the view cannot be read"))?;
         let mut queries = ViewQueries::new(&views, &schema.equalities);
@@ -201,8 +201,8 @@ fn columns_equal_to_id(
         steps.extend(restricts[0].then_some((&sides[1], &sides[0])));
         steps.extend(restricts[1].then_some((&sides[0], &sides[1])));
     }
-    // If a side may be either of two columns of the same row, the comparison proves nothing about a
-    // single column.
+    // Drop a comparison whose target side may be either of two columns of the same row. It does not
+    // show which of them equals the ID.
     steps.retain(|(_, to)| {
         to.iter()
             .zip(to.iter().skip(1))

@@ -29,7 +29,7 @@ pub(crate) struct Importer<'m> {
 }
 
 /// The import results of the users whose accounts differed from their rows, by user ID.
-pub(crate) type Results = BTreeMap<String, v1::ImportItemResult>;
+pub(crate) type ImportResults = BTreeMap<String, v1::ImportItemResult>;
 
 impl<'m> Importer<'m> {
     /// An importer that connects when the first user is sent.
@@ -59,7 +59,7 @@ impl<'m> Importer<'m> {
     pub(crate) async fn send(
         &mut self,
         users: impl IntoIterator<Item = (&String, &User)>,
-    ) -> RetryableResult<Results> {
+    ) -> RetryableResult<ImportResults> {
         if self.opened.elapsed() > STREAM_AGE_MAX {
             *self = Importer::new(self.migration, self.generation);
         }
@@ -72,10 +72,11 @@ impl<'m> Importer<'m> {
                 .unbounded_send(item)
                 .map_err(|why| AttemptError::Passing(why.to_string()))?;
         }
-        let mut results = Results::new();
+        let mut results = ImportResults::new();
         for (id, user) in users {
             let result = self.next().await?;
-            // No account can have an invalid ID.
+            // An absent user with an invalid ID is no difference, because no such account can
+            // exist.
             let is_absent =
                 matches!(user, User::Absent { .. }) && result.reason() == v1::Reason::InvalidField;
             if result.action() != v1::ImportAction::Skipped && !is_absent {

@@ -11,12 +11,13 @@ use holdfast_client::v1;
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use crate::session::Lock;
+use crate::session::AdvisoryLock;
 use crate::state::State;
 use crate::view::{Rows, User, View};
 use crate::{Move, RetryableResult, catalog, queue, realm, refusal, timeline, without_retry};
 
-/// Comes before the load's ID in the column `reading`.
+/// The prefix of the load's ID in `holdfast_move.state.reading`, where `run` stores its conversion
+/// ID.
 const LOAD_ID_PREFIX: &str = "load ";
 
 /// Reads the view for a cluster that does not run yet.
@@ -25,7 +26,7 @@ pub struct Loader<'m> {
     db: Client,
     view: View,
     target: String,
-    /// The name that the realm's mirror must have.
+    /// The value for the realm's `Mirror.source`, which ties the realm to this move.
     pub source: String,
     /// The estimated number of users.
     pub estimate: u64,
@@ -40,7 +41,7 @@ impl Move {
             realm::require_deletion_grace(realm)?;
             let db = self.connect().await?;
             let source = State::read(&db).await?.source_name();
-            Lock::Run.take(&db).await?;
+            AdvisoryLock::Run.take(&db).await?;
             let rules = realm.config.clone().unwrap_or_default();
             let unchecked = self.session_with_rules(&db, &rules);
             let session = self.checked_session(&db, unchecked).await?;
@@ -96,7 +97,7 @@ impl Loader<'_> {
 
     /// Makes the new cluster the move's target. If the move has another target already, `confirm`
     /// must be the realm's ID.
-    pub async fn begin(&self, id: &str, confirm: &str) -> Result<(), Error> {
+    pub async fn begin_load(&self, id: &str, confirm: &str) -> Result<(), Error> {
         self.migration.check_confirmation(confirm)?;
         without_retry(Box::pin(async {
             let state = self.state().await?;
@@ -151,12 +152,13 @@ impl Loader<'_> {
     }
 
     /// The next page of rows, and its last ID if more rows follow.
-    pub async fn page(&self, after: Option<&str>) -> Result<(Rows, Option<String>), Error> {
+    pub async fn read_page(&self, after: Option<&str>) -> Result<(Rows, Option<String>), Error> {
         without_retry(Box::pin(self.view.throttled_rows(&self.db, after))).await
     }
 
-    /// The item of each user, and whether the row has a problem that the item does not show.
-    pub fn items(&self, rows: Rows) -> impl Iterator<Item = (v1::ImportItem, bool)> {
+    /// Converts the rows to import items. Each comes with `true` if its row is unreadable, or lost
+    /// values in the conversion.
+    pub fn import_items(&self, rows: Rows) -> impl Iterator<Item = (v1::ImportItem, bool)> {
         self.view
             .converter
             .users(rows)
@@ -168,16 +170,16 @@ impl Loader<'_> {
     }
 
     /// Queues these users, so that `run` imports them again and stores their problems.
-    pub async fn queue(&self, ids: &[String]) -> Result<(), Error> {
+    pub async fn queue_users(&self, ids: &[String]) -> Result<(), Error> {
         without_retry(Box::pin(queue::add(&self.db, ids, false))).await
     }
 
     /// Marks the initial copy as complete, so that `run` skips it.
-    pub async fn end(&self, id: &str, users: u64) -> Result<(), Error> {
+    pub async fn mark_copy_complete(&self, id: &str, users: u64) -> Result<(), Error> {
         self.require_queue_complete_since_load(id).await?;
         without_retry(Box::pin(async {
             // The problems that were found with an earlier cluster must be checked again.
-            queue::add_problems(&self.db, false).await?;
+            queue::add_users_with_problems(&self.db, false).await?;
             let sql = "UPDATE holdfast_move.state SET copied = $1, is_copied = true";
             self.db.execute(sql, &[&users.cast_signed()]).await?;
             Ok(())

@@ -11,7 +11,7 @@ use holdfast_client::v1::AccountState::{Deleted, Merged};
 use tokio_postgres::Client;
 
 use crate::RetryableResult;
-use crate::problems::{Cause, Problem, ProblemColumns, UNREADABLE};
+use crate::problems::{ProblemCause, Problem, ProblemColumns, UNREADABLE};
 use crate::session::Session;
 
 const MERGED_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
@@ -20,7 +20,7 @@ const MERGED_DETAIL: &str = "its account is merged into another, which `switch` 
 /// Makes the operator accept the migration problems of merged accounts again. An import cannot
 /// write a merged account, so undoing the merge later would not restore the row's bans.
 pub(crate) async fn withdraw_acceptance(db: &Client) -> RetryableResult<()> {
-    let is_merged = ProblemColumns::of(db).await?.has(Cause::Merged);
+    let is_merged = ProblemColumns::detect(db).await?.has_cause_sql(ProblemCause::Merged);
     let sql = format!("UPDATE holdfast_move.problems SET accepted = false WHERE {is_merged}");
     Ok(db.batch_execute(&sql).await?)
 }
@@ -33,19 +33,19 @@ fn has_state(change: &v1::AccountChange, state: v1::AccountState) -> bool {
 }
 
 impl Session<'_> {
-    /// Gives the problems of merged accounts the cause `merged`.
-    pub(crate) async fn mark_merged(&self, found: &mut [Problem]) -> RetryableResult<()> {
+    /// Sets the cause `merged` on each `unreadable` problem whose account is merged into another.
+    pub(crate) async fn mark_merged_problems(&self, found: &mut [Problem]) -> RetryableResult<()> {
         let unreadable = found.iter().filter(|one| one.kind == UNREADABLE);
         let ids: Vec<String> = unreadable.map(|one| one.user_id.clone()).collect();
-        let merged = self.merged_among(&ids).await?;
+        let merged = self.merged_user_ids(&ids).await?;
         for problem in found.iter_mut().filter(|one| merged.contains(&one.user_id)) {
-            (problem.detail, problem.cause) = (MERGED_DETAIL.to_owned(), Some(Cause::Merged));
+            (problem.detail, problem.cause) = (MERGED_DETAIL.to_owned(), Some(ProblemCause::Merged));
         }
         Ok(())
     }
 
     /// The users among `ids` whose accounts are merged into others.
-    pub(crate) async fn merged_among(&self, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
+    pub(crate) async fn merged_user_ids(&self, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
         let accounts = self.accounts(ids).await?.into_iter();
         Ok(accounts
             .filter(|(_, one)| one.state() == Merged)
@@ -53,28 +53,29 @@ impl Session<'_> {
             .collect())
     }
 
-    /// Adds the merges whose survivors are purged, so that their rows are deleted.
-    pub(crate) async fn add_purged_merges(
+    /// For each merged account whose surviving account has been purged, adds a change to `changes`,
+    /// so that `put_back` deletes its row.
+    pub(crate) async fn add_changes_for_purged_survivors(
         &self,
         changes: &mut Vec<v1::AccountChange>,
         withheld: &[v1::AccountChange],
     ) -> RetryableResult<()> {
         let merges = withheld.iter().filter(|change| has_state(change, Merged));
-        let mut ids: BTreeSet<String> = merges.map(|change| self.user_of(change)).collect();
+        let mut ids: BTreeSet<String> = merges.map(|change| self.source_user_id(change)).collect();
         if changes.iter().any(|change| has_state(change, Deleted)) {
-            let is_merged = ProblemColumns::of(self.db).await?.has(Cause::Merged);
+            let is_merged = ProblemColumns::detect(self.db).await?.has_cause_sql(ProblemCause::Merged);
             let sql = format!("SELECT user_id FROM holdfast_move.problems WHERE {is_merged}");
             let rows = self.db.query(&sql, &[]).await?;
             ids.extend(rows.iter().map(|row| row.get(0)));
         }
         for id in ids {
-            changes.extend(Box::pin(self.merge_into_purged(&id)).await?);
+            changes.extend(Box::pin(self.merge_change_if_survivor_purged(&id)).await?);
         }
         Ok(())
     }
 
     /// The change that merged this account, if the last survivor of its merge chain is purged.
-    async fn merge_into_purged(&self, id: &str) -> RetryableResult<Option<v1::AccountChange>> {
+    async fn merge_change_if_survivor_purged(&self, id: &str) -> RetryableResult<Option<v1::AccountChange>> {
         let line = self
             .merge_chain(format!("{}/accounts/{id}", self.migration.realm))
             .await?;
@@ -116,7 +117,7 @@ impl Session<'_> {
     }
 }
 
-/// Accounts of which each is merged into the next.
+/// A sequence of accounts, each merged into the next.
 #[derive(Default)]
 pub(crate) struct MergeChain {
     pub(crate) accounts: Vec<v1::Account>,

@@ -11,16 +11,18 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::RetryableResult;
 
-/// How often the session is probed. In a busy pool, a client may get the same session again by
+/// How many times the session is probed. In a busy pool, a client may get the same session again by
 /// chance.
 const PROBE_ROUNDS: usize = 5;
 /// The timeout for opening the second connection of the probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Fails if `db` changes its session, or if another connection gets that session, too.
+/// Fails if the PostgreSQL backend behind `db` changes between queries, or also serves another
+/// connection.
 pub(crate) async fn require_own_session(db: &Client, server: &PostgresServer) -> RetryableResult<()> {
     let own = backend_pid(db).await?;
-    // A limit may allow no second connection. A pooler that shares sessions would have a free one.
+    // Ignore a failure to connect, which a connection limit may cause. A pooler that shares
+    // sessions would accept the connection.
     let mut other = tokio::time::timeout(PROBE_TIMEOUT, server.connect())
         .await
         .ok()

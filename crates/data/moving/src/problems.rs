@@ -13,12 +13,12 @@ use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio_postgres::{Client, Row};
 
-pub(crate) use self::facts::{Cause, ProblemColumns};
+pub(crate) use self::facts::{ProblemCause, ProblemColumns};
 pub(crate) use self::open::OpenProblems;
 use crate::RetryableResult;
 use crate::encoding::EncodingSupport;
-use crate::importer::Results;
-use crate::released::{self, Setup};
+use crate::importer::ImportResults;
+use crate::released::{self, SetupVersion};
 use crate::view::{User, Users};
 
 /// The pseudo field path that marks a row with values that could not be converted. The setting
@@ -53,7 +53,7 @@ pub struct Problem {
     /// What the operator should do about the problem.
     pub advice: String,
     #[serde(skip)]
-    pub(crate) cause: Option<Cause>,
+    pub(crate) cause: Option<ProblemCause>,
     /// The comma-separated paths of the fields that differ.
     #[serde(skip)]
     pub(crate) paths: Option<String>,
@@ -73,12 +73,12 @@ impl Problem {
 
     /// Whether the row was rejected as a whole, so that its account has none of its data.
     pub(crate) fn is_uncopied(&self) -> bool {
-        self.kind == UNREADABLE || self.cause == Some(Cause::PasskeyTaken)
+        self.kind == UNREADABLE || self.cause == Some(ProblemCause::PasskeyTaken)
     }
 }
 
 /// Derives the problems of these users from the results of an import or a comparison.
-pub(crate) fn from_results(users: &Users, results: &Results) -> Vec<Problem> {
+pub(crate) fn from_results(users: &Users, results: &ImportResults) -> Vec<Problem> {
     let problem = |(id, user): (&String, &User)| {
         let new = |kind, detail| Problem::new(id, kind, detail);
         Some(match (user, results.get(id).filter(|result| result.code != 0)) {
@@ -86,14 +86,14 @@ pub(crate) fn from_results(users: &Users, results: &Results) -> Vec<Problem> {
                 cause: *cause,
                 ..new(UNREADABLE, why.clone())
             },
-            (User::Absent { has_row: true }, Some(result)) if kind_of(result) == DIFFERS => {
+            (User::Absent { has_row: true }, Some(result)) if kind_of_rejection(result) == DIFFERS => {
                 new(DIFFERS, "the row is marked as deleted".to_owned())
             }
-            (User::Absent { .. }, Some(result)) if kind_of(result) == DIFFERS => {
+            (User::Absent { .. }, Some(result)) if kind_of_rejection(result) == DIFFERS => {
                 new(DIFFERS, "the source has no such user".to_owned())
             }
-            (User::Absent { .. }, Some(result)) => new(kind_of(result), result.message.clone()),
-            (User::Present(user), Some(result)) if kind_of(result) == DIFFERS => Problem {
+            (User::Absent { .. }, Some(result)) => new(kind_of_rejection(result), result.message.clone()),
+            (User::Present(user), Some(result)) if kind_of_rejection(result) == DIFFERS => Problem {
                 paths: Some(match user.losses.is_empty() {
                     true => differing_paths(result),
                     false => format!("{}, {UNCONVERTED_PATH}", differing_paths(result)),
@@ -101,9 +101,9 @@ pub(crate) fn from_results(users: &Users, results: &Results) -> Vec<Problem> {
                 ..new(DIFFERS, detail_with_losses(Some(differing_paths(result)), user))
             },
             (User::Present(user), Some(result)) => Problem {
-                cause: (result.reason() == v1::Reason::CredentialExists).then_some(Cause::PasskeyTaken),
+                cause: (result.reason() == v1::Reason::CredentialExists).then_some(ProblemCause::PasskeyTaken),
                 ..new(
-                    kind_of(result),
+                    kind_of_rejection(result),
                     detail_with_losses(Some(result.message.clone()), user),
                 )
             },
@@ -116,8 +116,8 @@ pub(crate) fn from_results(users: &Users, results: &Results) -> Vec<Problem> {
     users.iter().filter_map(problem).collect()
 }
 
-/// The problem's detail: the rejection, and the values that were not converted. A user has only one
-/// problem, so accepting it must not hide those values.
+/// The problem's detail: the rejection, followed by the values that were not converted. A user has
+/// at most one problem, so the operator must see both before accepting it.
 pub(crate) fn detail_with_losses(rejection: Option<String>, user: &Converted) -> String {
     let losses = user
         .losses
@@ -127,7 +127,7 @@ pub(crate) fn detail_with_losses(rejection: Option<String>, user: &Converted) ->
 }
 
 /// The kind of problem that a rejection stands for.
-pub(crate) fn kind_of(rejected: &v1::ImportItemResult) -> &'static str {
+pub(crate) fn kind_of_rejection(rejected: &v1::ImportItemResult) -> &'static str {
     match rejected.reason() {
         v1::Reason::AccountDiffers => DIFFERS,
         v1::Reason::IdentifierUnavailable | v1::Reason::CredentialExists => COLLISION,
@@ -135,7 +135,7 @@ pub(crate) fn kind_of(rejected: &v1::ImportItemResult) -> &'static str {
     }
 }
 
-pub(crate) fn fields(result: &v1::ImportItemResult) -> Vec<String> {
+pub(crate) fn violated_fields(result: &v1::ImportItemResult) -> Vec<String> {
     result
         .violations
         .iter()
@@ -143,12 +143,13 @@ pub(crate) fn fields(result: &v1::ImportItemResult) -> Vec<String> {
         .collect()
 }
 
-/// The fields in which a comparison has found differences, or their parts where it names them.
-pub(crate) fn paths(result: &v1::ImportItemResult) -> Vec<String> {
+/// The paths in which row and account differ: fields, or subfields such as
+/// `credentials.display_name`.
+pub(crate) fn differing_path_list(result: &v1::ImportItemResult) -> Vec<String> {
     differing_paths(result).split(", ").map(str::to_owned).collect()
 }
 
-/// Replaces the [`paths`] of a result.
+/// Replaces the differing field paths in a comparison's result.
 pub(crate) fn set_paths(result: &mut v1::ImportItemResult, mut paths: Vec<String>) {
     paths.sort();
     result.violations.clear();
@@ -168,21 +169,22 @@ pub(crate) fn field_of(path: &str) -> &str {
 
 /// Stops the automatic retries of all users in the table `problems`.
 pub(crate) async fn stop_retries(db: &Client) -> RetryableResult<()> {
-    // For these kinds of problem, a later change of the account may not show in the problem's
-    // description. So the operator must accept them again.
+    // Withdraw the acceptance of differences and of uncopied rows. Their accounts may have changed
+    // although the description has not, so the operator must review them again.
     let sql = format!(
         "UPDATE holdfast_move.problems SET try_time = {NO_RETRY},
          accepted = accepted AND kind <> '{DIFFERS}' AND NOT {}",
-        ProblemColumns::of(db).await?.is_uncopied()
+        ProblemColumns::detect(db).await?.is_uncopied_sql()
     );
     Ok(db.batch_execute(&sql).await?)
 }
 
 /// Replaces the problems of these users. An acceptance holds while the problem stays the same.
 ///
-/// A problem that a comparison finds gets [`NO_RETRY`], until an import has written the account
-/// (`is_written`). A collision of identifiers is retried, because it implies that all else is
-/// equal. No other problem replaces [`PURGED`].
+/// `is_written` tells whether an import found the problems, rather than a comparison. A new problem
+/// from a comparison gets [`NO_RETRY`], because its account may be newer than its row. A collision
+/// of identifiers is still retried, because all other fields are then equal. No other problem
+/// replaces [`PURGED`].
 pub(crate) async fn store(
     db: &Client,
     users: &Users,
@@ -192,9 +194,9 @@ pub(crate) async fn store(
     if users.is_empty() {
         return Ok(());
     }
-    let (facts, has_columns) = match Setup::detect(db).await? {
-        Setup::Current => (ProblemColumns::stored(), true),
-        _ => (released::facts(), false),
+    let (facts, has_columns) = match SetupVersion::detect(db).await? {
+        SetupVersion::Current => (ProblemColumns::for_current_setup(), true),
+        _ => (released::problem_columns_from_detail(), false),
     };
     let [columns, values, updates] = match has_columns {
         true => [
@@ -204,7 +206,7 @@ pub(crate) async fn store(
         ],
         false => [""; 3],
     };
-    let (was_uncopied, is_uncopied) = (facts.is_uncopied(), ProblemColumns::stored().is_uncopied());
+    let (was_uncopied, is_uncopied) = (facts.is_uncopied_sql(), ProblemColumns::for_current_setup().is_uncopied_sql());
     let sql = format!(
         "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2)
                          AND NOT (user_id = ANY ($6) AND (kind = '{PURGED}' OR {was_uncopied} AND NOT $5)))
@@ -222,7 +224,7 @@ pub(crate) async fn store(
     // A soft-deleted row compares equal to any deleted account. That proves nothing, so the user's
     // stored problem is not cleared.
     let marked: Vec<&String> = users.keys().filter(|id| users[*id].is_soft_deleted()).collect();
-    let causes: Vec<_> = problems.iter().map(|one| one.cause.map(Cause::name)).collect();
+    let causes: Vec<_> = problems.iter().map(|one| one.cause.map(ProblemCause::name)).collect();
     let paths: Vec<_> = problems.iter().map(|one| &one.paths).collect();
     let mut encoding = EncodingSupport::default();
     let (mut ids, mut kinds, mut details) = (Vec::new(), Vec::new(), Vec::new());
@@ -254,8 +256,8 @@ pub(crate) async fn store(
 }
 
 /// The users among `ids` whose problems say that their rows were never copied.
-pub(crate) async fn uncopied_among(db: &Client, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
-    let is_uncopied = ProblemColumns::of(db).await?.is_uncopied();
+pub(crate) async fn uncopied_user_ids(db: &Client, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
+    let is_uncopied = ProblemColumns::detect(db).await?.is_uncopied_sql();
     let sql =
         format!("SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {is_uncopied}");
     let rows = db.query(&sql, &[&ids]).await?;
@@ -263,7 +265,7 @@ pub(crate) async fn uncopied_among(db: &Client, ids: &[String]) -> RetryableResu
 }
 
 /// The IDs that have no problem, or only a `stray` one.
-pub(crate) async fn without_problem(db: &Client, ids: &[&String]) -> RetryableResult<Vec<String>> {
+pub(crate) async fn ids_without_problem(db: &Client, ids: &[&String]) -> RetryableResult<Vec<String>> {
     let sql = "SELECT unnest($1::text[])
                EXCEPT SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind <> $2";
     let rows = db.query(sql, &[&ids, &STRAY]).await?;
@@ -272,7 +274,7 @@ pub(crate) async fn without_problem(db: &Client, ids: &[&String]) -> RetryableRe
 
 /// Stores a `stray` problem for each of these queued IDs, which do not fit the view's ID type. The
 /// trigger may have missed any user's change, so only an operator can clear such a problem.
-pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> RetryableResult<()> {
+pub(crate) async fn store_stray_problems(db: &Client, ids: &[String]) -> RetryableResult<()> {
     let sql = "INSERT INTO holdfast_move.problems (user_id, kind, detail) SELECT unnest($1::text[]), $2, $3
                ON CONFLICT DO NOTHING";
     let detail = "a trigger has queued this ID, which the view cannot have, so a change may be lost; check \
@@ -281,11 +283,11 @@ pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> RetryableResult
     Ok(())
 }
 
-/// Stores that `run` has refused to delete these accounts, because `count` users had vanished.
-/// Returns the detail.
-pub(crate) async fn store_vanished(db: &Client, ids: &[&String], count: usize) -> RetryableResult<String> {
-    let [column, value, update] = match Setup::detect(db).await? {
-        Setup::Current => [
+/// Records that `run` has refused to delete these accounts, because too many users (`count`)
+/// disappeared from the view within a minute. Returns the problem's detail.
+pub(crate) async fn store_vanished_problems(db: &Client, ids: &[&String], count: usize) -> RetryableResult<String> {
+    let [column, value, update] = match SetupVersion::detect(db).await? {
+        SetupVersion::Current => [
             ", vanished".to_owned(),
             format!(", {count}"),
             format!(", vanished = {count}"),
@@ -301,9 +303,9 @@ pub(crate) async fn store_vanished(db: &Client, ids: &[&String], count: usize) -
     Ok(detail)
 }
 
-/// The highest count that [`store_vanished`] has stored for one of these users, or 0.
+/// The highest count that [`store_vanished_problems`] has stored for one of these users, or 0.
 pub(crate) async fn vanished_count(db: &Client, ids: &[&String]) -> RetryableResult<usize> {
-    let vanished = ProblemColumns::of(db).await?.vanished;
+    let vanished = ProblemColumns::detect(db).await?.vanished;
     let sql = format!(
         "SELECT coalesce(max({vanished}), 0) FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind = $2"
     );
@@ -314,12 +316,12 @@ pub(crate) async fn vanished_count(db: &Client, ids: &[&String]) -> RetryableRes
 /// Queues the collisions and unreadable rows that have waited longest, because a change of another
 /// user or of the realm's rules may have solved them. Other kinds wait for an operator. So do
 /// errors of the view, whose retries would flood PostgreSQL's log.
-pub(crate) async fn retry(db: &Client) -> RetryableResult<()> {
+pub(crate) async fn queue_retries(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "INSERT INTO holdfast_move.queue (user_id)
          SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
          AND NOT {} AND try_time < {NO_RETRY} ORDER BY try_time LIMIT 50",
-        ProblemColumns::of(db).await?.has(Cause::ViewFails)
+        ProblemColumns::detect(db).await?.has_cause_sql(ProblemCause::ViewFails)
     );
     Ok(db.batch_execute(&sql).await?)
 }
@@ -341,7 +343,7 @@ pub(crate) async fn accept(db: &Client, ids: &[String]) -> RetryableResult<Vec<S
                        RETURNING user_id, {} AND try_time = {NO_RETRY} AS may_be_newer)
          SELECT user_id, may_be_newer IS TRUE FROM unnest($1::text[]) user_id LEFT JOIN done USING (user_id)
          WHERE may_be_newer IS NOT FALSE",
-        ProblemColumns::of(db).await?.is_uncopied()
+        ProblemColumns::detect(db).await?.is_uncopied_sql()
     );
     let warning = |row: &Row| match (row.get::<_, &str>(0), row.get(1)) {
         (id, true) => format!("warning: --accept names {id:?}: {STALE_ROW_WARNING}"),

@@ -14,7 +14,7 @@ use tokio_postgres::{Client, Row};
 
 use crate::hidden::{self, PageRange};
 use crate::problems::{DIFFERS, Problem};
-use crate::released::{self, Setup};
+use crate::released::{self, SetupVersion};
 use crate::session::Session;
 use crate::state::State;
 use crate::view::{User, Users};
@@ -22,23 +22,23 @@ use crate::{RetryableResult, queue};
 
 /// Why a row is protected.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum ProtectionReason {
     /// The row was soft-deleted or hidden, and `run` has not seen a live account for it since.
     SoftDeleted,
-    /// The account has the restriction `source_unreadable` in place of the row's data.
+    /// The row's data was never copied, so its account has the restriction `source_unreadable`.
     Uncopied,
-    /// The account has the row's data, but has inherited that restriction through a merge.
+    /// The account has the row's data, but has inherited `source_unreadable` through a merge.
     Inherited,
 }
 
-impl Reason {
-    const ALL: [Reason; 3] = [Reason::SoftDeleted, Reason::Uncopied, Reason::Inherited];
+impl ProtectionReason {
+    const ALL: [ProtectionReason; 3] = [ProtectionReason::SoftDeleted, ProtectionReason::Uncopied, ProtectionReason::Inherited];
 
     fn name(self) -> &'static str {
         match self {
-            Reason::SoftDeleted => "marked",
-            Reason::Uncopied => "unread",
-            Reason::Inherited => "inherited",
+            ProtectionReason::SoftDeleted => "marked",
+            ProtectionReason::Uncopied => "unread",
+            ProtectionReason::Inherited => "inherited",
         }
     }
 }
@@ -46,22 +46,22 @@ impl Reason {
 /// An entry in the list of protected rows.
 #[derive(Clone, Copy)]
 pub(crate) struct Protection {
-    pub(crate) reason: Reason,
+    pub(crate) reason: ProtectionReason,
     /// Set by `settle`: changes after this revision of the account are replicated again.
     pub(crate) settled: Option<u64>,
 }
 
-pub(crate) type Protected = BTreeMap<String, Protection>;
+pub(crate) type ProtectionsByUser = BTreeMap<String, Protection>;
 
 /// The entries of these users in the list of protected rows.
-pub(crate) async fn among(db: &Client, ids: &[String]) -> RetryableResult<Protected> {
+pub(crate) async fn read_protections(db: &Client, ids: &[String]) -> RetryableResult<ProtectionsByUser> {
     let sql =
         "SELECT user_id, reason, settled_revision FROM holdfast_move.protected WHERE user_id = ANY ($1)";
     let listed = |row: &Row| Protection {
-        reason: (Reason::ALL
+        reason: (ProtectionReason::ALL
             .into_iter()
             .find(|one| one.name() == row.get::<_, &str>(1)))
-        .unwrap_or(Reason::SoftDeleted),
+        .unwrap_or(ProtectionReason::SoftDeleted),
         settled: row.get::<_, Option<i64>>(2).map(i64::unsigned_abs),
     };
     let rows = db.query(sql, &[&ids]).await?;
@@ -72,7 +72,7 @@ pub(crate) async fn among(db: &Client, ids: &[String]) -> RetryableResult<Protec
 /// `others`.
 pub(crate) async fn update_entries(
     db: &Client,
-    listed: &BTreeMap<String, Reason>,
+    listed: &BTreeMap<String, ProtectionReason>,
     others: &[String],
 ) -> RetryableResult<()> {
     let sql = "WITH removed AS (DELETE FROM holdfast_move.protected WHERE user_id = ANY ($3) AND user_id <> ALL ($1))
@@ -84,13 +84,13 @@ pub(crate) async fn update_entries(
 
 /// Updates the list with the problems `found` by an import or a comparison of these users. Hidden
 /// users must already be [treated as soft-deleted](hidden::treat_as_soft_deleted).
-pub(crate) async fn update(
+pub(crate) async fn update_from_problems(
     db: &Client,
     users: &Users,
     found: &[Problem],
     is_switched: bool,
 ) -> RetryableResult<()> {
-    if users.is_empty() || Setup::detect(db).await? != Setup::Current {
+    if users.is_empty() || SetupVersion::detect(db).await? != SetupVersion::Current {
         return Ok(());
     }
     let found: BTreeMap<&String, &Problem> = found.iter().map(|one| (&one.user_id, one)).collect();
@@ -101,9 +101,9 @@ pub(crate) async fn update(
             // After the switch, no row becomes protected. A row that is soft-deleted or unreadable
             // then was made so by `put_back` itself.
             let reason = if user.is_soft_deleted() {
-                Reason::SoftDeleted
+                ProtectionReason::SoftDeleted
             } else {
-                Reason::Uncopied
+                ProtectionReason::Uncopied
             };
             added.extend((!is_switched).then(|| (id.clone(), reason)));
         } else if !user.has_row() || problem.is_none_or(|one| one.kind != DIFFERS) {
@@ -114,18 +114,20 @@ pub(crate) async fn update(
 }
 
 impl Session<'_> {
-    /// Protects the soft-deleted and unreadable rows of a page, unless the epoch has changed.
+    /// Adds a page's soft-deleted and unreadable rows to the list of protected rows, unless the
+    /// move's state has left `epoch`.
     pub(crate) async fn protect_page(&self, db: &Client, page: &Users, epoch: i64) -> RetryableResult<()> {
         let ids = page.keys().filter(|id| !matches!(page[*id], User::Present(_)));
         self.add_to_protected_list(db, ids.cloned().collect(), epoch)
             .await
     }
 
-    /// Protects all rows that the view hides, unless the epoch has changed.
-    pub(crate) async fn protect_hidden(&self, epoch: i64) -> RetryableResult<()> {
+    /// Adds all rows that the view hides to the list of protected rows, unless the move's state has
+    /// left `epoch`.
+    pub(crate) async fn protect_hidden_rows(&self, epoch: i64) -> RetryableResult<()> {
         for part in PageRange::all(self.db).await? {
-            let without_rows = self.view.without_rows(self.db, part.ids(self.db).await?).await?;
-            self.add_to_protected_list(self.db, without_rows, epoch).await?;
+            let ids_without_rows = self.view.ids_without_rows(self.db, part.ids(self.db).await?).await?;
+            self.add_to_protected_list(self.db, ids_without_rows, epoch).await?;
         }
         Ok(())
     }
@@ -171,13 +173,14 @@ impl Session<'_> {
             self.protect_page(db, &page, state.epoch).await?;
             next = last.map(Some);
         }
-        self.protect_hidden(state.epoch).await?;
+        self.protect_hidden_rows(state.epoch).await?;
         released::correct_protected_list(db).await?;
         mark_list_complete(db, state).await
     }
 }
 
-/// Marks the list as complete, unless the epoch has changed. Lifting the fence clears the mark.
+/// Marks the list of protected rows as complete, unless the move's epoch has changed. Disabling the
+/// fence clears the mark.
 pub(crate) async fn mark_list_complete(db: &Client, state: &State) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET is_listed = true WHERE epoch = $1";
     Ok(db.execute(sql, &[&state.epoch]).await.map(drop)?)

@@ -13,7 +13,7 @@ use crate::{RetryableResult, hidden, queue};
 impl Session<'_> {
     /// Stores the problem [`PURGED`] for each row whose account is purged, and removes that problem
     /// from all other users.
-    pub(crate) async fn find_purged(&self) -> RetryableResult<()> {
+    pub(crate) async fn report_rows_of_purged_accounts(&self) -> RetryableResult<()> {
         let Session {
             db, view, migration, ..
         } = self;

@@ -20,7 +20,7 @@ use crate::view::User;
 use crate::{RetryableResult, catalog, message_with_hint, redact_error, refusal, restrictions, withheld};
 
 /// Begins a transaction that bypasses the fence.
-pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
+pub(crate) const BEGIN_BYPASSING_FENCE: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
 
 /// How many accounts the dry run before a switch passes to `put_back`.
 const TRIAL_ACCOUNTS: usize = 20;
@@ -31,7 +31,7 @@ pub(crate) struct PutBack {
 }
 
 /// The arguments for one call of the SQL function `put_back`.
-pub(crate) struct Arguments {
+pub(crate) struct PutBackArguments {
     id: String,
     /// The account as JSON.
     account: String,
@@ -66,13 +66,13 @@ impl PutBack {
         &mut self,
         session: &Session<'_>,
         changes: Vec<v1::AccountChange>,
-    ) -> RetryableResult<Vec<Arguments>> {
-        let ids = changes.iter().map(|change| session.user_of(change)).collect();
+    ) -> RetryableResult<Vec<PutBackArguments>> {
+        let ids = changes.iter().map(|change| session.source_user_id(change)).collect();
         let rows = session.view.users(session.db, &ids).await?;
         let stores_lockouts = session.view.mapping.can_store_restriction_end(LOCKED_OUT);
         let (mut all, mut called) = (Vec::new(), BTreeSet::new());
         for mut change in changes {
-            let (id, is_automatic) = (session.user_of(&change), withheld::is_automatic(&change));
+            let (id, is_automatic) = (session.source_user_id(&change), withheld::is_lockout_or_expiry(&change));
             // Only the purge of a whole realm has no accounts, and it must not empty the source.
             let mut account = change
                 .account
@@ -81,14 +81,14 @@ impl PutBack {
             // Skip the call if only a lockout or an expiry has changed, and the row already has the
             // account's restrictions. A needless call could turn another restriction of a
             // locked-out user into a ban.
-            if is_automatic && !called.contains(&id) && restrictions::are_stored(&account, &rows[&id]) {
+            if is_automatic && !called.contains(&id) && restrictions::row_has_same_restrictions(&account, &rows[&id]) {
                 continue;
             }
             called.insert(id.clone());
             let mut secrets = change.secrets.unwrap_or_default();
-            // `put_back` would delete the credentials that could not be converted. So they are left
-            // alone, and the user keeps a problem.
-            if has_more_credentials(&rows[&id], &secrets) {
+            // `put_back` would delete the row's credentials that could not be converted. So omit
+            // the field, and let the next comparison report the difference.
+            if has_unconverted_credentials(&rows[&id], &secrets) {
                 change.fields.retain(|field| field != "credentials");
             }
             let original_hash = match &rows[&id] {
@@ -97,7 +97,7 @@ impl PutBack {
             };
             let json = serde_json::to_string(&AccountJson::with_secrets(account, secrets));
             let json = json.map_err(|why| Error::invalid(format!("the account {id}: {why}")))?;
-            all.push(Arguments {
+            all.push(PutBackArguments {
                 id,
                 account: self
                     .encoding
@@ -111,7 +111,7 @@ impl PutBack {
     }
 
     /// Calls the function for each change, in order and pipelined.
-    pub(crate) async fn call(&self, db: &Client, all: &[Arguments]) -> Result<(), FailedCall> {
+    pub(crate) async fn call(&self, db: &Client, all: &[PutBackArguments]) -> Result<(), FailedCall> {
         let calls = all.iter().map(async |one| {
             let called = db.execute(&self.statement, &[&one.account, &one.fields]).await;
             called
@@ -130,7 +130,7 @@ fn password(secrets: &v1::AccountSecrets) -> Option<&String> {
 }
 
 /// Whether the row may have a credential that was not converted, and no new password replaces it.
-fn has_more_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool {
+fn has_unconverted_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool {
     let User::Present(row) = row else {
         return matches!(row, User::Unreadable(..));
     };
@@ -166,7 +166,7 @@ impl From<FailedCall> for AttemptError {
     }
 }
 
-/// The names of all fields that an account can bring to the source.
+/// The names of all account fields that `put_back` can write to the source.
 pub(crate) fn all_fields(change: &v1::AccountChange) -> Vec<String> {
     let fixed = "consents credentials deletion display_name identifiers labels locale restrictions time_zone";
     let attributes = change
@@ -178,9 +178,9 @@ pub(crate) fn all_fields(change: &v1::AccountChange) -> Vec<String> {
 }
 
 impl Session<'_> {
-    /// Fails if the function has just rewritten a password that has not changed.
-    async fn require_original_hash(&self, called: &Arguments) -> RetryableResult<()> {
-        let Arguments {
+    /// Fails if `put_back` has altered the row's password hash although the password is unchanged.
+    async fn require_original_hash(&self, called: &PutBackArguments) -> RetryableResult<()> {
+        let PutBackArguments {
             id, original_hash, ..
         } = called;
         if original_hash.is_some()
@@ -197,7 +197,7 @@ impl Session<'_> {
 
     /// A dry run: calls `put_back` for some accounts, and rolls back. Each call has its own short
     /// transaction, because the application is still writing.
-    pub(crate) async fn try_put_back(&self) -> RetryableResult<()> {
+    pub(crate) async fn dry_run_put_back(&self) -> RetryableResult<()> {
         let Session { db, migration, .. } = self;
         let mut put_back = PutBack::prepare(db, &migration.settings).await?;
         let mut accounts = migration.watch(Some(&[])).await?;
@@ -205,8 +205,8 @@ impl Session<'_> {
         while message.changes.is_empty() && message.complete_time.is_none() {
             message = accounts.next().await?;
         }
-        let protected = self.protected(&message.changes).await?;
-        self.withhold(&mut message.changes, &protected);
+        let protected = self.protections_for_changes(&message.changes).await?;
+        self.withhold_changes(&mut message.changes, &protected);
         message.changes.truncate(TRIAL_ACCOUNTS);
         for change in &mut message.changes {
             change.fields = all_fields(change);
@@ -216,10 +216,10 @@ impl Session<'_> {
             .chunks(1)
         {
             let mut tried = Ok(());
-            // A writer may have locked the row. The dry run then times out before the writer sees a
-            // deadlock.
+            // The application may have locked the row. Retry with a short lock timeout, so that in
+            // a deadlock the dry run fails, not the application's transaction.
             for _ in 0..10 {
-                db.batch_execute(&format!("{BEGIN}; SET LOCAL lock_timeout = '300ms'"))
+                db.batch_execute(&format!("{BEGIN_BYPASSING_FENCE}; SET LOCAL lock_timeout = '300ms'"))
                     .await?;
                 tried = put_back.call(db, one).await;
                 let kept = match tried {

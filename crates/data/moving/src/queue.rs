@@ -14,14 +14,14 @@ pub(crate) struct QueueBatch {
     numbers: Vec<i64>,
     pub(crate) changed: BTreeSet<String>,
     /// Users that are only compared, and not overwritten.
-    pub(crate) doubted: BTreeSet<String>,
+    pub(crate) compare_only: BTreeSet<String>,
 }
 
 impl QueueBatch {
     pub(crate) async fn read(db: &Client) -> RetryableResult<Self> {
-        // A user with a known problem is imported again instead, which keeps the problem's
-        // description and acceptance. That does not apply to differences, or to problems that must
-        // not be retried.
+        // A compare-only entry becomes an import if its user already has a problem, which keeps the
+        // problem's description and acceptance. The exceptions are `differs` problems and those
+        // that must not be retried.
         let sql = format!(
             "SELECT entry, user_id, compare_only AND coalesce(
                  (SELECT kind = 'differs' OR try_time = {NO_RETRY}
@@ -32,7 +32,7 @@ impl QueueBatch {
         for row in db.query(&sql, &[&i64::from(USERS_PER_PAGE)]).await? {
             entries.numbers.push(row.get(0));
             match row.get(2) {
-                true => entries.doubted.insert(row.get(1)),
+                true => entries.compare_only.insert(row.get(1)),
                 false => entries.changed.insert(row.get(1)),
             };
         }
@@ -67,7 +67,7 @@ pub(crate) async fn add(db: &Client, ids: &[String], compare_only: bool) -> Retr
 }
 
 /// Queues all users that have a problem.
-pub(crate) async fn add_problems(db: &Client, compare_only: bool) -> RetryableResult<()> {
+pub(crate) async fn add_users_with_problems(db: &Client, compare_only: bool) -> RetryableResult<()> {
     let sql = "INSERT INTO holdfast_move.queue (user_id, compare_only) SELECT user_id, $1 FROM holdfast_move.problems";
     db.execute(sql, &[&compare_only]).await?;
     Ok(())

@@ -102,10 +102,10 @@ impl Move {
     }
 
     /// Identifies the realm and its cluster. A restored cluster has another ID.
-    pub(crate) async fn target(&self) -> RetryableResult<String> {
+    pub(crate) async fn fetch_target_id(&self) -> RetryableResult<String> {
         let cluster = self.client.get_status(&self.call).await?.cluster_id;
-        // Pin the client, because the client ports could lead to another cluster than the admin
-        // ports.
+        // Pin the client to this cluster ID, because the client endpoints could lead to a different
+        // cluster than the admin endpoints.
         let pinned = self.client.clone().of_cluster(&cluster);
         pinned.map_err(|why| refusal(why.to_string(), "check --endpoints and --admin-endpoints"))?;
         Ok(self.target_id_in(&cluster))
@@ -123,7 +123,7 @@ impl Move {
     }
 
     pub(crate) async fn require_target(&self, state: &State) -> RetryableResult<()> {
-        let found = self.target().await?;
+        let found = self.fetch_target_id().await?;
         match &state.target {
             Some(target) if *target != found => Err(refusal(
                 format!("this move goes to {target}, not to {found}"),
@@ -133,8 +133,8 @@ impl Move {
         }
     }
 
-    /// The realm, if it belongs to this move.
-    pub(crate) async fn own_realm(&self, state: &State) -> RetryableResult<v1::Realm> {
+    /// Fetches the realm. Fails unless it is the mirror of this move.
+    pub(crate) async fn get_mirror_realm(&self, state: &State) -> RetryableResult<v1::Realm> {
         let realm = self.get_realm().await?;
         if is_mirror_of(&realm, state) {
             return Ok(realm);
@@ -199,13 +199,14 @@ impl Move {
         let is_behind = state
             .generation
             .is_some_and(|known| generation(realm) >= known + 2);
-        if !is_behind || !is_mirror_of(realm, state) || is_switched(realm) || !timeline::is_new(db).await? {
+        if !is_behind || !is_mirror_of(realm, state) || is_switched(realm) || !timeline::has_unhandled_failover(db).await? {
             return Ok(false);
         }
         self.was_switched().await
     }
 
-    /// Whether a move has ever tried to switch to this realm. Only a switch registers the consumer.
+    /// Whether a move has ever tried to switch to this realm. The evidence is the move's change
+    /// feed consumer, which only a switch registers.
     pub(crate) async fn was_switched(&self) -> RetryableResult<bool> {
         let request = v1::ListConsumersRequest {
             parent: self.realm.clone(),
@@ -217,9 +218,9 @@ impl Move {
 
     /// Opens or closes the realm, and returns the new generation.
     ///
-    /// The caller has read `realm` before the phase is checked here. Lifting the fence changes
-    /// first the phase and then the etag. So a process that stalls here cannot open the realm
-    /// afterwards.
+    /// The caller must read `realm`, with its etag, before this function checks the phase. A
+    /// rollback changes first the phase and then the etag. So a stalled process fails one of the
+    /// two checks, and cannot reopen the realm.
     pub(crate) async fn set_mirror(
         &self,
         db: &Client,
@@ -292,7 +293,7 @@ impl Move {
         Ok(self.client.watch_accounts(request, &self.call).await?)
     }
 
-    /// A message whose cursor is after all changes so far.
+    /// A change feed message whose cursor is at the current end of the feed.
     pub(crate) async fn end_of_feed(&self) -> RetryableResult<v1::WatchAccountsResponse> {
         Ok(self.watch(None).await?.next().await?)
     }

@@ -11,7 +11,7 @@ use holdfast_client::v1::AccountState::{Active, Deleted, PendingDeletion, Suspen
 use holdfast_client::v1::ChangeKind::{Created, DeletionRequested, MergeUndone, Undeleted};
 use tokio_postgres::Client;
 
-use crate::problems::{self, Cause, ProblemColumns};
+use crate::problems::{self, ProblemCause, ProblemColumns};
 use crate::session::Session;
 use crate::view::User;
 use crate::withheld::{SOURCE_DELETED, has_restriction};
@@ -22,7 +22,7 @@ pub(crate) const OLD_SETUP_WARNING: &str = "warning: the setup is that of an ear
 
 /// The release whose setup SQL was run in the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Setup {
+pub(crate) enum SetupVersion {
     /// Release 0.4.0. Its setup cannot find hidden rows, and every soft delete counts as made by
     /// the application.
     Release4,
@@ -32,27 +32,27 @@ pub(crate) enum Setup {
     Current,
 }
 
-impl Setup {
+impl SetupVersion {
     pub(crate) async fn detect(db: &Client) -> RetryableResult<Self> {
         let sql = "SELECT to_regclass('holdfast_move.protected') IS NOT NULL,
                           to_regclass('holdfast_move.inactive') IS NOT NULL";
         let row = db.query_one(sql, &[]).await?;
         Ok(match (row.get(0), row.get(1)) {
-            (true, _) => Setup::Current,
-            (false, true) => Setup::Release5,
-            (false, false) => Setup::Release4,
+            (true, _) => SetupVersion::Current,
+            (false, true) => SetupVersion::Release5,
+            (false, false) => SetupVersion::Release4,
         })
     }
 }
 
-/// Derives the missing columns from `detail`. These phrases must not change while this module
-/// exists.
-pub(crate) fn facts() -> ProblemColumns {
+/// SQL expressions that derive the columns `cause`, `paths` and `vanished` from `detail`, for old
+/// setups that lack them. The matched phrases must not change while this module exists.
+pub(crate) fn problem_columns_from_detail() -> ProblemColumns {
     let causes = [
-        (Cause::ViewFails, "the view fails for this user%"),
-        (Cause::Merged, "its account is merged into another%"),
-        (Cause::BecameUnreadable, "the row no longer makes an account%"),
-        (Cause::PasskeyTaken, "%has a passkey with this id%"),
+        (ProblemCause::ViewFails, "the view fails for this user%"),
+        (ProblemCause::Merged, "its account is merged into another%"),
+        (ProblemCause::BecameUnreadable, "the row no longer makes an account%"),
+        (ProblemCause::PasskeyTaken, "%has a passkey with this id%"),
     ];
     let cases = causes.map(|(cause, words)| format!("WHEN detail LIKE '{words}' THEN '{}'", cause.name()));
     ProblemColumns {
@@ -68,7 +68,7 @@ pub(crate) async fn migrate_problems(db: &Client) -> RetryableResult<()> {
         cause,
         paths,
         vanished,
-    } = facts();
+    } = problem_columns_from_detail();
     let sql = format!(
         "UPDATE holdfast_move.problems
          SET cause = {cause}, paths = CASE kind WHEN 'differs' THEN {paths} END, vanished = {vanished}"
@@ -90,7 +90,7 @@ pub(crate) async fn correct_protected_list(db: &Client) -> RetryableResult<()> {
          INSERT INTO holdfast_move.protected (user_id, reason)
          SELECT user_id, 'unread' FROM holdfast_move.problems WHERE {}
          ON CONFLICT (user_id) DO UPDATE SET reason = excluded.reason",
-        ProblemColumns::stored().is_uncopied()
+        ProblemColumns::for_current_setup().is_uncopied_sql()
     );
     Ok(db.batch_execute(&sql).await?)
 }
@@ -106,36 +106,39 @@ fn was_absent_before(change: &v1::AccountChange) -> bool {
 
 impl Session<'_> {
     /// The changed users that the list of protected rows would contain, if the setup had one.
-    pub(crate) async fn guess_protected(
+    pub(crate) async fn infer_protected_users(
         &self,
         changes: &[v1::AccountChange],
     ) -> RetryableResult<BTreeSet<String>> {
         let Session { db, view, .. } = self;
-        let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
+        let ids: Vec<String> = changes.iter().map(|change| self.source_user_id(change)).collect();
         let users = Box::pin(view.users(db, &ids.iter().cloned().collect())).await?;
         let hidden = hidden::hidden_ids(db, &users).await?;
         let mut marked = BTreeSet::new();
         for (change, id) in changes.iter().zip(&ids) {
-            // Only a revived account counts here. The change of a deleted account must reach its
-            // row, because a standby may have missed the deletion.
+            // A row that is not soft-deleted is protected only if its account was undeleted.
+            // Changes of a still deleted account must reach the row, because a promoted standby may
+            // have missed the deletion.
             let is_revived = (change.account.as_ref()).is_some_and(|account| {
                 account.state() == Suspended && has_restriction(account, SOURCE_DELETED)
             });
             let is_soft_deleted = match users[id] {
                 User::Present(_) | User::Unreadable(..) => is_revived,
                 User::Absent { has_row: true } => true,
-                // The view may hide a living user for another reason, which this change may end.
+                // The view may also hide a user who is not deleted, and this change may make the
+                // row visible again. So a hidden row counts only if the account was deleted or
+                // missing.
                 User::Absent { .. } => hidden.contains(id) && (is_revived || was_absent_before(change)),
             };
             marked.extend(is_soft_deleted.then(|| id.clone()));
         }
-        if !marked.is_empty() && Setup::detect(db).await? == Setup::Release5 {
+        if !marked.is_empty() && SetupVersion::detect(db).await? == SetupVersion::Release5 {
             let sql = "SELECT user_id FROM holdfast_move.inactive WHERE user_id = ANY ($1)";
             for row in db.query(sql, &[&ids]).await? {
                 marked.remove::<str>(row.get(0));
             }
         }
-        marked.extend(problems::uncopied_among(db, &ids).await?);
+        marked.extend(problems::uncopied_user_ids(db, &ids).await?);
         Ok(marked)
     }
 }
@@ -155,8 +158,8 @@ impl InactiveUpdate {
                 // An active user stays in the table `inactive`, because only a later change may
                 // undelete the row.
                 None | Some(Active) => {}
-                Some(Deleted) => inactive_update.purged.push(session.user_of(change)),
-                Some(_) => inactive_update.inactive.push(session.user_of(change)),
+                Some(Deleted) => inactive_update.purged.push(session.source_user_id(change)),
+                Some(_) => inactive_update.inactive.push(session.source_user_id(change)),
             }
         }
         inactive_update

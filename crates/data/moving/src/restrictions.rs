@@ -14,25 +14,27 @@ use holdfast_formats::json::time_text;
 use prost_types::Timestamp;
 
 use crate::RetryableResult;
-use crate::importer::{Importer, Results};
+use crate::importer::{Importer, ImportResults};
 use crate::problems::{self, DIFFERS, ProblemColumns};
 use crate::queue;
 use crate::session::Session;
 use crate::view::{USERS_PER_PAGE, User, Users};
 
 /// The field's name. As a differing path, it means that only the account or only the row has a ban.
-pub(crate) const FIELD: &str = "restrictions";
+pub(crate) const RESTRICTIONS_PATH: &str = "restrictions";
 /// The path for a row that bans its user for as long as the account does, but with other codes.
-pub(crate) const CODE: &str = "restrictions.code";
+pub(crate) const BAN_CODE_PATH: &str = "restrictions.code";
 /// The path for a row that bans its user for longer than the account does.
-pub(crate) const EXPIRE_TIME: &str = "restrictions.expire_time";
+pub(crate) const BAN_EXPIRY_PATH: &str = "restrictions.expire_time";
 
-/// Sources often store whole seconds.
+/// Expiry times closer than this count as equal, because sources often store whole seconds.
 const END_PRECISION_MS: u64 = 1_000;
-/// Sources often store "forever" as a far date. This is 100 years.
+/// An expiry more than 100 years away counts as none, because sources often store "forever" as a
+/// distant date.
 const FOREVER_MS: i64 = 36_500 * 86_400_000;
 
-/// Without an end, even this code is a ban.
+/// Whether this is a temporary lockout after failed logins. `LOCKED_OUT` without an expiry time
+/// counts as a ban.
 pub(crate) fn is_lockout(restriction: &v1::Restriction) -> bool {
     restriction.code == LOCKED_OUT && restriction.expire_time.is_some()
 }
@@ -46,7 +48,7 @@ pub(crate) fn hide_lockout(account: &mut v1::Account, stores_lockouts: bool) {
     (account.restrictions).retain(|one| stores_lockouts || !is_lockout(one));
 }
 
-/// Accounts store times in milliseconds, and PostgreSQL in microseconds.
+/// Truncates a time to milliseconds, the precision of accounts. PostgreSQL has microseconds.
 fn millis(time: Timestamp) -> i64 {
     time.seconds.saturating_mul(1_000) + i64::from(time.nanos / 1_000_000)
 }
@@ -66,15 +68,15 @@ pub(crate) fn ban_codes(all: &[v1::Restriction], now_ms: i64) -> BTreeSet<String
 }
 
 /// Whether a row has exactly the codes and ends of an account's restrictions.
-pub(crate) fn are_stored(account: &v1::Account, row: &User) -> bool {
+pub(crate) fn row_has_same_restrictions(account: &v1::Account, row: &User) -> bool {
     let terms =
         |all: &[v1::Restriction]| BTreeSet::from_iter(all.iter().map(|one| (one.code.clone(), end_ms(one))));
     matches!(row, User::Present(_)) && terms(&account.restrictions) == terms(restrictions_of_row(row))
 }
 
-/// Gives each of a row's restrictions the end of one of the account's, if the two differ only in
-/// how the source stores them.
-fn align_ends(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: i64) {
+/// Copies the account's expiry time to each of the row's restrictions whose expiry differs only by
+/// rounding, or by how "forever" is stored.
+fn align_expiry_times(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: i64) {
     let capped = |one: &v1::Restriction| end_ms(one).min(now_ms + FOREVER_MS);
     for one in row {
         let near = account
@@ -94,10 +96,10 @@ pub(crate) fn restrictions_of_row(user: &User) -> &[v1::Restriction] {
 }
 
 /// Removes from a row the differences that do not count: in lockouts, and in the precision of ends.
-fn align(account: &v1::Account, user: &mut User, now_ms: i64) {
+fn drop_irrelevant_differences(account: &v1::Account, user: &mut User, now_ms: i64) {
     let User::Present(row) = user else { return };
     let row = &mut row.item.account.get_or_insert_default().restrictions;
-    align_ends(&account.restrictions, row, now_ms);
+    align_expiry_times(&account.restrictions, row, now_ms);
     row.retain(|one| !is_lockout(one));
     if let Some(lockout) = account.restrictions.iter().find(|one| is_lockout(one))
         && row.iter().all(|one| one.code != LOCKED_OUT)
@@ -128,16 +130,17 @@ fn describe_bans(all: &[v1::Restriction]) -> String {
 }
 
 impl Session<'_> {
-    /// Corrects the `results` in which restrictions differ, by the rules of this module.
+    /// Re-evaluates the `results` in which restrictions differ. It ignores lockouts and rounded
+    /// expiry times. After the switch, it also matches bans with different codes.
     pub(crate) async fn compare_restrictions(
         &self,
         comparer: &mut Importer<'_>,
         users: &mut Users,
-        results: &mut Results,
+        results: &mut ImportResults,
         is_switched: bool,
     ) -> RetryableResult<()> {
         let differs = |result: &v1::ImportItemResult| {
-            problems::kind_of(result) == DIFFERS && problems::fields(result).contains(&FIELD.to_owned())
+            problems::kind_of_rejection(result) == DIFFERS && problems::violated_fields(result).contains(&RESTRICTIONS_PATH.to_owned())
         };
         let ids = results
             .iter()
@@ -148,7 +151,7 @@ impl Session<'_> {
         let now_ms = millis(SystemTime::now().into());
         for (id, user) in users.iter_mut() {
             if let Some(account) = accounts.get(id) {
-                align(account, user, now_ms);
+                drop_irrelevant_differences(account, user, now_ms);
                 results.remove(id);
             }
         }
@@ -165,8 +168,8 @@ impl Session<'_> {
                 && ban_codes(&account.restrictions, now_ms) != ban_codes(restrictions_of_row(user), now_ms)
             {
                 let own = Box::pin(self.compare_bans(account, row, now_ms)).await?;
-                let mut paths = problems::paths(&result);
-                paths.retain(|path| problems::field_of(path) != FIELD);
+                let mut paths = problems::differing_path_list(&result);
+                paths.retain(|path| problems::field_of(path) != RESTRICTIONS_PATH);
                 paths.extend(own.iter().copied().map(str::to_owned));
                 problems::set_paths(&mut result, paths);
             }
@@ -179,25 +182,27 @@ impl Session<'_> {
     async fn users_differing_in(&self, wanted: &[&str]) -> RetryableResult<Vec<String>> {
         let sql = format!(
             "SELECT user_id FROM holdfast_move.problems WHERE kind = '{DIFFERS}' AND {} && $1::text[]",
-            ProblemColumns::of(self.db).await?.paths
+            ProblemColumns::detect(self.db).await?.paths
         );
         let rows = self.db.query(&sql, &[&wanted]).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
-    /// Queues the users whose bans differ. Earlier releases have judged them by other rules.
+    /// Queues the users whose bans differ for a new comparison, because an earlier release may have
+    /// compared them by different rules.
     pub(crate) async fn queue_differing_bans(&self) -> RetryableResult<()> {
         queue::add(
             self.db,
-            &self.users_differing_in(&[FIELD, EXPIRE_TIME]).await?,
+            &self.users_differing_in(&[RESTRICTIONS_PATH, BAN_EXPIRY_PATH]).await?,
             true,
         )
         .await
     }
 
-    /// Reports each account whose bans a return replaces. Their terms are stored nowhere else.
+    /// Warns of each account whose bans a rollback replaces with those of its row. The warning is
+    /// the only remaining record of those bans.
     pub(crate) async fn warn_of_replaced_bans(&self) -> RetryableResult<()> {
-        let ids = self.users_differing_in(&[FIELD, CODE, EXPIRE_TIME]).await?;
+        let ids = self.users_differing_in(&[RESTRICTIONS_PATH, BAN_CODE_PATH, BAN_EXPIRY_PATH]).await?;
         for page in ids.chunks(USERS_PER_PAGE as usize) {
             let users = self.view.users(self.db, &page.iter().cloned().collect()).await?;
             for (id, account) in self.accounts(page).await? {
@@ -237,7 +242,7 @@ pub(crate) mod tests {
             nanos: 600_000_000,
         });
         let mut row = restrictions("a=50 b=51 c=52 d=32000000000 e=2000000000");
-        align_ends(&account, &mut row, 10_000);
+        align_expiry_times(&account, &mut row, 10_000);
         let ends: Vec<i64> = row.iter().map(end_ms).collect();
         assert_eq!(ends, [50_600, 50_600, 52_000, i64::MAX, 2_000_000_000_000]);
     }

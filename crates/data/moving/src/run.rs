@@ -16,12 +16,12 @@ use holdfast_sinks::{AttemptError, Error, ErrorKind, Outage};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-pub(crate) use self::backward::has_reached;
+pub(crate) use self::backward::cursor_has_reached;
 use self::forward::RecentDeletions;
 use crate::importer::Importer;
 use crate::queue::QueueBatch;
-use crate::released::{self, Setup};
-use crate::session::{Lock, PROTECTION_SUFFIX, Session};
+use crate::released::{self, SetupVersion};
+use crate::session::{AdvisoryLock, PROTECTION_SUFFIX, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
 use crate::{
@@ -77,12 +77,12 @@ impl Move {
         self.check_confirmation(confirm)?;
         let connect = async || {
             let db = self.connect().await?;
-            Lock::Run.take(&db).await?;
+            AdvisoryLock::Run.take(&db).await?;
             RetryableResult::Ok(db)
         };
         let mut db = without_retry(Box::pin(connect())).await?;
         without_retry(Box::pin(State::read(&db))).await?;
-        if without_retry(Box::pin(Setup::detect(&db))).await? != Setup::Current {
+        if without_retry(Box::pin(SetupVersion::detect(&db))).await? != SetupVersion::Current {
             (self.notify)(released::OLD_SETUP_WARNING);
         }
         let (mut outage, mut deletions) = (Outage::new(self.notify), RecentDeletions::default());
@@ -95,7 +95,7 @@ impl Move {
             let Err(trouble) = done else { continue };
             let why = message_with_hint(&trouble);
             let is_connected =
-                db.batch_execute("ROLLBACK").await.is_ok() && state::note(&db, &why).await.is_ok();
+                db.batch_execute("ROLLBACK").await.is_ok() && state::store_note(&db, &why).await.is_ok();
             if let AttemptError::Lasting(error) = trouble {
                 // A pooler in transaction mode causes misleading errors, so check for one first.
                 if let Err(AttemptError::Lasting(cause)) =
@@ -120,8 +120,8 @@ impl Move {
         }
     }
 
-    /// Adds what a move needs to the error's hint, which only says to connect to the restored
-    /// cluster.
+    /// If a restored cluster has replaced the target, replaces the error's generic hint with the
+    /// steps that resume the move.
     fn with_restore_hint(&self, error: Error) -> Error {
         match &error.kind {
             ErrorKind::Cluster(cause)
@@ -162,7 +162,7 @@ impl Move {
         }
         *confirm = "";
         self.require_target(&state).await?;
-        let realm = self.own_realm(&state).await?;
+        let realm = self.get_mirror_realm(&state).await?;
         match state.phase {
             Phase::Mirroring | Phase::Fenced if realm::is_switched(&realm) => {
                 let why = match state.phase == Phase::Fenced || timeline::refuses_writes(db).await? {
@@ -184,7 +184,7 @@ impl Move {
             }
             Phase::Opening => {
                 self.set_mirror(db, &state, realm, true, "").await?;
-                state.enter(db, Phase::Switched, None).await?;
+                state.enter_phase(db, Phase::Switched, None).await?;
                 (self.notify)("Holdfast takes the writes, and the source follows");
                 Ok(())
             }
@@ -214,7 +214,7 @@ impl Move {
             }
             Phase::Forced => {
                 self.set_mirror(db, &state, realm, false, "").await?;
-                state.enter(db, Phase::Mirroring, None).await
+                state.enter_phase(db, Phase::Mirroring, None).await
             }
         }
     }
@@ -229,7 +229,7 @@ impl Move {
         )
         .await?;
         (state.note, state.cursor) = (Some(why.to_owned()), None);
-        state.enter(db, Phase::Switched, None).await?;
+        state.enter_phase(db, Phase::Switched, None).await?;
         (self.notify)(&format!(
             "warning: {why}; the fence is up again; see `holdfast move status`"
         ));
@@ -242,7 +242,7 @@ impl Move {
         if !timeline::refuses_writes(db).await? {
             return Ok(());
         }
-        let (found, realm) = (self.target().await?, self.get_realm().await?);
+        let (found, realm) = (self.fetch_target_id().await?, self.get_realm().await?);
         if *known == found || !realm::is_mirror_of(&realm, state) || !realm::is_switched(&realm) {
             return Ok(());
         }
@@ -263,7 +263,7 @@ impl Move {
         state: &State,
         confirm: &str,
     ) -> RetryableResult<()> {
-        let (found, realm) = (self.target().await?, self.get_realm().await?);
+        let (found, realm) = (self.fetch_target_id().await?, self.get_realm().await?);
         if state.target.as_ref().is_none_or(|known| *known == found) {
             return Ok(());
         }
@@ -286,7 +286,7 @@ impl Move {
 
     /// Makes the realm the mirror of this move, unless it already is. The copy then starts again.
     async fn adopt_realm(&self, db: &Client, state: &State, confirm: &str) -> RetryableResult<()> {
-        let (target, realm) = (self.target().await?, self.get_realm().await?);
+        let (target, realm) = (self.fetch_target_id().await?, self.get_realm().await?);
         let is_own = realm::is_mirror_of(&realm, state);
         if is_own && state.target.as_ref() == Some(&target) {
             return Ok(());
@@ -298,11 +298,11 @@ impl Move {
                 "use a new realm, or name this one with --confirm",
             ));
         }
-        // A source without a stored target cluster is older than any switch of this move. It must
-        // not close the move's realm, because that would undo the switch.
+        // A source that has stored no target predates any switch of this move. If the realm already
+        // mirrors this move, leave it as it is, because closing it could undo a switch.
         let closes = !is_own || state.target.is_some();
         // Only the move's own realm can prove that a promoted standby has missed no switch.
-        if closes && timeline::is_new(db).await? {
+        if closes && timeline::has_unhandled_failover(db).await? {
             Box::pin(self.require_not_finished(state, &realm)).await?;
             return Err(crate::refusal(
                 format!("a standby was promoted, and {target} cannot tell whether it has missed a switch"),
@@ -339,16 +339,17 @@ impl Session<'_> {
             return Ok(entries);
         }
         let mut strays = Vec::new();
-        let without_problem = problems::without_problem(db, &unfit).await?;
+        let without_problem = problems::ids_without_problem(db, &unfit).await?;
         let accounts = Box::pin(self.accounts(&without_problem)).await?;
         for id in without_problem {
-            // The move itself queues accounts that were created in Holdfast, with any ID.
+            // An ID that has an account is valid: the move queues accounts created in Holdfast,
+            // whose IDs need not fit the view's ID type.
             if !accounts.contains_key(&id) {
                 entries.changed.remove(&id);
                 strays.push(id);
             }
         }
-        problems::store_strays(db, &strays).await?;
+        problems::store_stray_problems(db, &strays).await?;
         Ok(entries)
     }
 
@@ -363,7 +364,8 @@ impl Session<'_> {
         let mut users = self.view.users(self.db, ids).await?;
         let mut results = comparer.send(&users).await?;
         Box::pin(self.compare_restrictions(comparer, &mut users, &mut results, is_switched)).await?;
-        // During a return, no later comparison would follow, so every difference counts.
+        // Ignore differences caused by replication lag, except during a rollback, where this
+        // comparison is the last.
         let lagging = match (state.phase, &state.cursor, &state.complete_time) {
             (Phase::Switched, Some(_), Some(time)) => {
                 Box::pin(self.ignore_lag_differences(&mut users, &mut results, time)).await?
@@ -383,19 +385,20 @@ impl Session<'_> {
         }
         // A row that the view hides keeps its problem, as a soft-deleted row does.
         hidden::treat_as_soft_deleted(self.db, &mut users).await?;
-        self.reclassify(&users, &mut found, is_switched).await?;
-        Box::pin(self.mark_merged(&mut found)).await?;
+        self.reclassify_problems(&users, &mut found, is_switched).await?;
+        Box::pin(self.mark_merged_problems(&mut found)).await?;
         problems::store(self.db, &users, &found, false).await?;
-        // A partial comparison does not prove that a row is equal to its account.
+        // Keep the protection of lagging users. Some of their fields were not compared, so row and
+        // account may still differ.
         users.retain(|id, _| !lagging.contains(id));
-        protected::update(self.db, &users, &found, is_switched).await
+        protected::update_from_problems(self.db, &users, &found, is_switched).await
     }
 
     /// Stores which mapping and rules this process uses. A change invalidates the verification.
     async fn store_conversion_id(&self) -> RetryableResult<()> {
         let earlier = State::read(self.db).await?.conversion_id;
         // A `run` of an earlier release has stored its problems without the column `cause`.
-        if self.setup == Setup::Current
+        if self.setup == SetupVersion::Current
             && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(PROTECTION_SUFFIX))
         {
             released::migrate_problems(self.db).await?;

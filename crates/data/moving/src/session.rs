@@ -9,13 +9,14 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use crate::ids::IdCheck;
-use crate::released::Setup;
+use crate::released::SetupVersion;
 use crate::view::View;
 use crate::{Move, RetryableResult, catalog, pooler, refusal};
 
-/// Row-level security would make a row look deleted, so it raises an error instead. Values get one
-/// text format, whatever the server's defaults are. Keepalives free a dead command's locks within
-/// 30 s. Timeouts are off, because one connection may be idle while another reads all users.
+/// The settings of every connection to the source. `row_security = off` raises an error where a
+/// policy would make a row look deleted. Text formats are fixed, whatever the server's defaults.
+/// Keepalives free a dead command's locks within 30 s. Statement and idle-session timeouts are off,
+/// because one connection may be idle while another reads all users.
 const SESSION_SETTINGS: &str = "
     SET row_security = off; SET default_transaction_isolation = 'read committed'; SET jit = off;
     SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET extra_float_digits = 1; SET bytea_output = 'hex';
@@ -31,7 +32,7 @@ const LOCK_NAMESPACE: i32 = i32::from_be_bytes(*b"hfmv");
 
 /// The advisory locks: one for `run` and `load`, and one for the commands that change the phase.
 #[derive(Clone, Copy)]
-pub(crate) enum Lock {
+pub(crate) enum AdvisoryLock {
     Run = 1,
     Step = 2,
 }
@@ -41,7 +42,7 @@ pub(crate) struct Session<'m> {
     pub(crate) migration: &'m Move,
     pub(crate) db: &'m Client,
     pub(crate) view: View,
-    pub(crate) setup: Setup,
+    pub(crate) setup: SetupVersion,
 }
 
 impl Move {
@@ -56,7 +57,7 @@ impl Move {
         Ok(db)
     }
 
-    /// Refuses if the triggers queue other IDs than the view has.
+    /// Opens a session. Fails if the triggers would queue IDs that do not match the view's.
     pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> RetryableResult<Session<'m>> {
         Box::pin(self.checked_session(db, self.unchecked_session(db))).await
     }
@@ -99,7 +100,7 @@ impl Move {
             migration: self,
             db,
             view: View::open(db, &self.settings, rules).await?,
-            setup: Setup::detect(db).await?,
+            setup: SetupVersion::detect(db).await?,
         })
     }
 }
@@ -112,7 +113,7 @@ impl Session<'_> {
     /// Identifies how this command converts rows. A verification counts only if `run` has the same
     /// ID.
     pub(crate) fn conversion_id(&self) -> String {
-        let lists = if self.setup == Setup::Current {
+        let lists = if self.setup == SetupVersion::Current {
             PROTECTION_SUFFIX
         } else {
             ""
@@ -121,7 +122,7 @@ impl Session<'_> {
     }
 }
 
-impl Lock {
+impl AdvisoryLock {
     /// Holds the lock until the connection ends. Waits a moment for a command that was just killed.
     pub(crate) async fn take(self, db: &Client) -> RetryableResult<()> {
         match db
@@ -132,11 +133,11 @@ impl Lock {
             .await
         {
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Err(match self {
-                Lock::Run => refusal(
+                AdvisoryLock::Run => refusal(
                     "`holdfast move run` is running for this database, or `load` is",
                     "stop it first",
                 ),
-                Lock::Step => refusal(
+                AdvisoryLock::Step => refusal(
                     "another switch, back or finish is running",
                     "wait for it, or stop it",
                 ),
@@ -152,7 +153,7 @@ pub(crate) async fn is_running(db: &Client) -> RetryableResult<bool> {
                WHERE locktype = 'advisory' AND granted AND datname = current_database()
                AND classid = $1::int AND objid = $2::int)";
     Ok(db
-        .query_one(sql, &[&LOCK_NAMESPACE, &(Lock::Run as i32)])
+        .query_one(sql, &[&LOCK_NAMESPACE, &(AdvisoryLock::Run as i32)])
         .await?
         .get(0))
 }

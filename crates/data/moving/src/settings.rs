@@ -9,8 +9,8 @@ use serde::Deserialize;
 
 use crate::restrictions;
 
-/// The field paths that the setting `accept` may name, besides attributes. Any other difference may
-/// be a lost account, password, ban, withdrawal or deletion.
+/// The field paths that the setting `accept` may name, besides attributes. Any other difference
+/// could mean a lost account, password, ban, consent withdrawal or deletion.
 const ACCEPTABLE_PATHS: &str = "activity create_time display_name labels locale time_zone \
     consents.history consents.missing consents.origin consents.source consents.text_version consents.time \
     credentials.display_name credentials.passkey credentials.recovery_codes credentials.times credentials.totp \
@@ -63,8 +63,9 @@ impl Settings {
                 "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {ACCEPTABLE_PATHS}"
             ));
         }
-        // Most sources have one flag for all bans. A return reports each code that it replaces.
-        settings.accept.push(restrictions::CODE.to_owned());
+        // Always accept different ban codes, because most sources have one flag for all bans. A
+        // rollback warns of each code that it replaces.
+        settings.accept.push(restrictions::BAN_CODE_PATH.to_owned());
         Ok(settings)
     }
 

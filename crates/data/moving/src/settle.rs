@@ -16,8 +16,8 @@ use prost_types::Timestamp;
 
 use crate::importer::Importer;
 use crate::problems::{self, OpenProblems, Problem};
-use crate::protected::Reason;
-use crate::released::Setup;
+use crate::protected::ProtectionReason;
+use crate::released::SetupVersion;
 use crate::session::{Session, require_run_connected};
 use crate::state::{Phase, State};
 use crate::status::POSITION_LOST_MESSAGE;
@@ -39,7 +39,7 @@ impl Move {
     /// both stay. Returns the problem that the user still has. Needs [`run`](Self::run).
     pub async fn settle(&self, id: &str, keep: Side) -> Result<Option<Problem>, Error> {
         without_retry(Box::pin(async {
-            let (db, state) = self.begin_step(&[]).await?;
+            let (db, state) = self.connect_with_step_lock(&[]).await?;
             let session = self.session(&db).await?;
             self.require_target(&state).await?;
             require_run_connected(&db).await?;
@@ -59,11 +59,11 @@ impl Move {
                 ));
             }
             Box::pin(self.copy_bans(&account, &row)).await?;
-            Box::pin(self.copy_withdrawals(&name, &row)).await?;
+            Box::pin(self.copy_consent_withdrawals(&name, &row)).await?;
             let secrets = row.secrets.take().unwrap_or_default();
-            // With an inherited restriction, the account already got the row's credentials. Its
-            // owner has revoked any that it lacks now.
-            if reason != Reason::Inherited {
+            // If the account only inherited its restriction through a merge, it already had the
+            // row's credentials. Any that it lacks now were revoked, and must not come back.
+            if reason != ProtectionReason::Inherited {
                 Box::pin(self.copy_credentials(&name, secrets.credentials, keep)).await?;
             }
             if keep == Side::Row {
@@ -115,7 +115,8 @@ impl Move {
         })
     }
 
-    /// Gives the account [`SOURCE_UNREADABLE`], and each ban of the row that outlasts its own.
+    /// Restricts the account with [`SOURCE_UNREADABLE`], and copies each active ban of the row,
+    /// unless the account has that ban for at least as long.
     async fn copy_bans(&self, account: &v1::Account, row: &v1::ImportItem) -> RetryableResult<()> {
         let guard = v1::Restriction {
             code: SOURCE_UNREADABLE.into(),
@@ -142,7 +143,7 @@ impl Move {
 
     /// Records each consent withdrawal of the row, unless the account has a later decision. It is
     /// recorded even without a grant, because a merge may add an older grant.
-    async fn copy_withdrawals(&self, name: &str, row: &v1::ImportItem) -> RetryableResult<()> {
+    async fn copy_consent_withdrawals(&self, name: &str, row: &v1::ImportItem) -> RetryableResult<()> {
         let request = v1::ListConsentsRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -183,9 +184,9 @@ impl Move {
         Ok(())
     }
 
-    /// Adds the row's credentials of each kind that the account lacks. The mirror had revoked all,
-    /// so any that the account has are newer. An import cannot do this, because it skips revoked
-    /// secrets.
+    /// Copies the row's credentials of each kind that the account lacks. Replication had revoked
+    /// all the account's credentials, so any that it has now are newer. An import cannot do this,
+    /// because it skips revoked secrets.
     async fn copy_credentials(
         &self,
         name: &str,
@@ -208,7 +209,7 @@ impl Move {
                     "the account stays restricted; give it a password first, or use --keep row",
                 ));
             }
-            // All codes of a new set count as unused.
+            // Drop the used recovery codes, because `AddCredential` would make them valid again.
             if let Some(v1::credential::Value::RecoveryCodes(set)) = &mut credential.value {
                 set.codes.retain(|code| code.use_time.is_none());
                 if set.codes.is_empty() {
@@ -254,9 +255,9 @@ fn sort_key(time: Timestamp) -> (i64, i32) {
 
 impl Session<'_> {
     /// The row, if it is protected and can be converted completely.
-    async fn row_to_settle(&self, id: &String, state: &State) -> RetryableResult<(v1::ImportItem, Reason)> {
+    async fn row_to_settle(&self, id: &String, state: &State) -> RetryableResult<(v1::ImportItem, ProtectionReason)> {
         let Session { db, view, .. } = self;
-        if self.setup != Setup::Current {
+        if self.setup != SetupVersion::Current {
             let hint = "run the SQL of `holdfast move setup` again";
             return Err(refusal("the setup is that of an earlier release", hint));
         }
@@ -271,7 +272,7 @@ impl Session<'_> {
         // this command, and restrict the account again.
         self.require_same_conversion().await?;
         self.await_replication().await?;
-        let Some(listed) = protected::among(db, std::slice::from_ref(id)).await?.remove(id) else {
+        let Some(listed) = protected::read_protections(db, std::slice::from_ref(id)).await?.remove(id) else {
             let hint = "`holdfast move status` lists the problems that remain";
             return Err(refusal(
                 format!("the row of the user {id:?} is not protected"),
@@ -281,7 +282,8 @@ impl Session<'_> {
         Box::pin(self.require_no_protected_merge(id)).await?;
         let users = view.users(db, &[id.clone()].into()).await?;
         if let User::Present(_) = users[id] {
-            // A comparison would reject the row of a merged account, too.
+            // Check the account first, for a clearer error. The comparison below would report a
+            // merged account as an unreadable row.
             self.migration
                 .live_account(&format!("{}/accounts/{id}", self.migration.realm))
                 .await?;
@@ -315,7 +317,7 @@ impl Session<'_> {
             .iter()
             .map(|row| row.get(0))
             .collect();
-        for merged in self.merged_among(&others).await? {
+        for merged in self.merged_user_ids(&others).await? {
             let line =
                 Box::pin(self.merge_chain(format!("{}/accounts/{merged}", self.migration.realm))).await?;
             if line

@@ -6,7 +6,7 @@ use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
 use crate::ids::IdCheck;
-use crate::view::{Columns, mapping_error};
+use crate::view::{ViewColumns, mapping_error};
 use crate::{Move, RetryableResult, catalog, message_with_hint, without_retry};
 
 impl Move {
@@ -46,7 +46,7 @@ impl Move {
 
     /// The position of the view's ID. Without a mapping, it is what `check` would guess.
     async fn id_column(&self, db: &Client) -> RetryableResult<usize> {
-        let columns = Columns::read(db, &self.settings).await?;
+        let columns = ViewColumns::read(db, &self.settings).await?;
         let mapping = match self.settings.mapping.exists() {
             true => Mapping::load(&self.settings.mapping).map_err(mapping_error)?,
             false => Mapping::default(),

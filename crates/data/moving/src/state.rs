@@ -104,26 +104,28 @@ impl State {
     /// Enters a phase, and in the same transaction sets the fence and stores this state's note and
     /// cursor. The phase times out after `seconds_max`. Fails with a transient error if another
     /// command has changed the phase since this state was read.
-    pub(crate) async fn enter(
+    pub(crate) async fn enter_phase(
         &self,
         db: &Client,
         phase: Phase,
         seconds_max: Option<f64>,
     ) -> RetryableResult<()> {
-        match self.try_enter(db, phase, seconds_max).await? {
+        match self.try_enter_phase(db, phase, seconds_max).await? {
             true => Ok(()),
             false => Err(fence_lock_timeout("")),
         }
     }
 
-    /// Like [`enter`](Self::enter), but returns `false` if a transaction blocks the fence's locks.
-    pub(crate) async fn try_enter(
+    /// Like [`enter_phase`](Self::enter_phase), but returns `false` if a transaction blocks the
+    /// fence's locks.
+    pub(crate) async fn try_enter_phase(
         &self,
         db: &Client,
         phase: Phase,
         seconds_max: Option<f64>,
     ) -> RetryableResult<bool> {
-        // Only `run` moves the cursor, and may have done so since another command read it.
+        // `coalesce` keeps a stored cursor, because `run` may have advanced it since this state was
+        // read.
         let sql = "UPDATE holdfast_move.state
                    SET phase = $2, epoch = epoch + 1, deadline = now() + make_interval(secs => $3), note = $4,
                        feed_cursor = CASE WHEN $2 = 'mirroring' THEN NULL ELSE coalesce(feed_cursor, $5) END
@@ -151,7 +153,7 @@ impl State {
             Phase::Fenced => Phase::Mirroring,
             _ => Phase::Opening,
         };
-        self.enter(db, phase, None).await
+        self.enter_phase(db, phase, None).await
     }
 
     /// The message for a phase that has timed out.
@@ -162,7 +164,7 @@ impl State {
 }
 
 /// Stores the last error, which `status` shows.
-pub(crate) async fn note(db: &Client, text: &str) -> RetryableResult<()> {
+pub(crate) async fn store_note(db: &Client, text: &str) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET note = $1 WHERE note IS DISTINCT FROM $1";
     db.execute(
         sql,

@@ -68,7 +68,7 @@ impl Move {
                 }
                 self.require_target(&state).await?;
                 match state.target {
-                    Some(_) => session.obstacles(&state, &self.own_realm(&state).await?).await,
+                    Some(_) => session.obstacles(&state, &self.get_mirror_realm(&state).await?).await,
                     None => Ok(vec!["the copy has not begun; start `holdfast move run`".to_owned()]),
                 }
             };
@@ -81,7 +81,7 @@ impl Move {
             obstacles.splice(..0, fence_fault.clone());
             let awaits_run = timeline::refuses_writes(&db).await?;
             obstacles.extend(awaits_run.then(|| timeline::WRITES_REFUSED_MESSAGE.to_owned()));
-            let is_accepted = ProblemColumns::of(&db).await?.is_accepted();
+            let is_accepted = ProblemColumns::detect(&db).await?.is_accepted_sql();
             let sql = format!("SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
                               (SELECT count(*) FROM holdfast_move.problems WHERE {is_accepted})
                        FROM holdfast_move.queue");
@@ -133,8 +133,8 @@ impl Session<'_> {
 
     /// Why the last verification is no longer valid, or `None` if it is valid.
     pub(crate) async fn why_unverified(&self, state: &State) -> RetryableResult<Option<String>> {
-        // After the switch, a failover is harmless: a standby that lacks rows also has the earlier
-        // cursor.
+        // After the switch, a failover is harmless. A standby that lacks changes also has an older
+        // feed cursor, so those changes are replicated again.
         let harmless =
             matches!(state.phase, Phase::Switched | Phase::Closing).then_some(catalog::TIMELINE_FINGERPRINT);
         Ok(why_unverified(

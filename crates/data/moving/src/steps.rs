@@ -8,7 +8,7 @@ use holdfast_sinks::{AttemptError, Error};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use crate::session::{Lock, require_run_connected};
+use crate::session::{AdvisoryLock, require_run_connected};
 use crate::state::{Phase, State, fence_lock_timeout};
 use crate::status::POSITION_LOST_MESSAGE;
 use crate::{
@@ -26,20 +26,20 @@ impl Move {
     /// Needs [`run`](Self::run).
     pub async fn switch(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
         without_retry(Box::pin(async {
-            let (db, state) = self.begin_step(accept).await?;
+            let (db, state) = self.connect_with_step_lock(accept).await?;
             // Open the session first, because its error names the cause if `run` has refused the
             // view.
             let session = self.session(&db).await?;
             self.require_target(&state).await?;
             require_run_connected(&db).await?;
-            let realm = self.own_realm(&state).await?;
+            let realm = self.get_mirror_realm(&state).await?;
             let phase = match state.phase {
                 Phase::Mirroring => {
                     let obstacles = session.obstacles(&state, &realm).await?;
                     if !obstacles.is_empty() {
                         return Err(refusal(obstacles.join("; "), "nothing was changed"));
                     }
-                    Box::pin(session.try_put_back()).await?;
+                    Box::pin(session.dry_run_put_back()).await?;
                     merged::withdraw_acceptance(&db).await?;
                     session
                         .persistent_problems(&self.settings.accept)
@@ -57,7 +57,7 @@ impl Move {
                 }
             };
             let epoch = state.epoch + 1;
-            let fencing = self.enter(&db, state, phase).await?;
+            let fencing = self.enter_phase(&db, state, phase).await?;
             let pause = self.wait_for_phase(&db, Phase::Switched, Some(epoch)).await?;
             Ok(Some(fencing + pause))
         }))
@@ -68,7 +68,7 @@ impl Move {
     /// Otherwise like [`switch`](Self::switch).
     pub async fn back(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
         without_retry(Box::pin(async {
-            let (db, state) = self.begin_step(accept).await?;
+            let (db, state) = self.connect_with_step_lock(accept).await?;
             self.require_target(&state)
                 .await
                 .map_err(|trouble| match trouble {
@@ -78,7 +78,7 @@ impl Move {
                     lasting => lasting,
                 })?;
             require_run_connected(&db).await?;
-            let is_switched = realm::is_switched(&self.own_realm(&state).await?);
+            let is_switched = realm::is_switched(&self.get_mirror_realm(&state).await?);
             let pauses = state.phase != Phase::Mirroring;
             match state.phase {
                 Phase::Fenced | Phase::Opening => {
@@ -96,7 +96,7 @@ impl Move {
                         .await?
                         .require_none()?;
                     Box::pin(session.warn_of_replaced_bans()).await?;
-                    self.enter(&db, state, Phase::Closing).await?;
+                    self.enter_phase(&db, state, Phase::Closing).await?;
                 }
                 Phase::Closing | Phase::Forced => {}
                 Phase::Mirroring if !is_switched => {}
@@ -115,13 +115,13 @@ impl Move {
     /// Accepts the problems of the users in `accept`.
     pub async fn finish(&self, abandon: bool, accept: &[String]) -> Result<(), Error> {
         without_retry(Box::pin(async {
-            let (db, _) = self.begin_step(accept).await?;
-            Lock::Run.take(&db).await?;
+            let (db, _) = self.connect_with_step_lock(accept).await?;
+            AdvisoryLock::Run.take(&db).await?;
             let state = State::read(&db).await?;
             self.require_target(&state).await?;
             let realm = self.get_realm().await?;
             let is_switched = realm::is_mirror_of(&realm, &state) && realm::is_switched(&realm);
-            if timeline::is_new(&db).await? {
+            if timeline::has_unhandled_failover(&db).await? {
                 Box::pin(self.require_not_finished(&state, &realm)).await?;
                 if state.phase != Phase::Switched {
                     let why = "a standby was promoted, and may have missed a switch";
@@ -130,10 +130,10 @@ impl Move {
             }
             match (state.phase, abandon) {
                 (Phase::Mirroring, true) if !is_switched => {
-                    Box::pin(self.require_source_current(&db, &state)).await?;
+                    Box::pin(self.require_source_up_to_date(&db, &state)).await?;
                 }
                 (Phase::Forced, true) => return Err(refusal(NEWER_REALM_MESSAGE, VERIFY_HINT)),
-                // An earlier attempt has ended the mirror.
+                // An interrupted `finish` has already removed the realm's mirror setting.
                 (Phase::Switched, false) if realm.mirror.is_none() => {}
                 (Phase::Switched, false) if is_switched => {
                     db.batch_execute("SELECT holdfast_move.set_fence(true)").await?;
@@ -168,27 +168,29 @@ impl Move {
     }
 
     /// Fails if the realm may have a change that the source lacks, as after a forced return.
-    async fn require_source_current(&self, db: &Client, state: &State) -> RetryableResult<()> {
+    async fn require_source_up_to_date(&self, db: &Client, state: &State) -> RetryableResult<()> {
         if state.target.is_some() && state.verified_with.is_none() && self.was_switched().await? {
             return Err(refusal(NEWER_REALM_MESSAGE, VERIFY_HINT));
         }
         if state.target.is_some() {
-            Box::pin(self.unchecked_session(db).await?.find_purged()).await?;
+            Box::pin(self.unchecked_session(db).await?.report_rows_of_purged_accounts()).await?;
         }
-        problems::OpenProblems::differences(db).await?.require_none()
+        problems::OpenProblems::read_where_account_may_be_newer(db).await?.require_none()
     }
 
     /// Replicates all changes so far to the source, because one may be an erasure. Fails if a
     /// problem stays open.
     async fn drain_feed(&self, db: &Client, state: &State) -> RetryableResult<()> {
-        // The observer needs its own connection, so that it sees only committed work.
+        // One session (`worker`) replicates, and another (`observer`) waits for it. The observer
+        // has its own connection, so that it sees only committed work.
         let other = self.connect().await?;
         let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
-        // The observer may finish before the worker has made this check itself.
+        // Check for a rewound cluster now, because the observer may finish before the worker
+        // reaches its own check.
         worker.require_no_rewind(state).await?;
         // The source's rows are being retired, so accept a ban that lasts longer in a row than in
         // its account.
-        let accept = [&self.settings.accept[..], &[restrictions::EXPIRE_TIME.to_owned()]].concat();
+        let accept = [&self.settings.accept[..], &[restrictions::BAN_EXPIRY_PATH.to_owned()]].concat();
         let open = tokio::select! {
             biased;
             ended = Box::pin(worker.replicate_to_source(state)) => {
@@ -212,9 +214,9 @@ impl Move {
         }
     }
 
-    pub(crate) async fn begin_step(&self, accept: &[String]) -> RetryableResult<(Client, State)> {
+    pub(crate) async fn connect_with_step_lock(&self, accept: &[String]) -> RetryableResult<(Client, State)> {
         let db = self.connect().await?;
-        Lock::Step.take(&db).await?;
+        AdvisoryLock::Step.take(&db).await?;
         let state = State::read(&db).await?;
         for warning in problems::accept(&db, accept).await? {
             (self.notify)(&warning);
@@ -224,7 +226,7 @@ impl Move {
 
     /// Enters a phase. While open transactions block the fence's locks, it retries, and lets other
     /// writers proceed in between. Returns how long the last attempt took.
-    pub(crate) async fn enter(
+    pub(crate) async fn enter_phase(
         &self,
         db: &Client,
         mut state: State,
@@ -235,7 +237,7 @@ impl Move {
         state.note = None;
         loop {
             let began = Instant::now();
-            match state.try_enter(db, phase, Some(seconds_max)).await {
+            match state.try_enter_phase(db, phase, Some(seconds_max)).await {
                 Ok(true) => return Ok(began.elapsed()),
                 Ok(false) | Err(AttemptError::Passing(_))
                     if first.elapsed().as_secs_f64() < seconds_max

@@ -35,7 +35,7 @@ pub(crate) async fn allow_writes(db: &Client) -> RetryableResult<()> {
 }
 
 /// Whether a standby has been promoted since the realm was last closed.
-pub(crate) async fn is_new(db: &Client) -> RetryableResult<bool> {
+pub(crate) async fn has_unhandled_failover(db: &Client) -> RetryableResult<bool> {
     let sql = format!("SELECT {IS_NEW_SQL} FROM holdfast_move.timeline");
     Ok(db.query_one(&sql, &[]).await?.get(0))
 }

@@ -13,8 +13,8 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::problems::{self, OpenProblems, Problem};
-use crate::released::Setup;
-use crate::run::has_reached;
+use crate::released::SetupVersion;
+use crate::run::cursor_has_reached;
 use crate::session::{Session, require_run_connected};
 use crate::state::{Phase, State};
 use crate::{Move, POLL_INTERVAL, Progress, RetryableResult, queue, refusal, status, without_retry};
@@ -44,7 +44,7 @@ impl Move {
             let session = self.session(&db).await?;
             let state = session.wait_for_copy(progress).await?;
             self.require_target(&state).await?;
-            self.own_realm(&state).await?;
+            self.get_mirror_realm(&state).await?;
             session.require_same_conversion().await?;
             let before = session.fingerprints().await?;
             let before = serde_json::json!(before).to_string();
@@ -56,15 +56,15 @@ impl Move {
             }
             session.await_replication().await?;
             let State { epoch, phase, .. } = State::read(&db).await?;
-            let listing_epoch = (session.setup == Setup::Current && phase == Phase::Mirroring).then_some(epoch);
-            queue::add_problems(&db, !repair).await?;
+            let listing_epoch = (session.setup == SetupVersion::Current && phase == Phase::Mirroring).then_some(epoch);
+            queue::add_users_with_problems(&db, !repair).await?;
             let (rows, accounts) = (
                 session.compare_rows(repair, listing_epoch, progress),
                 session.queue_accounts_without_rows(repair),
             );
             let ((users, differing), rowless) = futures::try_join!(Box::pin(rows), Box::pin(accounts))?;
             if let Some(epoch) = listing_epoch {
-                Box::pin(session.protect_hidden(epoch)).await?;
+                Box::pin(session.protect_hidden_rows(epoch)).await?;
             }
             let open = session.persistent_problems(&self.settings.accept).await?;
             let after = self.session(&db).await?.fingerprints().await?;
@@ -155,13 +155,14 @@ impl Session<'_> {
             let goal = self.migration.end_of_feed().await?.cursor;
             let (mut last, mut repeats) = (Vec::new(), 0);
             while let Some(cursor) = State::read(self.db).await?.cursor
-                && !has_reached(&cursor, &goal)
+                && !cursor_has_reached(&cursor, &goal)
             {
                 repeats = if cursor == last { repeats + 1 } else { 0 };
-                // Without changes, the cursor moves only every few seconds.
+                // The stored cursor seems stuck, but on an idle feed it moves only every few
+                // seconds. So ask the feed whether any change is left.
                 if repeats == 4 {
                     let next = self.migration.watch(Some(&cursor)).await?.next().await?;
-                    if next.changes.is_empty() && has_reached(&next.cursor, &goal) {
+                    if next.changes.is_empty() && cursor_has_reached(&next.cursor, &goal) {
                         break;
                     }
                 }
@@ -182,8 +183,8 @@ impl Session<'_> {
 
     /// The open problems that remain after replication has caught up.
     pub(crate) async fn persistent_problems(&self, accept: &[String]) -> RetryableResult<OpenProblems> {
-        Box::pin(self.find_purged()).await?;
-        Box::pin(OpenProblems::persistent(self.db, accept, async || {
+        Box::pin(self.report_rows_of_purged_accounts()).await?;
+        Box::pin(OpenProblems::read_after_catch_up(self.db, accept, async || {
             self.await_replication().await
         }))
         .await
@@ -224,7 +225,7 @@ impl Session<'_> {
         let (mut count, mut next) = (0, Some(String::new()));
         while let Some(token) = next {
             let (ids, later) = self.account_ids(&states, token).await?;
-            let rowless = Vec::from_iter(view.without_rows(db, ids.into_keys().collect()).await?);
+            let rowless = Vec::from_iter(view.ids_without_rows(db, ids.into_keys().collect()).await?);
             queue::add(db, &rowless, !repair).await?;
             count += rowless.len() as u64;
             next = later;

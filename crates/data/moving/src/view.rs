@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Row};
 
-use crate::problems::Cause;
+use crate::problems::ProblemCause;
 use crate::settings::Settings;
 use crate::{RetryableResult, data_error_state, redact_error};
 
@@ -44,7 +44,7 @@ pub(crate) enum User {
         has_row: bool,
     },
     /// The row cannot be converted, for this reason.
-    Unreadable(String, Option<Cause>),
+    Unreadable(String, Option<ProblemCause>),
 }
 
 impl User {
@@ -56,7 +56,7 @@ impl User {
         matches!(self, User::Absent { has_row: true })
     }
 
-    /// The item for the modes MIRROR and COMPARE, with the index 0.
+    /// This user's item for an import in the mode `MIRROR` or `COMPARE`. The caller sets its index.
     pub(crate) fn item(&self, id: &str) -> v1::ImportItem {
         let row = match self {
             User::Present(present) => return present.item.clone(),
@@ -78,8 +78,8 @@ pub(crate) type Users = BTreeMap<String, User>;
 #[derive(Default)]
 pub(crate) struct Page {
     pub(crate) users: Users,
-    /// The last ID of a full page. A shorter page ends the scan, or sign-ups could prolong it
-    /// forever.
+    /// The last ID, if the page is full. A partial page ends the scan, so that a steady flow of
+    /// sign-ups cannot prolong it forever.
     pub(crate) last: Option<String>,
 }
 
@@ -105,7 +105,7 @@ pub(crate) struct View {
     users_per_second_max: f64,
 }
 
-fn quoted(name: &str) -> String {
+fn quote_identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
@@ -114,7 +114,8 @@ pub(crate) fn mapping_error(error: holdfast_formats::Error) -> Error {
     Error::invalid(error.message).hint(error.hint.as_deref().unwrap_or(usual))
 }
 
-/// Converts the error of a query that selects only IDs. A data error then comes from a condition.
+/// Converts the error of a query that selects only IDs. A data error there must come from the
+/// view's `WHERE` or a join, so the hint says that.
 fn id_query_error(error: tokio_postgres::Error) -> AttemptError {
     let is_of_value = data_error_state(&error).is_some();
     match redact_error(error) {
@@ -130,14 +131,14 @@ pub(crate) fn cells(row: &Row) -> Vec<Option<&str>> {
 }
 
 /// The columns that the view has now.
-pub(crate) struct Columns {
+pub(crate) struct ViewColumns {
     /// The view's name, quoted for SQL.
     view: String,
     pub(crate) names: Vec<String>,
     types: Vec<Type>,
 }
 
-impl Columns {
+impl ViewColumns {
     pub(crate) async fn read(db: &Client, settings: &Settings) -> RetryableResult<Self> {
         let view: String = db
             .query_one("SELECT $1::text::regclass::text", &[&settings.view])
@@ -149,7 +150,7 @@ impl Columns {
             .iter()
             .map(|one| (one.name().to_owned(), one.type_().clone()))
             .unzip();
-        Ok(Columns { view, names, types })
+        Ok(ViewColumns { view, names, types })
     }
 
     /// A query that selects all columns as text.
@@ -159,8 +160,8 @@ impl Columns {
             .iter()
             .zip(&self.types)
             .map(|(name, kind)| match kind.kind() {
-                Kind::Array(_) => format!("to_json({})::text", quoted(name)),
-                _ => format!("{}::text", quoted(name)),
+                Kind::Array(_) => format!("to_json({})::text", quote_identifier(name)),
+                _ => format!("{}::text", quote_identifier(name)),
             });
         format!(
             "SELECT {} FROM {} v",
@@ -176,13 +177,13 @@ impl View {
         settings: &Settings,
         rules: &v1::RealmConfig,
     ) -> RetryableResult<Self> {
-        let columns = Columns::read(db, settings).await?;
+        let columns = ViewColumns::read(db, settings).await?;
         let mapping = Mapping::load(&settings.mapping).map_err(mapping_error)?;
         Self::new(&columns, mapping, settings, rules)
     }
 
     pub(crate) fn new(
-        columns: &Columns,
+        columns: &ViewColumns,
         mapping: Mapping,
         settings: &Settings,
         rules: &v1::RealmConfig,
@@ -191,7 +192,7 @@ impl View {
         let id_at = converter
             .id_column()
             .ok_or_else(|| Error::invalid("no column is mapped to account_id"))?;
-        let (id, id_type) = (quoted(&columns.names[id_at]), columns.types[id_at].clone());
+        let (id, id_type) = (quote_identifier(&columns.names[id_at]), columns.types[id_at].clone());
         if ![Type::INT4, Type::INT8, Type::UUID, Type::TEXT, Type::VARCHAR].contains(&id_type) {
             let why =
                 format!("the view's column {id} is {id_type}, but an ID is an integer, bigint, uuid or text");
@@ -310,7 +311,7 @@ impl View {
     }
 
     /// The IDs among `ids` that the view does not have.
-    pub(crate) async fn without_rows(
+    pub(crate) async fn ids_without_rows(
         &self,
         db: &Client,
         mut ids: BTreeSet<String>,
@@ -413,7 +414,7 @@ impl RowConverter {
             let why = format!(
                 "the view fails for this user with the error {state}, which PostgreSQL's log explains"
             );
-            (id, User::Unreadable(why, Some(Cause::ViewFails)))
+            (id, User::Unreadable(why, Some(ProblemCause::ViewFails)))
         });
         let mut users: Users = failed.collect();
         for row in rows.read {

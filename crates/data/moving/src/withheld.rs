@@ -10,9 +10,9 @@ use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted,
 use holdfast_sinks::AttemptError;
 use tokio_postgres::Client;
 
-use crate::problems::{self, Cause, DIFFERS, NO_RETRY, Problem, ProblemColumns, UNREADABLE};
-use crate::protected::{self, Protected, Protection, Reason};
-use crate::released::Setup;
+use crate::problems::{self, ProblemCause, DIFFERS, NO_RETRY, Problem, ProblemColumns, UNREADABLE};
+use crate::protected::{self, ProtectionsByUser, Protection, ProtectionReason};
+use crate::released::SetupVersion;
 use crate::session::Session;
 use crate::view::{User, Users};
 use crate::{RetryableResult, restrictions};
@@ -28,14 +28,14 @@ const NEVER_COPIED: &str = "the account never got this row";
 /// Stores a migration problem for each user whose change was `withheld` from the source. Also
 /// reopens the problems of `changed` users whose rows have become unreadable, because no comparison
 /// can show that the change arrived.
-pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String]) -> RetryableResult<()> {
+pub(crate) async fn reopen_problems(db: &Client, changed: &[String], withheld: &[String]) -> RetryableResult<()> {
     let sql = format!(
         "WITH spoiled AS (UPDATE holdfast_move.problems SET accepted = false
                           WHERE user_id = ANY ($1) AND user_id <> ALL ($2) AND {})
          INSERT INTO holdfast_move.problems (user_id, kind, detail, try_time)
          SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {NO_RETRY}
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {NO_RETRY}",
-        ProblemColumns::of(db).await?.has(Cause::BecameUnreadable)
+        ProblemColumns::detect(db).await?.has_cause_sql(ProblemCause::BecameUnreadable)
     );
     db.execute(&sql, &[&changed, &withheld, &UNREADABLE, &NEVER_COPIED])
         .await?;
@@ -46,32 +46,34 @@ pub(crate) fn has_restriction(account: &v1::Account, code: &str) -> bool {
     account.restrictions.iter().any(|one| one.code == code)
 }
 
-/// Whether a change has only added a lockout, or let a restriction expire. A stranger's wrong
-/// passwords cause both, so they must not undo the acceptance of a problem.
-pub(crate) fn is_automatic(change: &v1::AccountChange) -> bool {
+/// Whether a change has only added a lockout, or let a restriction expire. Anyone can cause both
+/// with wrong passwords, so they must not reopen a problem that the operator has accepted.
+pub(crate) fn is_lockout_or_expiry(change: &v1::AccountChange) -> bool {
     let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
     let is_lockout = (change.context.as_ref()).is_some_and(|context| context.reason == LOCKOUT_REASON)
         && restrictions.any(restrictions::is_lockout);
     let is_expiry = change.kind() == Updated && change.request_id.is_empty() && change.caller == "holdfast";
-    change.fields == [restrictions::FIELD] && (is_lockout || is_expiry)
+    change.fields == [restrictions::RESTRICTIONS_PATH] && (is_lockout || is_expiry)
 }
 
-/// Whether the row was settled at `revision`, and `settle` has lifted the restriction since.
+/// Whether `move settle` has reconciled the row at `revision`, and the account has since lost the
+/// restriction [`SOURCE_UNREADABLE`].
 fn is_settled(account: &v1::Account, revision: Option<u64>) -> bool {
     revision.is_some_and(|revision| account.revision > revision)
         && !has_restriction(account, SOURCE_UNREADABLE)
 }
 
 impl Session<'_> {
-    /// The users for whom these changes can [`reopen`] a problem.
-    pub(crate) fn reopening_users(&self, changes: &[v1::AccountChange]) -> Vec<String> {
-        let deliberate = changes.iter().filter(|change| !is_automatic(change));
-        deliberate.map(|change| self.user_of(change)).collect()
+    /// The users with a change that is not an automatic lockout or expiry. Only those changes can
+    /// [reopen a problem](reopen_problems).
+    pub(crate) fn users_with_deliberate_changes(&self, changes: &[v1::AccountChange]) -> Vec<String> {
+        let deliberate = changes.iter().filter(|change| !is_lockout_or_expiry(change));
+        deliberate.map(|change| self.source_user_id(change)).collect()
     }
 
     /// Corrects the kinds of the problems `found`. A comparison alone cannot tell a row that was
     /// never copied from one that has changed since.
-    pub(crate) async fn reclassify(
+    pub(crate) async fn reclassify_problems(
         &self,
         users: &Users,
         found: &mut [Problem],
@@ -81,12 +83,12 @@ impl Session<'_> {
             return Ok(());
         }
         let mut ids: Vec<String> = found.iter().map(|one| one.user_id.clone()).collect();
-        let unread = match is_switched && self.setup == Setup::Current {
+        let unread = match is_switched && self.setup == SetupVersion::Current {
             true => {
                 ids.retain(|id| users[id].has_row());
-                protected::among(self.db, &ids).await?.into_keys().collect()
+                protected::read_protections(self.db, &ids).await?.into_keys().collect()
             }
-            false => problems::uncopied_among(self.db, &ids).await?,
+            false => problems::uncopied_user_ids(self.db, &ids).await?,
         };
         for problem in found {
             let (id, detail) = (&problem.user_id, &problem.detail);
@@ -95,7 +97,7 @@ impl Session<'_> {
                     Problem::new(id, UNREADABLE, format!("{NEVER_COPIED} (differs: {detail})"))
                 }
                 false if problem.is_uncopied() && is_switched => Problem {
-                    cause: Some(Cause::BecameUnreadable),
+                    cause: Some(ProblemCause::BecameUnreadable),
                     ..Problem::new(
                         id,
                         DIFFERS,
@@ -111,20 +113,20 @@ impl Session<'_> {
     /// Restricts the accounts that these changes create, undelete or unmerge, because their rows
     /// may have a ban. If such an account has been merged since, the surviving account is
     /// restricted. Returns why each user is protected from now on.
-    pub(crate) async fn restrict_revived(
+    pub(crate) async fn restrict_revived_accounts(
         &self,
         withheld: &[v1::AccountChange],
-        protected: &Protected,
-    ) -> RetryableResult<BTreeMap<String, Reason>> {
+        protected: &ProtectionsByUser,
+    ) -> RetryableResult<BTreeMap<String, ProtectionReason>> {
         let mut reasons = BTreeMap::new();
         for change in withheld {
-            let id = self.user_of(change);
-            let reason = protected.get(&id).map_or(Reason::Inherited, |one| one.reason);
+            let id = self.source_user_id(change);
+            let reason = protected.get(&id).map_or(ProtectionReason::Inherited, |one| one.reason);
             let lives = |account: &v1::Account| matches!(account.state(), Active | Suspended);
-            // A snapshot has no kind of change, so the account's state must show that it was
-            // revived.
-            let is_back = reason == Reason::SoftDeleted && change.account.as_ref().is_some_and(lives);
-            reasons.insert(id, if is_back { Reason::Uncopied } else { reason });
+            // A snapshot entry does not say what happened. So a live account for a soft-deleted row
+            // counts as undeleted.
+            let is_back = reason == ProtectionReason::SoftDeleted && change.account.as_ref().is_some_and(lives);
+            reasons.insert(id, if is_back { ProtectionReason::Uncopied } else { reason });
             let is_revived = is_back || matches!(change.kind(), Created | MergeUndone | Undeleted);
             let Some(account) = change.account.as_ref().filter(|_| is_revived) else {
                 continue;
@@ -146,7 +148,8 @@ impl Session<'_> {
             )
             .await
             {
-                // `back` has closed the realm. The user's open problem aborts that return.
+                // A rollback has closed the realm for writes. This user's open problem will abort
+                // that rollback.
                 Err(error) if error.reason == "REALM_MIRRORED" => {}
                 // The next attempt reads the account again.
                 Err(error) if ["STATE_FORBIDS", "ACCOUNT_PURGED"].contains(&error.reason.as_str()) => {
@@ -159,23 +162,23 @@ impl Session<'_> {
         Ok(reasons)
     }
 
-    /// The users of these changes that are protected.
-    pub(crate) async fn protected(&self, changes: &[v1::AccountChange]) -> RetryableResult<Protected> {
+    /// The entries in the list of protected rows for the users that these changes affect.
+    pub(crate) async fn protections_for_changes(&self, changes: &[v1::AccountChange]) -> RetryableResult<ProtectionsByUser> {
         if changes.is_empty() {
-            return Ok(Protected::new());
+            return Ok(ProtectionsByUser::new());
         }
-        if self.setup != Setup::Current {
-            let guessed = Box::pin(self.guess_protected(changes)).await?;
+        if self.setup != SetupVersion::Current {
+            let guessed = Box::pin(self.infer_protected_users(changes)).await?;
             let listed = Protection {
-                reason: Reason::Uncopied,
+                reason: ProtectionReason::Uncopied,
                 settled: None,
             };
             return Ok(guessed.into_iter().map(|id| (id, listed)).collect());
         }
-        let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
-        let mut protected = protected::among(self.db, &ids).await?;
-        // Rows that are still soft-deleted or hidden were never copied, so they must not be
-        // overwritten.
+        let ids: Vec<String> = changes.iter().map(|change| self.source_user_id(change)).collect();
+        let mut protected = protected::read_protections(self.db, &ids).await?;
+        // Ignore `settle` for rows that are still soft-deleted or hidden. They were never copied,
+        // so they must not be overwritten.
         let settled = protected
             .iter()
             .filter_map(|(id, one)| one.settled.map(|_| id.clone()));
@@ -186,10 +189,11 @@ impl Session<'_> {
         Ok(protected)
     }
 
-    /// Turns the changes of settled users into snapshots, which write every field that differs.
-    pub(crate) fn treat_settled_as_snapshot(&self, changes: &mut [v1::AccountChange], protected: &Protected) {
+    /// For users that `move settle` has reconciled, turns each change into a snapshot entry, so
+    /// that every differing field is written to the row.
+    pub(crate) fn treat_settled_as_snapshot(&self, changes: &mut [v1::AccountChange], protected: &ProtectionsByUser) {
         for change in changes {
-            let revision = protected.get(&self.user_of(change)).and_then(|one| one.settled);
+            let revision = protected.get(&self.source_user_id(change)).and_then(|one| one.settled);
             if (change.account.as_ref()).is_some_and(|account| is_settled(account, revision)) {
                 change.set_kind(Snapshot);
             }
@@ -197,16 +201,16 @@ impl Session<'_> {
     }
 
     /// Removes the changes that must not reach their rows, and returns them.
-    pub(crate) fn withhold(
+    pub(crate) fn withhold_changes(
         &self,
         changes: &mut Vec<v1::AccountChange>,
-        protected: &Protected,
+        protected: &ProtectionsByUser,
     ) -> Vec<v1::AccountChange> {
         let withheld = changes.extract_if(.., |change| {
             let Some(account) = change.account.as_ref().filter(|one| one.state() != Deleted) else {
                 return false;
             };
-            match protected.get(&self.user_of(change)) {
+            match protected.get(&self.source_user_id(change)) {
                 Some(one) => !is_settled(account, one.settled),
                 // The survivor of a merge inherits this restriction, but is not yet in the list of
                 // protected rows.

@@ -17,7 +17,7 @@ pub(super) struct InputPrefix {
 
 /// The digest of an input that is being read.
 #[derive(Default)]
-pub(super) struct Digest {
+pub(super) struct InputDigest {
     hasher: Xxh3,
     bytes: u64,
     has_ended: bool,
@@ -26,11 +26,11 @@ pub(super) struct Digest {
     pub(super) differs: bool,
 }
 
-impl Digest {
+impl InputDigest {
     pub(super) fn new(earlier: Option<InputPrefix>) -> Arc<Mutex<Self>> {
-        Arc::new(Mutex::new(Digest {
+        Arc::new(Mutex::new(InputDigest {
             earlier,
-            ..Digest::default()
+            ..InputDigest::default()
         }))
     }
 
@@ -62,7 +62,7 @@ impl Digest {
 }
 
 /// A reader that fails once its input differs from the earlier run's.
-pub(super) struct VerifyingReader(pub(super) Box<dyn Read + Send>, pub(super) Arc<Mutex<Digest>>);
+pub(super) struct VerifyingReader(pub(super) Box<dyn Read + Send>, pub(super) Arc<Mutex<InputDigest>>);
 
 impl Read for VerifyingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     fn digest_parts(earlier: Option<InputPrefix>, parts: &[&str]) -> (InputPrefix, bool) {
-        let digest = Digest::new(earlier);
+        let digest = InputDigest::new(earlier);
         let mut digest = digest.lock();
         parts.iter().for_each(|part| digest.add(part.as_bytes()));
         (digest.prefix(), digest.differs)

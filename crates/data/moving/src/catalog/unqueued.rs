@@ -8,9 +8,9 @@ use super::{first_column_texts, query_relations};
 use crate::RetryableResult;
 use crate::settings::Settings;
 
-/// `reached` is every object that the view uses, also through functions. `relations` and
-/// `functions` are subsets. The catalog has no dependencies for a function's body, so the names in
-/// its text count.
+/// SQL CTEs. `reached` is every object that the view uses, also through functions, and `relations`
+/// and `functions` are subsets of it. PostgreSQL records no dependencies for a function body given
+/// as text, so that text is searched for names.
 const DEPENDENCIES_SQL: &str = r#",
     reached (class, id) AS (
         TABLE used
@@ -76,13 +76,14 @@ pub(crate) async fn volatility_warnings(db: &Client, settings: &Settings) -> Ret
 /// The name of the fingerprint that a failover changes.
 pub(crate) const TIMELINE_FINGERPRINT: &str = "the timeline (after a failover)";
 
-/// Fingerprints of everything that a verification depends on, by their names in messages. An `xmin`
-/// also reveals a change that was reverted, and a file node reveals a rewritten table.
+/// Fingerprints of the database objects whose change invalidates a verification, keyed by a name
+/// for messages. `xmin` reveals even a reverted change, and the file node a rewritten table.
 pub(crate) async fn fingerprints(
     db: &Client,
     settings: &Settings,
 ) -> RetryableResult<BTreeMap<String, String>> {
-    // The names of columns matter only to functions and to a view that takes a whole row.
+    // Changes to a table's columns count only if a function may use them, or a view selects a whole
+    // row.
     let query = format!("{DEPENDENCIES_SQL}, types (id) AS (
             SELECT id FROM reached WHERE class = 'pg_type'::regclass UNION SELECT reltype FROM relations
             UNION SELECT unnest(ARRAY[typelem, typbasetype, atttypid]) FROM types JOIN pg_type ON oid = id
@@ -112,8 +113,8 @@ pub(crate) async fn fingerprints(
         .collect())
 }
 
-/// A fingerprint of each table without triggers. Statistics lag by seconds, so they are used only
-/// if the table is large or unreadable for this user.
+/// A fingerprint of each table without triggers: its row count and sum of `xmin`. For a large or
+/// unreadable table, PostgreSQL's write counters are used instead, which lag by seconds.
 async fn constant_table_fingerprints(
     db: &Client,
     settings: &Settings,

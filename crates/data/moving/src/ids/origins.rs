@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::tree::Tree;
+use super::tree::NodeTree;
 
 /// The OID of a table or a view, and the number of its column.
 pub(super) type Column = (u32, u32);
@@ -70,18 +70,19 @@ pub(super) struct QueryFacts<'s> {
 struct NodeContext<'s> {
     view: u32,
     is_recursive: bool,
-    /// The subquery of the nearest `IN`.
-    sublink: Option<&'s Tree<'s>>,
-    /// Whether the node is a condition, or a part of one that `AND` joins.
+    /// The subquery of the innermost enclosing sublink, such as `x IN (SELECT …)`.
+    sublink: Option<&'s NodeTree<'s>>,
+    /// Whether the node must be true for a row to match: it is a whole `WHERE` or `ON` condition,
+    /// or one of its `AND` terms.
     is_required: bool,
     /// The part of `FROM` that the condition restricts. `None`: all of it.
-    restricted: Option<&'s Tree<'s>>,
+    restricted: Option<&'s NodeTree<'s>>,
 }
 
 impl NodeContext<'_> {
-    fn restricts(&self, side: &Tree<'_>) -> bool {
-        let is_restricted = |variable: &Tree<'_>| {
-            let is_its_item = |node: &Tree<'_>| node.number("rtindex") == variable.number("varno");
+    fn restricts(&self, side: &NodeTree<'_>) -> bool {
+        let is_restricted = |variable: &NodeTree<'_>| {
+            let is_its_item = |node: &NodeTree<'_>| node.number("rtindex") == variable.number("varno");
             variable.number("varlevelsup") == Some(0)
                 && self
                     .restricted
@@ -92,7 +93,7 @@ impl NodeContext<'_> {
 }
 
 /// A query and its enclosing queries, outermost first.
-type Scope<'s> = [&'s Tree<'s>];
+type Scope<'s> = [&'s NodeTree<'s>];
 
 /// `PARAM_SUBLINK`: a parameter that stands for a column of the subquery in `x IN (SELECT …)`.
 const PARAM_SUBLINK: u32 = 2;
@@ -107,17 +108,18 @@ const RIGHT_JOIN: u32 = 3;
 /// The queries of a view and of all views that it reads.
 pub(super) struct ViewQueries<'s> {
     /// The query tree of each view, keyed by the view's OID.
-    views: &'s BTreeMap<u32, Tree<'s>>,
+    views: &'s BTreeMap<u32, NodeTree<'s>>,
     /// The equality operators, keyed by their OIDs.
     equalities: &'s BTreeMap<u32, String>,
-    /// The outputs that are being followed. A recursive query leads back to one of them.
-    open: Vec<(&'s Tree<'s>, u32)>,
+    /// The stack of (query, output column) pairs being resolved. It detects the cycle in a
+    /// recursive query.
+    open: Vec<(&'s NodeTree<'s>, u32)>,
     /// The number of `COALESCE`s that were followed, apart from those that `FULL JOIN` makes.
     choices: usize,
 }
 
 impl<'s> ViewQueries<'s> {
-    pub(super) fn new(views: &'s BTreeMap<u32, Tree<'s>>, equalities: &'s BTreeMap<u32, String>) -> Self {
+    pub(super) fn new(views: &'s BTreeMap<u32, NodeTree<'s>>, equalities: &'s BTreeMap<u32, String>) -> Self {
         let open = Vec::new();
         ViewQueries {
             views,
@@ -152,7 +154,7 @@ impl<'s> ViewQueries<'s> {
         &mut self,
         scope: &Scope<'s>,
         position: NodeContext<'s>,
-        node: &'s Tree<'s>,
+        node: &'s NodeTree<'s>,
         found: &mut QueryFacts<'s>,
     ) {
         if let Some(operator) = node.number("opno").filter(|op| self.equalities.contains_key(op)) {
@@ -222,8 +224,8 @@ impl<'s> ViewQueries<'s> {
     fn value_origins(
         &mut self,
         scope: &Scope<'s>,
-        sublink: Option<&'s Tree<'s>>,
-        value: &'s Tree<'s>,
+        sublink: Option<&'s NodeTree<'s>>,
+        value: &'s NodeTree<'s>,
     ) -> ColumnOrigins {
         let arguments = || value.list("args");
         let is_cast = value
@@ -243,19 +245,20 @@ impl<'s> ViewQueries<'s> {
             "RELABELTYPE" | "COERCEVIAIO" | "COERCETODOMAIN" | "COLLATEEXPR" => {
                 self.value_origins(scope, sublink, value.get("arg")?)
             }
-            // A cast with more arguments has a length, and may cut its value off.
+            // Follow only casts with one argument. One with a length, such as `varchar(5)`, may
+            // truncate the value.
             "FUNCEXPR" if is_cast && arguments().count() == 1 => {
                 self.value_origins(scope, sublink, arguments().next()?)
             }
             "COALESCEEXPR" => {
                 self.choices += 1;
-                union(arguments().map(|one| self.value_origins(scope, sublink, one)))
+                union_of_origins(arguments().map(|one| self.value_origins(scope, sublink, one)))
             }
             _ => None,
         }
     }
 
-    fn variable_origins(&mut self, scope: &Scope<'s>, variable: &Tree<'_>) -> ColumnOrigins {
+    fn variable_origins(&mut self, scope: &Scope<'s>, variable: &NodeTree<'_>) -> ColumnOrigins {
         let scope = outer_scope(scope, variable.number("varlevelsup")?)?;
         let source = scope.last()?.get("rtable")?.item(variable.number("varno")?)?;
         let number = variable.number("varattno")?;
@@ -271,7 +274,7 @@ impl<'s> ViewQueries<'s> {
         } else if let Some(values) = source.get("joinaliasvars").or(source.get("groupexprs")) {
             match values.item(number)? {
                 both if both.word == "COALESCEEXPR" && source.get("joinaliasvars").is_some() => {
-                    union(both.list("args").map(|one| self.value_origins(scope, None, one)))
+                    union_of_origins(both.list("args").map(|one| self.value_origins(scope, None, one)))
                 }
                 value => self.value_origins(scope, None, value),
             }
@@ -279,27 +282,27 @@ impl<'s> ViewQueries<'s> {
             // A `VALUES` list of several rows with column references would pair each outer row with
             // several values.
             let has_columns = rows.item(2).is_some() && rows.find(&|node| node.word == "VAR").is_some();
-            union(
+            union_of_origins(
                 rows.parts()
                     .map(|row| self.value_origins(scope, None, row.item(number)?)),
             )
             .filter(|_| !has_columns)
         } else if let Some(name) = source.get("ctename") {
             let scope = outer_scope(scope, source.number("ctelevelsup")?)?;
-            let is_named = |one: &&Tree<'_>| one.get("ctename").is_some_and(|own| own.word == name.word);
+            let is_named = |one: &&NodeTree<'_>| one.get("ctename").is_some_and(|own| own.word == name.word);
             let query = scope.last()?.list("cteList").find(is_named)?.get("ctequery")?;
-            union([read(None), self.output_origins(scope, query, number)].into_iter())
+            union_of_origins([read(None), self.output_origins(scope, query, number)].into_iter())
         } else {
             let relation = source.number("relid")?;
             match self.views.contains_key(&relation) {
-                true => union([read(None), self.view_origins(relation, number)].into_iter()),
+                true => union_of_origins([read(None), self.view_origins(relation, number)].into_iter()),
                 false => read(Some((relation, number))),
             }
         }
     }
 
     /// The origins of a column of `query`, which is a part of `scope`.
-    fn output_origins(&mut self, scope: &Scope<'s>, query: &'s Tree<'s>, number: u32) -> ColumnOrigins {
+    fn output_origins(&mut self, scope: &Scope<'s>, query: &'s NodeTree<'s>, number: u32) -> ColumnOrigins {
         let mut open = self.open.iter();
         if open.any(|(other, at)| std::ptr::eq(*other, query) && *at == number) {
             return Some(BTreeSet::new());
@@ -311,10 +314,10 @@ impl<'s> ViewQueries<'s> {
             .filter(|_| !mixes_rows_across_values(query, output))?;
         self.open.push((query, number));
         let origins = match query.get("setOperations") {
-            // The output of a union names only its first branch.
+            // The target list of a `UNION` refers only to its first branch, so visit every branch.
             Some(_) => {
                 let branches = query.list("rtable").filter_map(|source| source.get("subquery"));
-                union(branches.map(|branch| self.output_origins(&scope, branch, number)))
+                union_of_origins(branches.map(|branch| self.output_origins(&scope, branch, number)))
                     .filter(|_| !outputs_outer_column(query))
             }
             None => self.value_origins(&scope, None, value),
@@ -324,9 +327,10 @@ impl<'s> ViewQueries<'s> {
     }
 }
 
-/// Whether the result rows with one value in `output` depend on input rows with other values.
-fn mixes_rows_across_values(query: &Tree<'_>, output: &Tree<'_>) -> bool {
-    let lacks_it = |owner: &Tree<'_>, clause: &str| {
+/// Whether `LIMIT`, `OFFSET`, `DISTINCT ON` or a window makes the rows for one value of `output`
+/// depend on rows with other values. One user's change could then affect another user.
+fn mixes_rows_across_values(query: &NodeTree<'_>, output: &NodeTree<'_>) -> bool {
+    let lacks_it = |owner: &NodeTree<'_>, clause: &str| {
         let mut keys = owner.list(clause);
         !keys.any(|key| key.number("tleSortGroupRef") == output.number("ressortgroupref"))
     };
@@ -339,9 +343,9 @@ fn mixes_rows_across_values(query: &Tree<'_>, output: &Tree<'_>) -> bool {
 
 /// Whether a subquery outputs a column of an enclosing query. In a union, a condition on the result
 /// then does not filter that column's row.
-fn outputs_outer_column(query: &Tree<'_>) -> bool {
-    let is_outer = |node: &Tree<'_>| node.word == "VAR" && node.number("varlevelsup") > Some(0);
-    let gives_it = |node: &Tree<'_>| {
+fn outputs_outer_column(query: &NodeTree<'_>) -> bool {
+    let is_outer = |node: &NodeTree<'_>| node.word == "VAR" && node.number("varlevelsup") > Some(0);
+    let gives_it = |node: &NodeTree<'_>| {
         let mut outputs = node.list("targetList").chain(node.list("values_lists"));
         outputs.any(|output| {
             output.find(&|inner| inner.word == "SUBLINK").is_none() && output.find(&is_outer).is_some()
@@ -350,7 +354,7 @@ fn outputs_outer_column(query: &Tree<'_>) -> bool {
     query.find(&gives_it).is_some()
 }
 
-fn node_address(node: &Tree<'_>) -> usize {
+fn node_address(node: &NodeTree<'_>) -> usize {
     std::ptr::from_ref(node).addr()
 }
 
@@ -358,6 +362,6 @@ fn outer_scope<'a, 's>(scope: &'a Scope<'s>, levels: u32) -> Option<&'a Scope<'s
     scope.get(..scope.len().checked_sub(levels as usize)?)
 }
 
-fn union(mut all: impl Iterator<Item = ColumnOrigins>) -> ColumnOrigins {
+fn union_of_origins(mut all: impl Iterator<Item = ColumnOrigins>) -> ColumnOrigins {
     all.try_fold(BTreeSet::new(), |so_far, more| Some(&so_far | &more?))
 }

@@ -10,14 +10,14 @@ use std::iter::Peekable;
 
 /// A part of a parsed `pg_node_tree`: a node, a list or a single token.
 #[derive(Default)]
-pub(super) struct Tree<'t> {
-    /// The type of a node, or the word. Empty for a list.
+pub(super) struct NodeTree<'t> {
+    /// A node's type, such as `QUERY`, or the text of a single token. Empty for a list.
     pub(super) word: &'t str,
     /// The fields of a node, or the items of a list, which have no names.
-    parts: Vec<(&'t str, Tree<'t>)>,
+    parts: Vec<(&'t str, NodeTree<'t>)>,
 }
 
-impl<'t> Tree<'t> {
+impl<'t> NodeTree<'t> {
     /// Parses the text of a `pg_node_tree`. `None` if the text is truncated.
     pub(super) fn parse(text: &'t str) -> Option<Self> {
         Self::parse_node(&mut tokens(text).peekable())
@@ -29,16 +29,16 @@ impl<'t> Tree<'t> {
             "(" => ("", ")"),
             word => {
                 let parts = Vec::new();
-                return Some(Tree { word, parts });
+                return Some(NodeTree { word, parts });
             }
         };
         let mut parts = Vec::new();
         while tokens.next_if_eq(&end).is_none() {
-            // The bytes of a constant follow its field without names.
+            // The field name is optional: list items and the bytes of a constant have none.
             let name = tokens.next_if(|token| end == "}" && token.starts_with(':'));
             parts.push((name.map_or("", |name| &name[1..]), Self::parse_node(tokens)?));
         }
-        Some(Tree { word, parts })
+        Some(NodeTree { word, parts })
     }
 
     /// A field of this node, unless it is absent or null.
@@ -65,7 +65,7 @@ impl<'t> Tree<'t> {
 
     /// The items of the list in this field.
     pub(super) fn list(&self, field: &str) -> impl Iterator<Item = &Self> {
-        self.get(field).into_iter().flat_map(Tree::parts)
+        self.get(field).into_iter().flat_map(NodeTree::parts)
     }
 
     /// The item with this number. PostgreSQL counts from 1.

@@ -1,9 +1,9 @@
 //! What an operator should do about a problem.
 //!
-//! No advice names a way to accept a difference in how long a user is banned.
+//! No advice suggests accepting a difference in the duration of a ban.
 
 use super::{COLLISION, DIFFERS, PURGED, STRAY, UNREADABLE, VANISHED};
-use crate::restrictions::{CODE, EXPIRE_TIME, FIELD};
+use crate::restrictions::{BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH};
 use crate::settings::is_acceptable;
 
 /// The pseudo field path that a comparison reports for a row without an account.
@@ -16,7 +16,7 @@ const REPAIR_COMMAND: &str = "`holdfast move verify --repair`";
 pub(super) fn advice(kind: &str, paths: &[String], is_switched: bool) -> String {
     let fix = match kind {
         DIFFERS if is_switched => return advice_after_switch(paths),
-        DIFFERS if paths.iter().any(|path| path.starts_with(FIELD)) => {
+        DIFFERS if paths.iter().any(|path| path.starts_with(RESTRICTIONS_PATH)) => {
             return format!("correct the ban in the row; only if the row is right, run {REPAIR_COMMAND}");
         }
         DIFFERS => {
@@ -36,16 +36,16 @@ fn advice_after_switch(paths: &[String]) -> String {
     // With the setup of an earlier release, a path is parsed from the problem's description, so
     // other text may follow it.
     let has = |wanted: &str| paths.iter().any(|path| path.split(';').next() == Some(wanted));
-    let to_accept: Vec<&String> = paths.iter().filter(|path| *path != CODE).collect();
+    let to_accept: Vec<&String> = paths.iter().filter(|path| *path != BAN_CODE_PATH).collect();
     if has(NO_ACCOUNT_PATH) {
         "the row has no account; create the account, or delete the row after `SET holdfast_move.putting_back = on`"
             .to_owned()
-    } else if has(FIELD) {
+    } else if has(RESTRICTIONS_PATH) {
         format!(
             "one side lacks a ban of the other; correct the account, put_back or the view, and run {REPAIR_COMMAND}; \
              if the row can hold only one ban, keep only the strictest one in the account"
         )
-    } else if has(EXPIRE_TIME) {
+    } else if has(BAN_EXPIRY_PATH) {
         format!(
             "the row would stay banned after the restriction ends; wait until then; or, if your service honours a \
              column for the end, let put_back write that instead of the flag, map it to restriction_ends.CODE with \

@@ -4,11 +4,11 @@ use tokio_postgres::Client;
 
 use super::{COLLISION, DIFFERS, UNREADABLE};
 use crate::RetryableResult;
-use crate::released::{self, Setup};
+use crate::released::{self, SetupVersion};
 
 /// A cause of a problem that needs special handling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum ProblemCause {
     /// A value of the user causes an error in the view.
     ViewFails,
     /// The account is [merged](crate::merged) into another.
@@ -19,22 +19,22 @@ pub(crate) enum Cause {
     PasskeyTaken,
 }
 
-impl Cause {
+impl ProblemCause {
     /// The value in the column `cause`.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Cause::ViewFails => "view_fails",
-            Cause::Merged => "merged",
-            Cause::BecameUnreadable => "spoiled",
-            Cause::PasskeyTaken => "passkey_taken",
+            ProblemCause::ViewFails => "view_fails",
+            ProblemCause::Merged => "merged",
+            ProblemCause::BecameUnreadable => "spoiled",
+            ProblemCause::PasskeyTaken => "passkey_taken",
         }
     }
 
     fn kind(self) -> &'static str {
         match self {
-            Cause::ViewFails | Cause::Merged => UNREADABLE,
-            Cause::BecameUnreadable => DIFFERS,
-            Cause::PasskeyTaken => COLLISION,
+            ProblemCause::ViewFails | ProblemCause::Merged => UNREADABLE,
+            ProblemCause::BecameUnreadable => DIFFERS,
+            ProblemCause::PasskeyTaken => COLLISION,
         }
     }
 }
@@ -48,7 +48,7 @@ pub(crate) struct ProblemColumns {
 }
 
 impl ProblemColumns {
-    pub(crate) fn stored() -> Self {
+    pub(crate) fn for_current_setup() -> Self {
         ProblemColumns {
             cause: "cause".to_owned(),
             paths: "paths",
@@ -56,27 +56,27 @@ impl ProblemColumns {
         }
     }
 
-    pub(crate) async fn of(db: &Client) -> RetryableResult<Self> {
-        Ok(match Setup::detect(db).await? {
-            Setup::Current => ProblemColumns::stored(),
-            Setup::Release4 | Setup::Release5 => released::facts(),
+    pub(crate) async fn detect(db: &Client) -> RetryableResult<Self> {
+        Ok(match SetupVersion::detect(db).await? {
+            SetupVersion::Current => ProblemColumns::for_current_setup(),
+            SetupVersion::Release4 | SetupVersion::Release5 => released::problem_columns_from_detail(),
         })
     }
 
     /// SQL for whether a problem has this cause.
-    pub(crate) fn has(&self, cause: Cause) -> String {
+    pub(crate) fn has_cause_sql(&self, cause: ProblemCause) -> String {
         let (kind, name) = (cause.kind(), cause.name());
         format!("((kind = '{kind}' AND {} = '{name}') IS TRUE)", self.cause)
     }
 
     /// SQL for [`Problem::is_uncopied`](super::Problem::is_uncopied).
-    pub(crate) fn is_uncopied(&self) -> String {
-        format!("(kind = '{UNREADABLE}' OR {})", self.has(Cause::PasskeyTaken))
+    pub(crate) fn is_uncopied_sql(&self) -> String {
+        format!("(kind = '{UNREADABLE}' OR {})", self.has_cause_sql(ProblemCause::PasskeyTaken))
     }
 
     /// SQL for whether a problem is accepted: individually, or after the switch by the paths in
     /// `$1`.
-    pub(crate) fn is_accepted(&self) -> String {
+    pub(crate) fn is_accepted_sql(&self) -> String {
         format!(
             "(accepted OR kind = '{DIFFERS}' AND ({} <@ $1::text[]) IS TRUE
               AND (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state))",

@@ -7,7 +7,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
-use super::{Cause, DIFFERS, NO_RETRY, Problem, ProblemColumns, STALE_ROW_WARNING, retry_collisions};
+use super::{ProblemCause, DIFFERS, NO_RETRY, Problem, ProblemColumns, STALE_ROW_WARNING, retry_collisions};
 use crate::{POLL_INTERVAL, RetryableResult, refusal};
 
 /// The most problems that a report lists. The table `holdfast_move.problems` has all of them.
@@ -26,13 +26,13 @@ pub(crate) struct OpenProblems {
 
 impl OpenProblems {
     pub(crate) async fn read(db: &Client, accept: &[String]) -> RetryableResult<Self> {
-        let condition = format!("NOT {}", ProblemColumns::of(db).await?.is_accepted());
+        let condition = format!("NOT {}", ProblemColumns::detect(db).await?.is_accepted_sql());
         OpenProblems::select(db, &condition, &[&accept]).await
     }
 
     /// The open problems that were first found no later than `time`.
-    async fn found_until(db: &Client, accept: &[String], time: SystemTime) -> RetryableResult<Self> {
-        let is_accepted = ProblemColumns::of(db).await?.is_accepted();
+    async fn read_found_before(db: &Client, accept: &[String], time: SystemTime) -> RetryableResult<Self> {
+        let is_accepted = ProblemColumns::detect(db).await?.is_accepted_sql();
         let condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
         OpenProblems::select(db, &condition, &[&accept, &time]).await
     }
@@ -41,28 +41,28 @@ impl OpenProblems {
     pub(crate) async fn of_user(db: &Client, accept: &[String], id: &str) -> RetryableResult<Self> {
         let condition = format!(
             "NOT {} AND user_id = $2",
-            ProblemColumns::of(db).await?.is_accepted()
+            ProblemColumns::detect(db).await?.is_accepted_sql()
         );
         OpenProblems::select(db, &condition, &[&accept, &id]).await
     }
 
     /// The open problems in which the account may be newer than the row.
-    pub(crate) async fn differences(db: &Client) -> RetryableResult<Self> {
-        let is_merged = ProblemColumns::of(db).await?.has(Cause::Merged);
+    pub(crate) async fn read_where_account_may_be_newer(db: &Client) -> RetryableResult<Self> {
+        let is_merged = ProblemColumns::detect(db).await?.has_cause_sql(ProblemCause::Merged);
         let condition =
             format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {NO_RETRY} OR {is_merged})");
         OpenProblems::select(db, &condition, &[]).await
     }
 
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> RetryableResult<Self> {
-        let facts = ProblemColumns::of(db).await?;
+        let facts = ProblemColumns::detect(db).await?;
         let sql = format!(
             "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {NO_RETRY}
                     THEN '; {STALE_ROW_WARNING}' ELSE '' END,
                     count(*) OVER (), coalesce({}, '{{}}'),
                     (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state)
              FROM holdfast_move.problems WHERE {condition} ORDER BY user_id LIMIT {SHOWN_PROBLEMS_MAX}",
-            facts.is_uncopied(),
+            facts.is_uncopied_sql(),
             facts.paths
         );
         let rows = db.query(&sql, values).await?;
@@ -78,7 +78,7 @@ impl OpenProblems {
 
     /// The problems that are open now, and stay open after `run` has handled all queued changes.
     /// `catch_up` waits for that.
-    pub(crate) async fn persistent(
+    pub(crate) async fn read_after_catch_up(
         db: &Client,
         accept: &[String],
         catch_up: impl AsyncFn() -> RetryableResult<()>,
@@ -86,14 +86,14 @@ impl OpenProblems {
         catch_up().await?;
         let now = db.query_one("SELECT now()", &[]).await?.get(0);
         let end = Instant::now() + TRANSIENT_DURATION_MAX;
-        let mut open = OpenProblems::found_until(db, accept, now).await?;
+        let mut open = OpenProblems::read_found_before(db, accept, now).await?;
         let mut is_last = false;
         while open.count > 0 && !is_last {
             is_last = Instant::now() >= end;
             tokio::time::sleep(4 * POLL_INTERVAL).await;
             retry_collisions(db).await?;
             catch_up().await?;
-            open = OpenProblems::found_until(db, accept, now).await?;
+            open = OpenProblems::read_found_before(db, accept, now).await?;
         }
         Ok(open)
     }

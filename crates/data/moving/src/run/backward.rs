@@ -20,19 +20,20 @@ use crate::importer::Importer;
 use crate::problems::{self, OpenProblems};
 use crate::put_back::{self, PutBack};
 use crate::queue;
-use crate::released::{InactiveUpdate, Setup};
+use crate::released::{InactiveUpdate, SetupVersion};
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::view::User;
 use crate::{POLL_INTERVAL, RetryableResult, message_with_hint, protected, withheld};
 
-/// A batch of the feed is full once it has this many messages, of about 256 KiB at most, and this
-/// many changes. Under steady traffic a message has one change, and a few per commit would lag.
+/// A batch from the change feed is full once it reaches both limits below. A message has up to
+/// about 256 KiB, but under steady traffic only one change. Committing every few messages would
+/// then be too slow.
 const BATCH_MESSAGES: usize = 4;
 const BATCH_CHANGES: usize = 256;
 
 /// Whether `cursor` is past the snapshot, and at or past `goal`.
-pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
+pub(crate) fn cursor_has_reached(cursor: &[u8], goal: &[u8]) -> bool {
     let position = |cursor: &[u8]| {
         let request = v1::WatchAccountsRequest {
             // Decoding a cursor needs only the filter, so any realm name works.
@@ -55,7 +56,7 @@ pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
 impl Session<'_> {
     pub(crate) async fn replicate_to_source(&self, state: &State) -> RetryableResult<()> {
         self.store_conversion_id().await?;
-        if self.setup == Setup::Current {
+        if self.setup == SetupVersion::Current {
             Box::pin(self.fill_protected_list(state)).await?;
         }
         if state.phase == Phase::Switched {
@@ -113,12 +114,12 @@ impl Session<'_> {
                 return Ok(());
             }
             let has_all = (state.cursor.as_ref().zip(goal.as_ref()))
-                .is_some_and(|(cursor, goal)| has_reached(cursor, goal));
+                .is_some_and(|(cursor, goal)| cursor_has_reached(cursor, goal));
             // During a return, all changes are passed to `put_back` first, so that no row is
             // compared while it lags behind its account.
             if has_all || goal.is_none() {
                 let entries = self.read_queue().await?;
-                self.compare_users(&mut comparer, &(&entries.changed | &entries.doubted), &state)
+                self.compare_users(&mut comparer, &(&entries.changed | &entries.compare_only), &state)
                     .await?;
                 entries.delete(db).await?;
                 if entries.is_full() {
@@ -168,19 +169,19 @@ impl Session<'_> {
                 )
             })
             .map(LastChange::of_change);
-        let protected = self.protected(&message.changes).await?;
+        let protected = self.protections_for_changes(&message.changes).await?;
         self.treat_settled_as_snapshot(&mut message.changes, &protected);
         Box::pin(self.keep_differing_fields(comparer, &mut message.changes)).await?;
-        let withheld = self.withhold(&mut message.changes, &protected);
-        let reasons = self.restrict_revived(&withheld, &protected).await?;
-        self.add_purged_merges(&mut message.changes, &withheld).await?;
+        let withheld = self.withhold_changes(&mut message.changes, &protected);
+        let reasons = self.restrict_revived_accounts(&withheld, &protected).await?;
+        self.add_changes_for_purged_survivors(&mut message.changes, &withheld).await?;
         let ids: Vec<String> = (message.changes.iter().chain(&withheld))
-            .map(|change| self.user_of(change))
+            .map(|change| self.source_user_id(change))
             .collect();
-        let [changed, withheld] = [&message.changes, &withheld].map(|changes| self.reopening_users(changes));
+        let [changed, withheld] = [&message.changes, &withheld].map(|changes| self.users_with_deliberate_changes(changes));
         let inactive_update = InactiveUpdate::from_changes(self, &message.changes);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
-        db.batch_execute(put_back::BEGIN).await?;
+        db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
                    WHERE epoch = $1";
         if db.execute(sql, &[&state.epoch, &cursor, &time]).await? == 0 {
@@ -188,13 +189,14 @@ impl Session<'_> {
         }
         put_back.call(db, &calls).await?;
         match self.setup {
-            Setup::Current => protected::update_entries(db, &reasons, &ids).await?,
-            Setup::Release5 => inactive_update.store(db).await?,
-            Setup::Release4 => {}
+            SetupVersion::Current => protected::update_entries(db, &reasons, &ids).await?,
+            SetupVersion::Release5 => inactive_update.store(db).await?,
+            SetupVersion::Release4 => {}
         }
-        // The triggers have queued only the users whose rows were written.
+        // Queue all these users for a comparison. The triggers have queued only those whose rows
+        // were written.
         queue::add(db, &ids, true).await?;
-        withheld::reopen(db, &changed, &withheld).await?;
+        withheld::reopen_problems(db, &changed, &withheld).await?;
         self.store_last_change(state, last).await?;
         db.batch_execute("COMMIT").await?;
         if time.is_some() {
@@ -203,7 +205,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    pub(crate) fn user_of(&self, change: &v1::AccountChange) -> String {
+    pub(crate) fn source_user_id(&self, change: &v1::AccountChange) -> String {
         self.view.source_id(&account_id(&change.name))
     }
 
@@ -218,7 +220,7 @@ impl Session<'_> {
         let ids: BTreeSet<String> = changes
             .iter()
             .filter(|one| is_snapshot(one))
-            .map(|one| self.user_of(one))
+            .map(|one| self.source_user_id(one))
             .collect();
         if ids.is_empty() {
             return Ok(());
@@ -227,7 +229,7 @@ impl Session<'_> {
         let results = comparer.send(&users).await?;
         changes.retain_mut(|change| {
             if is_snapshot(change) {
-                let id = self.user_of(change);
+                let id = self.source_user_id(change);
                 let state = change.account.as_ref().map(v1::Account::state);
                 change.fields = match results.get(&id) {
                     _ if state == Some(v1::AccountState::Deleted) && users[&id].has_row() => {
@@ -238,7 +240,7 @@ impl Session<'_> {
                     // Skip the change: the only difference is an identifier that the row has and
                     // the account cannot get.
                     Some(result) if result.reason() == v1::Reason::IdentifierUnavailable => return false,
-                    Some(result) if result.reason() == v1::Reason::AccountDiffers => problems::fields(result),
+                    Some(result) if result.reason() == v1::Reason::AccountDiffers => problems::violated_fields(result),
                     Some(_) => put_back::all_fields(change),
                 };
             }
@@ -247,8 +249,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Lifts the fence, or aborts the return. The realm must be closed, and all its changes put
-    /// back.
+    /// Completes the rollback by disabling the fence, or aborts it. The realm must be closed, and
+    /// all its changes written to the source.
     async fn complete_return(&self, mut state: State) -> RetryableResult<()> {
         if let Err(trouble) = OpenProblems::read(self.db, &self.migration.settings.accept)
             .await?
@@ -262,11 +264,11 @@ impl Session<'_> {
             return state.abort(self.db, why).await;
         }
         state.note = None;
-        state.enter(self.db, Phase::Mirroring, None).await?;
-        // Import the users with accepted problems again, so that their accounts lose the accepted
-        // data now, and not at some later change. There may be millions, so this comes after the
-        // write pause. If it fails, their problems stay stored.
-        queue::add_problems(self.db, false).await?;
+        state.enter_phase(self.db, Phase::Mirroring, None).await?;
+        // Reimport the users with accepted problems, so that their accounts match their rows now,
+        // and not at some later change. There may be millions, so this comes after the write pause.
+        // If it fails, their problems stay stored.
+        queue::add_users_with_problems(self.db, false).await?;
         self.warn_of_replaced_bans().await
     }
 }

@@ -17,7 +17,7 @@ use super::rewind::{FEED_IDLE_MAX, LastChange};
 use crate::importer::Importer;
 use crate::problems::{self, COLLISION, OpenProblems, Problem};
 use crate::queue;
-use crate::released::Setup;
+use crate::released::SetupVersion;
 use crate::session::Session;
 use crate::state::{self, Phase, State};
 use crate::view::{Page, User, Users};
@@ -70,12 +70,12 @@ impl Session<'_> {
                 _ => return Ok(()),
             }
             if checks.is_due() {
-                let realm = self.migration.own_realm(&state).await?;
+                let realm = self.migration.get_mirror_realm(&state).await?;
                 if realm::is_switched(&realm) || !Box::pin(checks.run_checks(self, &state)).await? {
                     return Ok(());
                 }
                 realm::require_deletion_grace(&realm)?;
-                problems::retry(self.db).await?;
+                problems::queue_retries(self.db).await?;
             }
             if !Box::pin(forward.import_next_batch(&state)).await? {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -83,8 +83,8 @@ impl Session<'_> {
         }
     }
 
-    /// Names the accounts that hold this user's identifiers in the problem's detail. Returns those
-    /// that are pending deletion.
+    /// Adds to the problem's detail which accounts hold this user's identifiers. Returns the IDs of
+    /// the holders that are pending deletion.
     pub(super) async fn describe_collision(
         &self,
         problem: &mut Problem,
@@ -166,7 +166,7 @@ impl ForwardReplicator<'_> {
         } = self.session;
         let entries = self.session.read_queue().await?;
         self.session
-            .compare_users(&mut self.comparer, &entries.doubted, state)
+            .compare_users(&mut self.comparer, &entries.compare_only, state)
             .await?;
         let is_copied = self.page.as_ref().is_some_and(|page| page.last.is_none());
         let Page { mut users, last } = self.page.take().unwrap_or_default();
@@ -217,7 +217,8 @@ impl ForwardReplicator<'_> {
         if !users.is_empty() {
             self.last_response = Some(Instant::now());
         }
-        // The holder of an identifier may have given it up later in this round.
+        // Retry collisions once, because a later item of this batch may have released the
+        // identifier.
         let mut collided = problems::from_results(users, &results);
         collided.retain(|problem| problem.kind == COLLISION);
         for problem in &collided {
@@ -249,7 +250,8 @@ impl ForwardReplicator<'_> {
                     let deleted = self.session.describe_collision(problem, user).await?;
                     queue::add(self.session.db, &deleted, false).await?;
                 }
-                // The account must not keep a password or a right that the row no longer has.
+                // The row was rejected, so restrict its account. Otherwise it could keep a password
+                // or a right that the row no longer has.
                 _ => drop(to_restrict.insert(problem.user_id.clone(), User::Unreadable(String::new(), None))),
             }
         }
@@ -262,10 +264,10 @@ impl ForwardReplicator<'_> {
         }
         // Reads would slow the initial copy down. The verification after it finds merged accounts.
         if state.is_copied {
-            Box::pin(self.session.mark_merged(&mut found)).await?;
+            Box::pin(self.session.mark_merged_problems(&mut found)).await?;
         }
         problems::store(self.session.db, users, &found, true).await?;
-        protected::update(self.session.db, users, &found, false).await
+        protected::update_from_problems(self.session.db, users, &found, false).await
     }
 
     /// Stops before too many accounts are deleted. Absent users without an account do not count.
@@ -288,7 +290,7 @@ impl ForwardReplicator<'_> {
             return Ok(());
         }
         Err(refusal(
-            problems::store_vanished(self.session.db, &ids, count).await?,
+            problems::store_vanished_problems(self.session.db, &ids, count).await?,
             "fix the view if it hides them; if they were deleted, raise deletions_per_minute_max",
         ))
     }
@@ -319,13 +321,13 @@ impl ForwardReplicator<'_> {
             } else if catalog::standbys_have_flushed(db, &fence).await? {
                 break;
             } else {
-                state::note(db, "a standby has not received the fence").await?;
+                state::store_note(db, "a standby has not received the fence").await?;
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         let mut obstacles = self
             .session
-            .obstacles(&state, &migration.own_realm(&state).await?)
+            .obstacles(&state, &migration.get_mirror_realm(&state).await?)
             .await?;
         obstacles.extend(
             OpenProblems::read(db, &migration.settings.accept)
@@ -342,10 +344,10 @@ impl ForwardReplicator<'_> {
         let end = migration.end_of_feed().await?;
         let sql = "UPDATE holdfast_move.state SET complete_time = $1::text::timestamptz";
         db.execute(sql, &[&end.complete_time.map(time_text)]).await?;
-        if self.session.setup == Setup::Current {
+        if self.session.setup == SetupVersion::Current {
             protected::mark_list_complete(db, &state).await?;
         }
         (state.cursor, state.note) = (Some(end.cursor.to_vec()), None);
-        state.enter(db, Phase::Opening, None).await
+        state.enter_phase(db, Phase::Opening, None).await
     }
 }

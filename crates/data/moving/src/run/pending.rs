@@ -14,7 +14,7 @@ use holdfast_sinks::Error;
 use prost_types::Timestamp;
 
 use crate::RetryableResult;
-use crate::importer::Results;
+use crate::importer::ImportResults;
 use crate::problems::{self, DIFFERS, ProblemColumns};
 use crate::session::Session;
 use crate::view::Users;
@@ -44,19 +44,20 @@ impl Session<'_> {
     pub(super) async fn ignore_lag_differences(
         &self,
         users: &mut Users,
-        results: &mut Results,
+        results: &mut ImportResults,
         complete_time: &str,
     ) -> RetryableResult<BTreeSet<String>> {
         let complete_time = json::time(complete_time).map_err(Error::invalid)?;
         let mut differing: BTreeMap<String, Vec<String>> = (results.iter())
-            .filter(|(_, result)| problems::kind_of(result) == DIFFERS)
-            .map(|(id, result)| (id.clone(), problems::paths(result)))
+            .filter(|(_, result)| problems::kind_of_rejection(result) == DIFFERS)
+            .map(|(id, result)| (id.clone(), problems::differing_path_list(result)))
             .collect();
         if differing.is_empty() {
             return Ok(BTreeSet::new());
         }
         let kept = self.problems_to_keep(&Vec::from_iter(differing.keys())).await?;
-        // Millions of users may have a difference that the settings accept.
+        // Skip new differences that the setting `accept` covers. Millions of users may have them,
+        // and each would cost a read of the account's history.
         let accept = &self.migration.settings.accept;
         differing
             .retain(|id, paths| kept.contains_key(id) || paths.iter().any(|path| !accept.contains(path)));
@@ -96,8 +97,8 @@ impl Session<'_> {
         &self,
         ids: &[&String],
     ) -> RetryableResult<BTreeMap<String, (bool, Vec<String>)>> {
-        let facts = ProblemColumns::of(self.db).await?;
-        let (is_uncopied, paths) = (facts.is_uncopied(), facts.paths);
+        let facts = ProblemColumns::detect(self.db).await?;
+        let (is_uncopied, paths) = (facts.is_uncopied_sql(), facts.paths);
         let sql = format!(
             "SELECT user_id, {is_uncopied}, coalesce({paths}, '{{}}') FROM holdfast_move.problems
              WHERE user_id = ANY ($1) AND (accepted OR {is_uncopied})"

@@ -11,13 +11,13 @@ use holdfast_formats::json::{self, time_text};
 use holdfast_sinks::{AttemptError, Error, ErrorKind};
 use prost_types::Timestamp;
 
-use super::has_reached;
+use super::cursor_has_reached;
 use crate::RetryableResult;
 use crate::session::Session;
 use crate::state::State;
 
-/// After this long without a message, a stream may have reconnected to a rewound cluster. An idle
-/// feed has a message every 5 s.
+/// After this long without a message, check for a rewind, because the stream may have reconnected
+/// to a rewound cluster. An idle feed sends a message every 5 s.
 pub(super) const FEED_IDLE_MAX: Duration = Duration::from_secs(6);
 
 /// The last change that was replicated, in either direction.
@@ -48,7 +48,7 @@ impl LastChange {
     }
 
     /// The stored change, unless it belongs to an earlier target cluster.
-    fn stored(state: &State) -> Option<Self> {
+    fn from_state(state: &State) -> Option<Self> {
         let mut words = state
             .witness
             .as_ref()?
@@ -79,7 +79,7 @@ impl Session<'_> {
 
     /// Fails with a transient error if the cluster has been rewound.
     pub(crate) async fn require_no_rewind(&self, state: &State) -> RetryableResult<()> {
-        let is_there = match LastChange::stored(state) {
+        let is_there = match LastChange::from_state(state) {
             Some(witness) => Box::pin(self.cluster_has_change(&witness)).await?,
             None => true,
         };
@@ -179,7 +179,7 @@ impl Session<'_> {
                 .changes
                 .iter()
                 .find(|change| change.change_time.is_some_and(is_later));
-            if first.is_some() || has_reached(&message.cursor, &end) {
+            if first.is_some() || cursor_has_reached(&message.cursor, &end) {
                 return Ok(first.map(LastChange::of_change));
             }
         }
