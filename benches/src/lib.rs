@@ -13,9 +13,9 @@ use holdfast_accounts::normalize::NORMALIZER_VERSION;
 use holdfast_accounts::{
     Context, Evaluation, NewAccount, NewIdentifier, Operation, Request, Versioned, evaluate,
 };
-use holdfast_machine::{Body, Command, Expect, Mutation, Reply, State, apply};
+use holdfast_machine::{Body, Command, ExpectedRowState, Mutation, Reply, State, apply};
 use holdfast_storage::engine::{Batch, Engine};
-use holdfast_storage::overlay::Staged;
+use holdfast_storage::overlay::StagedWrites;
 use holdfast_storage::{command, schema};
 use holdfast_storage_testing::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_types::{
@@ -58,7 +58,7 @@ impl Default for Shard {
             state: State::new(ShardId(0)),
             index: 0,
         };
-        shard.apply(&[encoded(schema::realm::mutation(&realm, Expect::Absent))]);
+        shard.apply(&[encoded(schema::realm::mutation(&realm, ExpectedRowState::Absent))]);
         let stored = schema::realm::read(&*shard.engine.view(), realm.number).expect("memory does not fail");
         shard.realm = Arc::new(stored.expect("it was just applied"));
         shard
@@ -93,7 +93,7 @@ impl Shard {
         let mut batch = Batch::default();
         {
             let view = self.engine.view();
-            let mut staged = Staged::new(&*view);
+            let mut staged = StagedWrites::new(&*view);
             for bytes in commands {
                 self.index += 1;
                 let command = command::decode(bytes).expect("it was encoded here");

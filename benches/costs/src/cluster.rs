@@ -86,7 +86,7 @@ impl Cluster {
         let (began, mut busy) = (Instant::now(), Instant::now());
         while busy.elapsed() < Duration::from_secs(2) {
             ensure!(began.elapsed() < PATIENCE, "the nodes keep compacting");
-            for node in self.layout.founder_ids() {
+            for node in self.layout.initial_member_ids() {
                 if is_compacting(self.processes.pid(node)?)? {
                     busy = Instant::now();
                 }
@@ -145,7 +145,7 @@ impl Cluster {
 
     fn local_nodes(&self) -> Vec<LocalNode> {
         let node = |id| LocalNode::new(id, self.home.path());
-        self.layout.founder_ids().map(node).collect()
+        self.layout.initial_member_ids().map(node).collect()
     }
 
     /// Waits until all nodes serve, and returns the leader's id.
@@ -165,7 +165,7 @@ impl Cluster {
 
     async fn leader_now(&self, client: &Client) -> Result<u64> {
         let mut leader = None;
-        for node in self.layout.founder_ids() {
+        for node in self.layout.initial_member_ids() {
             let address = self.layout.address(Endpoint::Admin, node);
             let status = client.get_status_of(&address, &CallOptions::default()).await?;
             let serves = |node: v1::NodeStatus| node.serving() == v1::ServingState::Serving;

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, anyhow};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_bench::{
-    Existing, Extension, Failure, Holdfast, Login, Population, Session, Sessions, Shape, Store, messages,
+    ExistingAccountPolicy, Extension, Failure, Holdfast, Login, Population, Session, Sessions, Shape, Store, messages,
 };
 use holdfast_client::{CallOptions, Client, v1};
 
@@ -45,7 +45,7 @@ pub(crate) async fn store(client: &Client) -> Result<()> {
         store.declare_sessions().await?;
         let (mut first, all) = (store.session(0).await?, 0..ACCOUNTS as u64);
         let records = all.clone().map(|person| PEOPLE.record(person)).collect();
-        first.import(records, Existing::Refuse).await?;
+        first.import(records, ExistingAccountPolicy::Refuse).await?;
         first
             .first_logins(all.map(|person| PEOPLE.id(person)).collect())
             .await?;

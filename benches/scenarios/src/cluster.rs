@@ -159,11 +159,11 @@ impl Cluster {
     }
 
     fn found(&mut self) -> Result<()> {
-        for _ in self.site.layout.founder_ids() {
+        for _ in self.site.layout.initial_member_ids() {
             self.add_node()?;
         }
         self.site.system.introduce_nodes(&self.site)?;
-        for id in self.site.layout.founder_ids() {
+        for id in self.site.layout.initial_member_ids() {
             self.wait_for(id, START_LIMIT)?;
         }
         self.site.system.create_schema(&self.site)

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt};
 use holdfast_bench::{
-    Change, Class, Existing, Failure, Found, Population, Record, Session, Shape, Store, Updated,
+    Change, Class, ExistingAccountPolicy, Failure, Found, Population, Record, Session, Shape, Store, Updated,
 };
 use serde::Deserialize;
 
@@ -282,7 +282,7 @@ impl<D: Driver> Session for AsAccounts<D> {
         Err(Failure::new(Class::Unsupported, "items have no email"))
     }
 
-    async fn import(&mut self, records: Vec<Record>, _existing: Existing) -> Result<(), Failure> {
+    async fn import(&mut self, records: Vec<Record>, _existing: ExistingAccountPolicy) -> Result<(), Failure> {
         let this = &*self;
         if let Some(limit) = self.items.limit() {
             let keys = records.into_iter().map(|record| record.id).collect();

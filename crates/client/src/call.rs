@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
-use holdfast_api::errors::{OutcomeView, THIS_CALL_KEY, TLS_NEEDED, settles};
+use holdfast_api::errors::{OutcomeView, THIS_CALL_KEY, TLS_NEEDED, reason_is_final_for_request_id};
 use holdfast_api::v1::Reason;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -309,7 +309,7 @@ pub(crate) fn no_response(address: &str, limit: Duration) -> Status {
 /// Whether an error with this reason is the final result for the request ID, even if the outcome of
 /// earlier attempts is unknown.
 fn is_final_for_request_id(reason: &str) -> bool {
-    Reason::from_str_name(&format!("REASON_{reason}")).is_some_and(settles)
+    Reason::from_str_name(&format!("REASON_{reason}")).is_some_and(reason_is_final_for_request_id)
 }
 
 /// The message to show if the cluster refused a new request ID because of clock skew. Request IDs

@@ -14,11 +14,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{
-    Batch, Checked, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, Stall, Usage, View, Written,
+    Batch, RowCheckResult, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, WriteStallState, Usage, View, Written,
 };
 use holdfast_storage::kept::KeptViews;
-use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
-use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
+use holdfast_storage::rewriting::{CompactionBlocker, Progress, Rewrite, ErasureCompactor};
+use holdfast_storage::staging::{StagedTable, TableStaging, StagingLimits};
 use holdfast_types::Family;
 
 use crate::fatal::FatalSink;
@@ -106,7 +106,7 @@ impl Engine for FailStop {
         self.wrap_view(self.engine.view())
     }
 
-    fn rewriting(&self) -> &dyn Rewriting {
+    fn rewriting(&self) -> &dyn ErasureCompactor {
         self
     }
 
@@ -114,7 +114,7 @@ impl Engine for FailStop {
         self
     }
 
-    fn staging(&self) -> &dyn Staging {
+    fn staging(&self) -> &dyn TableStaging {
         self
     }
 
@@ -124,7 +124,7 @@ impl Engine for FailStop {
         self.engine.checkpoint(directory).await
     }
 
-    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<Checked, EngineError> {
+    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<RowCheckResult, EngineError> {
         self.check_not_failed()?;
         report_error(&self.fatal, self.engine.check_rows(family, from, bytes_max).await)
     }
@@ -139,7 +139,7 @@ impl Engine for FailStop {
         self.engine.usage()
     }
 
-    fn stall(&self) -> Stall {
+    fn stall(&self) -> WriteStallState {
         self.engine.stall()
     }
 
@@ -167,7 +167,7 @@ impl KeptViews for FailStop {
 }
 
 #[async_trait]
-impl Staging for FailStop {
+impl TableStaging for FailStop {
     fn limits(&self) -> StagingLimits {
         self.engine.staging().limits()
     }
@@ -207,7 +207,7 @@ impl Staging for FailStop {
     }
 }
 
-impl Rewriting for FailStop {
+impl ErasureCompactor for FailStop {
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
         self.check_not_failed()?;
         Ok(Box::new(FailStopRewrite {
@@ -238,7 +238,7 @@ impl Rewrite for FailStopRewrite {
         report_error(&self.node.fatal, self.rewrite.earlier_kept_view().await)
     }
 
-    async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
+    async fn leftover(&self) -> Result<Option<CompactionBlocker>, EngineError> {
         self.node.check_not_failed()?;
         report_error(&self.node.fatal, self.rewrite.leftover().await)
     }
@@ -361,7 +361,7 @@ mod tests {
         let (disk, engine, fatal) = engine();
         engine.sync().await.unwrap();
         assert!(disk.flip_bit_in(Family::Account));
-        let mut pass = holdfast_storage::rewriting::Pass::begin(Arc::new(engine)).unwrap();
+        let mut pass = holdfast_storage::rewriting::ErasureCompactionPass::begin(Arc::new(engine)).unwrap();
         while let Ok(progress) = pass.step().await {
             assert!(progress.is_some(), "the pass has ended");
         }

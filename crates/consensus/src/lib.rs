@@ -57,9 +57,9 @@ pub mod testing;
 
 pub use apply::catch_up::CatchUp;
 pub use apply::recent_digests::StateDigest;
-pub use apply::suspicion::Disputes;
+pub use apply::suspicion::DivergentVoters;
 pub use config::{ConsensusConfig, Directory, PeerAddresses, PeerTls};
-pub use disk::bootstrap::{BootstrapId, TwoClusters};
+pub use disk::bootstrap::{BootstrapId, ClusterIdConflict};
 pub use disk::identity::Owner;
 pub use error::{
     BarrierError, FlushError, InitializeError, MembershipError, ProposeError, StartError, Timeout,
@@ -72,17 +72,17 @@ pub use log::writer::LogWriter;
 pub use metric_definitions::describe_metrics;
 pub use restore::amend::AmendableState;
 pub use restore::applied_log::{AppliedLog, LogPart};
-pub use restore::bookmark::{Bookmark, RowsSummary};
-pub use restore::from_backup::{BackupRestore, Needed, RestoreError, Restored};
+pub use restore::bookmark::{RowStreamBookmark, RowsSummary};
+pub use restore::from_backup::{BackupRestore, NeededChunks, RestoreError, RestoredBackupState};
 pub use restore::from_tables::LoadTarget;
 pub use restore::new_cluster::NewCluster;
 pub use restore::recovery::{FormerMember, Survivor, bootstrap_from_survivor, stored_entries};
-pub use restore::replay::{PointInTime, Replay, ReplayError, Replayed, archived_command};
+pub use restore::replay::{PointInTime, Replay, ReplayError, ReplayOutcome, archived_command};
 pub use restore::state_export::{DamagedChunk, ExportVerifier, StateExport, chunk_rows, first_row};
-pub use snapshot::staging::NoRoom;
+pub use snapshot::staging::NotEnoughDiskSpace;
 pub use status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role,
     SnapshotStatus, SnapshotStep,
 };
-pub use trace::traced;
+pub use trace::with_trace_parent;
 pub use type_config::EncodedCommand;

@@ -21,7 +21,7 @@ tokio::task_local! {
 }
 
 /// Runs work of a request, so that the messages it causes carry the request's W3C trace parent.
-pub fn traced<F: Future>(trace_parent: String, work: F) -> impl Future<Output = F::Output> {
+pub fn with_trace_parent<F: Future>(trace_parent: String, work: F) -> impl Future<Output = F::Output> {
     TRACE_PARENT.scope(trace_parent, work)
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use holdfast_consensus::{
     AppliedLog, BackupRestore, ConsensusConfig, EncodedCommand, ExportVerifier, FatalSink, Group,
-    LogPosition, LogWriter, NewCluster, PeerAddresses, PointInTime, Replay, ReplayError, Replayed,
+    LogPosition, LogWriter, NewCluster, PeerAddresses, PointInTime, Replay, ReplayError, ReplayOutcome,
     RestoreError, RowsSummary, StartError,
 };
-use holdfast_machine::{Body, Command, Mutation, Sequenced, State, add_row, envelope};
+use holdfast_machine::{Body, Command, Mutation, SequencedWrites, State, add_row, envelope};
 use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
 use holdfast_storage_testing::faulty::FaultyDisk;
@@ -223,7 +223,7 @@ async fn replay(
     log: &AppliedLog,
     ends: &[(u64, Option<[u8; 16]>)],
     until: PointInTime,
-) -> Result<Replayed, ReplayError> {
+) -> Result<ReplayOutcome, ReplayError> {
     let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(9).open().unwrap());
     let mut restoration = BackupRestore::begin(engine, SHARD, "backup", 0).await.unwrap();
     for chunk in &copied.chunks {
@@ -299,11 +299,11 @@ fn sequenced(base: [u8; 16], time: Millis) -> Body {
     let value = envelope::encode(0, stamp, b"value");
     let mut rows = BytesMut::new();
     add_row(&mut rows, Family::Account, b"sequenced", Some(&value));
-    Body::Sequenced(Sequenced {
+    Body::Sequenced(SequencedWrites {
         base,
         stamp,
         rows: rows.freeze(),
-        ..Sequenced::default()
+        ..SequencedWrites::default()
     })
 }
 

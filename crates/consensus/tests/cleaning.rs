@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_consensus::{Group, LogPurgeBlocker};
-use holdfast_storage::rewriting::Pass;
+use holdfast_storage::rewriting::ErasureCompactionPass;
 use tokio::time::Instant;
 
 use crate::support::{Cluster, soon};
@@ -26,7 +26,7 @@ async fn purge_until(group: &Group, index: u64, expected: Result<(), LogPurgeBlo
 async fn a_replaced_row_leaves_the_disks_of_an_idle_cluster() {
     let mut cluster = Cluster::bootstrap(|_| {}).await;
     for node in cluster.nodes.values() {
-        node.disk.keep_remnants_with(b"lovelace");
+        node.disk.retain_deleted_rows_containing(b"lovelace");
     }
     cluster.write("ada", "lovelace").await;
     let index = cluster.write("ada", "erased").await;
@@ -35,13 +35,13 @@ async fn a_replaced_row_leaves_the_disks_of_an_idle_cluster() {
         assert_eq!(cluster.read(*id, "ada").await.as_deref(), Some("erased"));
         purge_until(node.group(), index, Ok(())).await;
         assert!(node.disk.find(b"lovelace").is_some());
-        let (mut pass, until) = (Pass::begin(node.engine()).unwrap(), soon());
+        let (mut pass, until) = (ErasureCompactionPass::begin(node.engine()).unwrap(), soon());
         while let Some(progress) = pass.step().await.unwrap() {
             assert!(Instant::now() < until, "{progress:?}");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(node.disk.find(b"lovelace"), None);
-        assert_eq!(node.group().cleaned(), 0);
+        assert_eq!(node.group().last_compacted_erasure_number(), 0);
         node.group().set_last_compacted_erasure(7).await.unwrap();
     }
 
@@ -51,7 +51,7 @@ async fn a_replaced_row_leaves_the_disks_of_an_idle_cluster() {
     }
     for id in 1..=3 {
         cluster.start(id).await;
-        assert_eq!(cluster.group(id).cleaned(), 7);
+        assert_eq!(cluster.group(id).last_compacted_erasure_number(), 7);
         assert_eq!(cluster.group(id).purge_log_through(index), Ok(()));
     }
     cluster.write("bob", "marley").await;

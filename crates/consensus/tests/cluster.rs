@@ -7,7 +7,7 @@ use holdfast_consensus::{
     BarrierError, ConsensusConfig, FatalSink, Group, LogWriter, MemberRole, MemberStatus, MembershipError,
     PeerAddresses, ProposeError, Role, StartError,
 };
-use holdfast_storage::engine::{Engine, Stall};
+use holdfast_storage::engine::{Engine, WriteStallState};
 use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::ClusterId;
 use tokio::time::Instant;
@@ -577,7 +577,7 @@ async fn a_leader_hands_over_when_its_engine_stops_writes() {
             .disk
             .configure(|faults| faults.stall = stall)
     };
-    stall(Stall::Stopped);
+    stall(WriteStallState::Stopped);
     let group = cluster.group(leader).clone();
     let held_up = tokio::spawn(async move { group.propose(put("k", "w"), term, soon()).await });
     let others: Vec<_> = (1..=3).filter(|id| *id != leader).collect();
@@ -590,7 +590,7 @@ async fn a_leader_hands_over_when_its_engine_stops_writes() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(cluster.group(leader).status().sync_age_ms.is_some());
-    stall(Stall::None);
+    stall(WriteStallState::None);
     let result = held_up.await.unwrap();
     assert!(
         !matches!(result, Err(ProposeError::NotAppended { .. })),

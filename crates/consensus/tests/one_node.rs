@@ -13,10 +13,10 @@ use holdfast_consensus::{
 };
 use holdfast_machine::{Body, Command, Mutation, Write};
 use holdfast_storage::command;
-use holdfast_storage::engine::{Batch, Engine, EngineError, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{Batch, Engine, EngineError, Seq, WriteStallState, Usage, View};
 use holdfast_storage::kept::KeptViews;
-use holdfast_storage::rewriting::Rewriting;
-use holdfast_storage::staging::Staging;
+use holdfast_storage::rewriting::ErasureCompactor;
+use holdfast_storage::staging::TableStaging;
 use holdfast_storage_testing::faulty::{FaultyDisk, FaultyEngine};
 use holdfast_types::{ClusterId, Family, Millis, ShardEpoch, ShardId};
 use tokio::time::Instant;
@@ -51,11 +51,11 @@ impl Engine for CountingEngine {
         self.engine.view()
     }
 
-    fn staging(&self) -> &dyn Staging {
+    fn staging(&self) -> &dyn TableStaging {
         self.engine.staging()
     }
 
-    fn rewriting(&self) -> &dyn Rewriting {
+    fn rewriting(&self) -> &dyn ErasureCompactor {
         self.engine.rewriting()
     }
 
@@ -75,7 +75,7 @@ impl Engine for CountingEngine {
         self.engine.usage()
     }
 
-    fn stall(&self) -> Stall {
+    fn stall(&self) -> WriteStallState {
         self.engine.stall()
     }
 }

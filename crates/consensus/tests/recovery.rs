@@ -8,7 +8,7 @@ use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, NewCluster, PeerAddresses, Survivor,
     bootstrap_from_survivor,
 };
-use holdfast_machine::{Body, Command, Expect, Sequenced, State, add_row, envelope};
+use holdfast_machine::{Body, Command, ExpectedRowState, SequencedWrites, State, add_row, envelope};
 use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
 use holdfast_storage::schema::member::{self, Member};
@@ -39,7 +39,7 @@ async fn the_last_node_becomes_a_new_cluster_with_its_whole_log() {
     };
     let group = cluster.group(leader);
     let sequenced = sequenced(&group.state(), joined.clone());
-    let mut entry = member::mutation(4, joined, Expect::Absent);
+    let mut entry = member::mutation(4, joined, ExpectedRowState::Absent);
     entry.writes.push(account("unacknowledged", "value"));
     let deadline = Instant::now() + Duration::from_secs(1);
     let (first, second) = futures::join!(
@@ -111,11 +111,11 @@ fn sequenced(state: &State, joined: Member) -> EncodedCommand {
         era: holdfast_types::Era::FIRST,
         epoch: state.epoch,
         wall: Millis(1_000),
-        body: Body::Sequenced(Sequenced {
+        body: Body::Sequenced(SequencedWrites {
             base: state.digest,
             stamp,
             rows: rows.freeze(),
-            ..Sequenced::default()
+            ..SequencedWrites::default()
         }),
     }))
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use holdfast_accounts::{ChangeEvent, ChangeKind};
-use holdfast_consensus::{ConsensusConfig, EncodedCommand, traced};
+use holdfast_consensus::{ConsensusConfig, EncodedCommand, with_trace_parent};
 use holdfast_machine::{Body, Command, Mutation};
 use holdfast_storage::{command, schema};
 use holdfast_types::{AccountId, Actor, Millis, RealmNumber, ShardEpoch};
@@ -126,7 +126,7 @@ async fn check_traced_requests(log: &Log) {
     }
 
     let read = cluster.group(follower).read_barrier(soon());
-    traced(trace_parent(READ_TRACE_ID), read).await.unwrap();
+    with_trace_parent(trace_parent(READ_TRACE_ID), read).await.unwrap();
     log.wait_for(&[
         READ_TRACE_ID,
         "read_index",
@@ -137,7 +137,7 @@ async fn check_traced_requests(log: &Log) {
     let transfer = cluster
         .group(leader)
         .transfer_leadership(Some(follower), &[], soon());
-    traced(trace_parent(TRANSFER_TRACE_ID), transfer).await.unwrap();
+    with_trace_parent(trace_parent(TRANSFER_TRACE_ID), transfer).await.unwrap();
     log.wait_for(&[
         TRANSFER_TRACE_ID,
         "transfer_leader",

@@ -24,7 +24,7 @@ pub struct DataKey(Zeroizing<[u8; 32]>);
 
 /// A [`DataKey`] that is encrypted with a root key, and may be stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wrapped {
+pub struct WrappedDataKey {
     /// A description of the root key, such as `version 2 (9f3a61c0)` or
     /// `transit key holdfast, version 3`. Only messages use it.
     pub root_key: String,

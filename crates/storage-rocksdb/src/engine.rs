@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View, Written};
+use holdfast_storage::engine::{Batch, RowCheckResult, Engine, EngineError, Seq, WriteStallState, Usage, View, Written};
 use holdfast_storage::kept::KeptViews;
-use holdfast_storage::rewriting::Rewriting;
-use holdfast_storage::staging::{Staging, StagingLimits};
+use holdfast_storage::rewriting::ErasureCompactor;
+use holdfast_storage::staging::{TableStaging, StagingLimits};
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
@@ -265,11 +265,11 @@ impl Engine for RocksEngine {
         Box::new(RocksView::new(self.core.clone()))
     }
 
-    fn staging(&self) -> &dyn Staging {
+    fn staging(&self) -> &dyn TableStaging {
         self
     }
 
-    fn rewriting(&self) -> &dyn Rewriting {
+    fn rewriting(&self) -> &dyn ErasureCompactor {
         self
     }
 
@@ -285,7 +285,7 @@ impl Engine for RocksEngine {
         .await
     }
 
-    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<Checked, EngineError> {
+    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<RowCheckResult, EngineError> {
         self.run_blocking_task("checking stored rows", move |core| {
             scrub::check_rows(core, family, &from, bytes_max)
         })
@@ -300,7 +300,7 @@ impl Engine for RocksEngine {
         usage::measure_and_publish(&self.core)
     }
 
-    fn stall(&self) -> Stall {
+    fn stall(&self) -> WriteStallState {
         usage::stall(&self.core)
     }
 
@@ -348,7 +348,7 @@ mod tests {
         engine.write(one_row()).unwrap();
         bulk_operations::flush(core).unwrap();
         stop_at("1");
-        assert_eq!(engine.stall(), Stall::Stopped);
+        assert_eq!(engine.stall(), WriteStallState::Stopped);
 
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).build().unwrap();

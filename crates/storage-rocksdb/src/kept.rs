@@ -296,7 +296,7 @@ impl View for KeptView {
 #[cfg(test)]
 mod tests {
     use holdfast_storage::engine::{Batch, Engine};
-    use holdfast_storage::kept::IDLE_MAX;
+    use holdfast_storage::kept::KEPT_VIEW_IDLE_MAX;
 
     use super::*;
     use crate::OpenOptions;
@@ -332,7 +332,7 @@ mod tests {
         };
         let now = SystemTime::now();
         assert_eq!(names_after(1 << 30, now), ["idle", "in-use"]);
-        assert_eq!(names_after(1 << 30, now + 2 * IDLE_MAX), ["in-use"]);
+        assert_eq!(names_after(1 << 30, now + 2 * KEPT_VIEW_IDLE_MAX), ["in-use"]);
 
         write();
         core.db

@@ -68,4 +68,4 @@ mod write;
 
 pub use engine::{OpenOptions, RocksEngine};
 pub use metric_definitions::describe_metrics;
-pub use set_aside::{QuarantinedData, without_advice};
+pub use set_aside::{QuarantinedData, strip_replacement_advice};

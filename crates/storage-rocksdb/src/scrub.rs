@@ -1,6 +1,6 @@
 //! Reads stored rows to find damage. RocksDB verifies the checksum of each block that it reads.
 
-use holdfast_storage::engine::{Checked, EngineError};
+use holdfast_storage::engine::{RowCheckResult, EngineError};
 use holdfast_types::Family;
 use rocksdb::ReadOptions;
 
@@ -14,7 +14,7 @@ pub(crate) fn check_rows(
     family: Family,
     from: &[u8],
     bytes_max: u64,
-) -> Result<Checked, EngineError> {
+) -> Result<RowCheckResult, EngineError> {
     core.failure_state.check()?;
     let mut options = ReadOptions::default();
     options.fill_cache(false);
@@ -28,12 +28,12 @@ pub(crate) fn check_rows(
         bytes += (key.len() + value.len()) as u64;
         if bytes >= bytes_max {
             let next = Some(next_key(key).into());
-            return Ok(Checked { bytes, next });
+            return Ok(RowCheckResult { bytes, next });
         }
         rows.next();
     }
     // The iterator also ends after a failure, so check its status.
     rows.status()
         .map_err(|error| core.failure_state.stop_on_rocks_error("checking stored rows", &error))?;
-    Ok(Checked { bytes, next: None })
+    Ok(RowCheckResult { bytes, next: None })
 }

@@ -145,7 +145,7 @@ impl QuarantinedData {
 
 /// The part of a message about damage that says what was found, without the advice to replace the
 /// node.
-pub fn without_advice(message: &str) -> &str {
+pub fn strip_replacement_advice(message: &str) -> &str {
     let found = message.split(DAMAGE_REMEDY).next().unwrap_or(message);
     found.trim_end().trim_end_matches('.')
 }
@@ -255,9 +255,9 @@ mod tests {
     fn a_message_about_damage_can_be_told_without_advice() {
         let told = crate::errors::read_damage_error("a row is wrong").to_string();
         assert_eq!(
-            without_advice(&told),
+            strip_replacement_advice(&told),
             "the data directory is damaged: a row is wrong"
         );
-        assert_eq!(without_advice("a row is wrong"), "a row is wrong");
+        assert_eq!(strip_replacement_advice("a row is wrong"), "a row is wrong");
     }
 }

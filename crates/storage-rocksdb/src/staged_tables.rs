@@ -13,7 +13,7 @@ use std::thread::available_parallelism;
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_storage::engine::{EngineError, Row};
-use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
+use holdfast_storage::staging::{StagedTable, TableStaging, StagingLimits};
 use holdfast_types::Family;
 use rocksdb::SstFileWriter;
 
@@ -47,7 +47,7 @@ pub(crate) fn limits(memory_budget_bytes: u64) -> StagingLimits {
 }
 
 #[async_trait]
-impl Staging for RocksEngine {
+impl TableStaging for RocksEngine {
     fn limits(&self) -> StagingLimits {
         self.staging_limits
     }

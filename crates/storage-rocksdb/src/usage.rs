@@ -4,7 +4,7 @@ use std::ffi::CStr;
 use std::fs;
 use std::sync::atomic::Ordering;
 
-use holdfast_storage::engine::{EngineError, Stall, Usage};
+use holdfast_storage::engine::{EngineError, WriteStallState, Usage};
 use holdfast_types::Family;
 use metrics::gauge;
 use rocksdb::properties;
@@ -47,19 +47,19 @@ fn measure(core: &SharedDatabase) -> Result<Usage, EngineError> {
 }
 
 /// Whether RocksDB slows down or blocks writers.
-pub(crate) fn stall(core: &SharedDatabase) -> Stall {
+pub(crate) fn stall(core: &SharedDatabase) -> WriteStallState {
     if database_property(core, properties::IS_WRITE_STOPPED) > 0 {
-        Stall::Stopped
+        WriteStallState::Stopped
     } else if database_property(core, properties::ACTUAL_DELAYED_WRITE_RATE) > 0 {
-        Stall::Slow
+        WriteStallState::Slow
     } else {
-        Stall::None
+        WriteStallState::None
     }
 }
 
 /// How close the most backlogged family is to a write stall. See `Engine::backlog`.
 pub(crate) fn backlog(core: &SharedDatabase) -> f64 {
-    let mut most = f64::from(stall(core) != Stall::None);
+    let mut most = f64::from(stall(core) != WriteStallState::None);
     for family in Family::ALL {
         for (property, usual, near_stall) in STALL_THRESHOLDS {
             // Ignore a property that cannot be read, because `measure_and_publish` reports that
@@ -90,9 +90,9 @@ pub(crate) fn measure_and_publish(core: &SharedDatabase) -> Result<Usage, Engine
         gauge!(ROCKSDB_DISK_TOTAL_BYTES).set(total as f64);
     }
     gauge!(ROCKSDB_STALL).set(match stall(core) {
-        Stall::None => 0.0,
-        Stall::Slow => 1.0,
-        Stall::Stopped => 2.0,
+        WriteStallState::None => 0.0,
+        WriteStallState::Slow => 1.0,
+        WriteStallState::Stopped => 2.0,
     });
 
     let mut pending_bytes = 0;

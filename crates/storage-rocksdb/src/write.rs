@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_metrics::handle;
-use holdfast_storage::engine::{Batch, EngineError, Op, Seq, Stall};
+use holdfast_storage::engine::{Batch, EngineError, Op, Seq, WriteStallState};
 use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 
 use crate::blocking::run_blocking;
@@ -49,7 +49,7 @@ pub(crate) fn write_to_rocksdb(core: &SharedDatabase, batch: &Batch) -> Result<(
 /// Writes a batch as soon as RocksDB allows it. It fails instead of waiting forever if compaction
 /// has stopped because the disk is full.
 fn write_after_stall(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineError> {
-    while usage::stall(core) == Stall::Stopped {
+    while usage::stall(core) == WriteStallState::Stopped {
         if usage::background_errors(core) > 0 {
             return Err(core.failure_state.stop(EngineError::Io {
                 operation: "write",

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Stall};
+use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, WriteStallState};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use holdfast_storage_testing::contract::staging::ingest_rows;
 use holdfast_types::Family;
@@ -306,7 +306,7 @@ async fn usage_and_ballast() {
     assert!(usage.disk_bytes > 0);
     assert!(usage.memory_bytes > 0);
     assert!(usage.disk_total_bytes.unwrap() >= usage.disk_free_bytes.unwrap());
-    assert_eq!(engine.stall(), Stall::None);
+    assert_eq!(engine.stall(), WriteStallState::None);
 
     assert_eq!(engine.release_ballast().unwrap(), 1 << 20);
     assert_eq!(engine.release_ballast().unwrap(), 0);

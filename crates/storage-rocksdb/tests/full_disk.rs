@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_storage::engine::{Batch, Engine, EngineError};
-use holdfast_storage::rewriting::{Obstacle, Pass, Progress};
+use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactionPass, Progress};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use holdfast_storage_testing::contract::rewriting::run;
 use holdfast_storage_testing::contract::staging::ingest_rows;
@@ -79,13 +79,13 @@ fn inside() {
 fn check_compaction_waits(disk: &Path) {
     let engine = Arc::new(open(&disk.join("pass")).unwrap());
     (0..20).for_each(|n| write_row(&engine, n).unwrap());
-    let mut pass = Pass::begin(engine.clone()).unwrap();
+    let mut pass = ErasureCompactionPass::begin(engine.clone()).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
     runtime.unwrap().block_on(async {
         fill_disk(disk);
-        assert_eq!(run(&mut pass).await, Some(Obstacle::NoRoom));
+        assert_eq!(run(&mut pass).await, Some(CompactionBlocker::NoRoom));
         fs::remove_file(disk.join("greedy")).unwrap();
         let first = pass.step().await.unwrap();
         assert!(matches!(first, Some(Progress::Rewriting { .. })), "{first:?}");
@@ -94,7 +94,7 @@ fn check_compaction_waits(disk: &Path) {
         // step asks for.
         let space = rustix::fs::statvfs(disk).unwrap();
         resize(disk, (space.f_blocks - space.f_bfree) * space.f_frsize / MIB + 10);
-        assert_eq!(run(&mut pass).await, Some(Obstacle::NoRoom));
+        assert_eq!(run(&mut pass).await, Some(CompactionBlocker::NoRoom));
         resize(disk, 384);
         assert_eq!(run(&mut pass).await, None);
     });

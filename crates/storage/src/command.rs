@@ -5,7 +5,7 @@
 //! every unknown part is an error, and the error is fatal.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_machine::{Body, Command, Evaluated, Expect, FEATURE_LEVEL, Guard, Mutation, Sequenced, Write};
+use holdfast_machine::{Body, Command, SequencedChange, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, SequencedWrites, Write};
 use holdfast_types::{Bucket, Era, Family, Millis, ShardEpoch, Stamp};
 use prost::Message;
 
@@ -117,7 +117,7 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
             request_floor: Millis(set.request_floor_ms),
             record: mutation_from_proto(set.record.unwrap_or_default())?,
         },
-        Kind::Sequenced(sequenced) => Body::Sequenced(Sequenced {
+        Kind::Sequenced(sequenced) => Body::Sequenced(SequencedWrites {
             base: sequenced.base[..]
                 .try_into()
                 .map_err(|_| body_error("the digest of its state does not have 16 bytes"))?,
@@ -154,18 +154,18 @@ fn body_error(what: impl Into<String>) -> UndecodableCommand {
     UndecodableCommand::Body(what.into())
 }
 
-fn evaluated_to_proto(change: &Evaluated) -> proto::EvaluatedChange {
+fn evaluated_to_proto(change: &SequencedChange) -> proto::EvaluatedChange {
     proto::EvaluatedChange {
         stamp: change.stamp.0,
         mutation: Some(mutation_to_proto(&change.mutation)),
     }
 }
 
-fn evaluated_from_proto(change: proto::EvaluatedChange) -> Result<Evaluated, UndecodableCommand> {
+fn evaluated_from_proto(change: proto::EvaluatedChange) -> Result<SequencedChange, UndecodableCommand> {
     let mutation = change
         .mutation
         .ok_or_else(|| body_error("a change has no rows"))?;
-    Ok(Evaluated {
+    Ok(SequencedChange {
         stamp: Stamp(change.stamp),
         mutation: mutation_from_proto(mutation)?,
     })
@@ -203,8 +203,8 @@ fn guard_to_proto(guard: &Guard) -> proto::Guard {
         family: guard.family as i32,
         key: guard.key.clone(),
         expect: Some(match guard.expect {
-            Expect::Absent => Kind::Absent(proto::Absent {}),
-            Expect::Stamp(stamp) => Kind::Stamp(stamp.0),
+            ExpectedRowState::Absent => Kind::Absent(proto::Absent {}),
+            ExpectedRowState::Stamp(stamp) => Kind::Stamp(stamp.0),
         }),
     }
 }
@@ -218,8 +218,8 @@ fn guard_from_proto(guard: proto::Guard) -> Result<Guard, UndecodableCommand> {
             .expect
             .ok_or_else(|| body_error("a guard has an unknown kind"))?
         {
-            Kind::Absent(proto::Absent {}) => Expect::Absent,
-            Kind::Stamp(stamp) => Expect::Stamp(Stamp(stamp)),
+            Kind::Absent(proto::Absent {}) => ExpectedRowState::Absent,
+            Kind::Stamp(stamp) => ExpectedRowState::Stamp(Stamp(stamp)),
         },
     })
 }
@@ -335,7 +335,7 @@ mod tests {
         (arbitrary_family(), arbitrary_bytes(), any::<Option<u64>>()).prop_map(|(family, key, stamp)| Guard {
             family,
             key,
-            expect: stamp.map_or(Expect::Absent, |stamp| Expect::Stamp(Stamp(stamp))),
+            expect: stamp.map_or(ExpectedRowState::Absent, |stamp| ExpectedRowState::Stamp(Stamp(stamp))),
         })
     }
 
@@ -372,8 +372,8 @@ mod tests {
             })
     }
 
-    fn arbitrary_sequenced() -> impl Strategy<Value = Sequenced> {
-        let change = (any::<u64>(), arbitrary_mutation()).prop_map(|(stamp, mutation)| Evaluated {
+    fn arbitrary_sequenced() -> impl Strategy<Value = SequencedWrites> {
+        let change = (any::<u64>(), arbitrary_mutation()).prop_map(|(stamp, mutation)| SequencedChange {
             stamp: Stamp(stamp),
             mutation,
         });
@@ -384,7 +384,7 @@ mod tests {
             arbitrary_bytes(),
             vec(change, 0..3),
         );
-        parts.prop_map(|(base, seed, stamp, rows, evaluated)| Sequenced {
+        parts.prop_map(|(base, seed, stamp, rows, evaluated)| SequencedWrites {
             base,
             seed,
             stamp: Stamp(stamp),
@@ -430,12 +430,12 @@ mod tests {
                 Guard {
                     family: Family::Account,
                     key: Bytes::from_static(b"a"),
-                    expect: Expect::Absent,
+                    expect: ExpectedRowState::Absent,
                 },
                 Guard {
                     family: Family::Claim,
                     key: Bytes::from_static(b"c"),
-                    expect: Expect::Stamp(Stamp(0)),
+                    expect: ExpectedRowState::Stamp(Stamp(0)),
                 },
             ],
             writes: vec![

@@ -14,8 +14,8 @@ use holdfast_markers::crash_point;
 use holdfast_types::{Family, RowKind};
 
 use crate::kept::KeptViews;
-use crate::rewriting::Rewriting;
-use crate::staging::Staging;
+use crate::rewriting::ErasureCompactor;
+use crate::staging::TableStaging;
 
 /// An engine's write sequence number, which increases with each batch. A batch is durable once a
 /// sync has returned its sequence or a higher one.
@@ -204,7 +204,7 @@ pub struct Usage {
 
 /// The result of [`Engine::check_rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Checked {
+pub struct RowCheckResult {
     /// The size of the rows that were read, bytes.
     pub bytes: u64,
     /// The key at which the next check continues. `None`: the family has no more rows.
@@ -213,7 +213,7 @@ pub struct Checked {
 
 /// Whether the engine is limiting writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stall {
+pub enum WriteStallState {
     /// Writes are not limited.
     None,
     /// Writes are being delayed.
@@ -227,7 +227,7 @@ pub enum Stall {
 ///
 /// Blocking threads, if any, are hidden behind this interface. Async tasks may call every method. A
 /// read from disk blocks only its own task, and so does a write while writes are limited
-/// ([`Stall`]) or the disk stalls.
+/// ([`WriteStallState`]) or the disk stalls.
 #[async_trait]
 pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Applies a batch atomically, in the order of the calls. Views taken after it returns include
@@ -262,14 +262,14 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     fn view(&self) -> Box<dyn View>;
 
     /// The engine's interface for bulk loading.
-    fn staging(&self) -> &dyn Staging;
+    fn staging(&self) -> &dyn TableStaging;
 
     /// The engine's interface for kept views: named views that stay on disk across restarts.
     fn kept_views(&self) -> &dyn KeptViews;
 
     /// Erasure compaction, which removes deleted rows from the files.
-    /// [`Pass`](crate::rewriting::Pass) uses it.
-    fn rewriting(&self) -> &dyn Rewriting;
+    /// [`ErasureCompactionPass`](crate::rewriting::ErasureCompactionPass) uses it.
+    fn rewriting(&self) -> &dyn ErasureCompactor;
 
     /// Writes a consistent copy of the whole store to a directory, which must be empty or absent.
     async fn checkpoint(&self, directory: &std::path::Path) -> Result<(), EngineError>;
@@ -277,7 +277,7 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Scrubs a family: reads about `bytes_max` bytes of rows, starting at the key `from`, only to
     /// detect damage. Damage stops the engine, as in any other read. The engine's cache is not
     /// affected.
-    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<Checked, EngineError> {
+    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<RowCheckResult, EngineError> {
         let view = self.view();
         let from = Bound::Included(&from[..]);
         let mut bytes = 0;
@@ -287,13 +287,13 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
             if bytes >= bytes_max {
                 // The smallest key after this one.
                 let next = [&key[..], b"\0"].concat();
-                return Ok(Checked {
+                return Ok(RowCheckResult {
                     bytes,
                     next: Some(next.into()),
                 });
             }
         }
-        Ok(Checked { bytes, next: None })
+        Ok(RowCheckResult { bytes, next: None })
     }
 
     /// Reports damage that a reader has found with its own checksum. The effect is the same as if
@@ -305,12 +305,12 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     fn usage(&self) -> Result<Usage, EngineError>;
 
     /// Whether writes are being limited.
-    fn stall(&self) -> Stall;
+    fn stall(&self) -> WriteStallState;
 
     /// How close the engine is to throttling writes: 0 while it keeps up, and 1 or more from
-    /// shortly before a [`Stall`].
+    /// shortly before a [`WriteStallState`].
     fn backlog(&self) -> f64 {
-        f64::from(self.stall() != Stall::None)
+        f64::from(self.stall() != WriteStallState::None)
     }
 }
 
@@ -326,7 +326,7 @@ pub enum NonBlockingRead {
 /// A compact description of some rows of a view, for checking cheaply whether any of them was
 /// written since. It is valid only for views of the same store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Footprint {
+pub struct ReadFootprint {
     /// The newest write that the view included.
     pub generation: u64,
     /// For each row, its family and the slot in which the row cache records the last write to its
@@ -367,12 +367,12 @@ pub trait View: Send + Sync {
 
     /// A token with which a later view can check cheaply that these rows are unchanged. `None`:
     /// this view does not track writes.
-    fn footprint(&self, _rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<Footprint> {
+    fn footprint(&self, _rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<ReadFootprint> {
         None
     }
 
     /// Whether these rows are certainly unchanged since the view in which the footprint was taken.
-    fn is_unchanged(&self, _rows: &Footprint) -> bool {
+    fn is_unchanged(&self, _rows: &ReadFootprint) -> bool {
         false
     }
 

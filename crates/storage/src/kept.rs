@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use crate::engine::{EngineError, Usage, View};
 
 /// A kept view that nobody has had open for this long is released.
-pub const IDLE_MAX: Duration = Duration::from_secs(86_400);
+pub const KEPT_VIEW_IDLE_MAX: Duration = Duration::from_secs(86_400);
 /// Maximum length of a name.
 const NAME_LEN_MAX: usize = 100;
 
@@ -56,7 +56,7 @@ pub fn released() -> EngineError {
 /// need. It examines every file, so it is called only if the disk is nearly full.
 pub fn must_release_view(idle: Duration, usage: &Usage, pinned_bytes: impl FnOnce() -> u64) -> bool {
     let disk = usage.disk_free_bytes.zip(usage.disk_total_bytes);
-    idle >= IDLE_MAX || disk.is_some_and(|(free, total)| free < total / 6 && pinned_bytes() > free / 10)
+    idle >= KEPT_VIEW_IDLE_MAX || disk.is_some_and(|(free, total)| free < total / 6 && pinned_bytes() > free / 10)
 }
 
 #[cfg(test)]
@@ -73,8 +73,8 @@ mod tests {
             };
             must_release_view(idle, &usage, || pinned_bytes)
         };
-        assert!(is_released(IDLE_MAX, 1_000, 0));
-        assert!(!is_released(IDLE_MAX / 2, 200, 500));
+        assert!(is_released(KEPT_VIEW_IDLE_MAX, 1_000, 0));
+        assert!(!is_released(KEPT_VIEW_IDLE_MAX / 2, 200, 500));
         assert!(is_released(Duration::ZERO, 199, 20));
         assert!(!is_released(Duration::ZERO, 199, 19), "that would not help");
     }

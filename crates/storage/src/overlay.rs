@@ -1,7 +1,7 @@
 //! Collects the writes of many commands into one atomic batch.
 //!
 //! Many commands are applied before anything is written, and each must see the writes of the
-//! earlier ones on top of the stored rows. [`Staged`] provides this view. It produces the net
+//! earlier ones on top of the stored rows. [`StagedWrites`] provides this view. It produces the net
 //! effect (one operation per key), not the history.
 //!
 //! Commands that read no rows need no view. [`WriteOnlyOverlay`] puts their writes into the batch
@@ -17,7 +17,7 @@ use holdfast_types::Family;
 use crate::engine::{Batch, EngineError, View};
 
 /// Staged writes on top of a frozen view.
-pub struct Staged<'v> {
+pub struct StagedWrites<'v> {
     view: &'v dyn View,
     families: BTreeMap<Family, FamilyWrites>,
 }
@@ -36,10 +36,10 @@ struct FamilyWrites {
     ranges: BTreeMap<Bytes, Bytes>,
 }
 
-impl<'v> Staged<'v> {
+impl<'v> StagedWrites<'v> {
     /// Creates an overlay on `view` with no staged writes.
     pub fn new(view: &'v dyn View) -> Self {
-        Staged {
+        StagedWrites {
             view,
             families: BTreeMap::new(),
         }
@@ -159,7 +159,7 @@ impl FamilyWrites {
     }
 }
 
-impl Tables for Staged<'_> {
+impl Tables for StagedWrites<'_> {
     type Error = EngineError;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -282,7 +282,7 @@ mod tests {
                 apply(&mut model, op);
             }
             let view = MapView(model.clone());
-            let mut tables = Staged::new(&view);
+            let mut tables = StagedWrites::new(&view);
             tables.fetch(fetched.into_iter().map(|key| (Family::Account, key))).unwrap();
             let mut in_order = WriteOnlyOverlay::default();
             for op in staged {

@@ -53,7 +53,7 @@ pub struct ProposedView {
 }
 
 /// A key's previous value in the current entry, for rolling back a write.
-pub struct Replaced {
+pub struct RollbackValue {
     family: Family,
     key: Bytes,
     row: Option<Option<Bytes>>,
@@ -70,16 +70,16 @@ impl ProposedView {
     }
 
     /// Adds a row to the current entry. `None` deletes it.
-    pub fn write(&self, family: Family, key: Bytes, value: Option<Bytes>) -> Replaced {
+    pub fn write(&self, family: Family, key: Bytes, value: Option<Bytes>) -> RollbackValue {
         let mut current = self.current.write();
         let row = current.0.entry(family).or_default().insert(key.clone(), value);
-        Replaced { family, key, row }
+        RollbackValue { family, key, row }
     }
 
     /// Rolls back the last writes, which are given in their original order.
-    pub fn roll_back(&self, writes: Vec<Replaced>) {
+    pub fn roll_back(&self, writes: Vec<RollbackValue>) {
         let mut current = self.current.write();
-        for Replaced { family, key, row } in writes.into_iter().rev() {
+        for RollbackValue { family, key, row } in writes.into_iter().rev() {
             let rows = current.0.entry(family).or_default();
             match row {
                 Some(row) => rows.insert(key, row),

@@ -16,7 +16,7 @@ use holdfast_markers::reached;
 use holdfast_types::Family;
 use parking_lot::Mutex;
 
-use crate::engine::{Direction, EngineError, Footprint, NonBlockingRead, Row, View};
+use crate::engine::{Direction, EngineError, ReadFootprint, NonBlockingRead, Row, View};
 
 /// Number of computations whose rows are fetched in one batch. Each row may be up to 1 MiB.
 pub const FETCH_BATCH: usize = 32;
@@ -102,7 +102,7 @@ impl<T> Reading<T> {
         let result = self.read(view, compute);
         // With `RowExpectation::Present`, the view skips further lookups after its first guess. The
         // result then ignores rows that may exist, so it cannot be kept.
-        if self.likely == RowExpectation::Absent || !self.has_guesses() {
+        if self.likely == RowExpectation::Absent || !self.has_unfetched_rows() {
             self.result = Some(result);
         }
     }
@@ -121,7 +121,7 @@ impl<T> Reading<T> {
         });
         let result = read(guessing.clone());
         self.rows = std::mem::take(&mut *guessing.rows.lock());
-        self.is_cold |= self.has_guesses();
+        self.is_cold |= self.has_unfetched_rows();
         result
     }
 
@@ -149,12 +149,12 @@ impl<T> Reading<T> {
     }
 
     /// A token for checking later that the rows read from `view` are unchanged. It covers no scans.
-    pub fn footprint(&self, view: &dyn View) -> Option<Footprint> {
+    pub fn footprint(&self, view: &dyn View) -> Option<ReadFootprint> {
         view.footprint(&mut self.rows.iter().map(|read| (read.family, &read.key[..])))
     }
 
     /// Whether the computation has needed a disk read.
-    pub fn is_cold(&self) -> bool {
+    pub fn needed_disk_read(&self) -> bool {
         self.is_cold
     }
 
@@ -165,14 +165,14 @@ impl<T> Reading<T> {
 
     /// Whether the computation assumed that some rows are absent, which must now be
     /// [fetched](fetch).
-    pub fn has_guesses(&self) -> bool {
+    pub fn has_unfetched_rows(&self) -> bool {
         self.rows.iter().any(|read| read.is_guess)
     }
 
     /// Takes the result, if there is one and all rows that it depends on were really read. The rows
     /// stay cached.
     pub fn take(&mut self) -> Option<T> {
-        let is_certain = !self.has_guesses();
+        let is_certain = !self.has_unfetched_rows();
         self.result.take_if(|_| is_certain)
     }
 
@@ -226,7 +226,7 @@ pub async fn complete<T>(
         for (at, reading) in readings.iter_mut().enumerate() {
             reading.compute(view, |rows| compute(at, rows));
         }
-        if !readings.iter().any(Reading::has_guesses) {
+        if !readings.iter().any(Reading::has_unfetched_rows) {
             return Ok(());
         }
         fetch(&**view, readings).await?;

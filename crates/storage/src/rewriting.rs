@@ -1,8 +1,8 @@
-//! Erasure compaction ([`Pass`]). After one, no file of a data directory contains a row
-//! that was deleted or replaced before it began.
+//! Erasure compaction ([`ErasureCompactionPass`]). After one, no file of a data directory contains
+//! a row that was deleted or replaced before it began.
 //!
 //! An engine's files are immutable, so a deleted row stays on disk until every file that contains
-//! it is rewritten. A [`Pass`] forces that, in three stages:
+//! it is rewritten. A [`ErasureCompactionPass`] forces that, in three stages:
 //!
 //! 1. It waits until earlier views are closed, because the engine keeps the rows that they can see.
 //! 2. The engine rewrites its files, one step at a time.
@@ -31,12 +31,12 @@ pub enum Progress {
         total_bytes: u64,
     },
     /// The compaction is blocked.
-    Waiting(Obstacle),
+    Waiting(CompactionBlocker),
 }
 
 /// What an erasure compaction waits for. Its text is a clause in a message for operators.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum CompactionBlocker {
     /// A view from before the compaction is still open.
     #[error("a request or a stream still reads an earlier state")]
     OpenView,
@@ -61,7 +61,7 @@ pub enum Obstacle {
 }
 
 /// The engine's interface for erasure compaction.
-pub trait Rewriting: Send + Sync {
+pub trait ErasureCompactor: Send + Sync {
     /// Begins to remove the rows that were deleted or replaced before the call.
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError>;
 }
@@ -83,7 +83,7 @@ pub trait Rewrite: Send + Sync {
 
     /// Any other file that may contain one of the deleted rows. `None`: there is none, and no power
     /// failure brings one back.
-    async fn leftover(&self) -> Result<Option<Obstacle>, EngineError>;
+    async fn leftover(&self) -> Result<Option<CompactionBlocker>, EngineError>;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,17 +94,17 @@ enum Stage {
 }
 
 /// An erasure compaction in progress. It may be dropped at any time.
-pub struct Pass {
+pub struct ErasureCompactionPass {
     stage: Stage,
     rewrite: Box<dyn Rewrite>,
     /// Declared last, so that the engine is dropped after its `Rewrite`.
     _engine: Arc<dyn Engine>,
 }
 
-impl Pass {
+impl ErasureCompactionPass {
     /// Begins an erasure compaction of everything that was deleted or replaced before the call.
-    pub fn begin(engine: Arc<dyn Engine>) -> Result<Pass, EngineError> {
-        Ok(Pass {
+    pub fn begin(engine: Arc<dyn Engine>) -> Result<ErasureCompactionPass, EngineError> {
+        Ok(ErasureCompactionPass {
             stage: Stage::Views,
             rewrite: engine.rewriting().begin()?,
             _engine: engine,
@@ -118,7 +118,7 @@ impl Pass {
         if self.stage == Stage::Views {
             if self.rewrite.has_earlier_view()? && !planted!("pass-ignores-open-view") {
                 reached!("pass.waited-for-a-view");
-                return Ok(Some(Progress::Waiting(Obstacle::OpenView)));
+                return Ok(Some(Progress::Waiting(CompactionBlocker::OpenView)));
             }
             self.stage = Stage::Files;
         }
@@ -131,13 +131,13 @@ impl Pass {
         }
         if let Some(name) = self.rewrite.earlier_kept_view().await? {
             reached!("pass.waited-for-a-kept-view");
-            return Ok(Some(Progress::Waiting(Obstacle::KeptView(name))));
+            return Ok(Some(Progress::Waiting(CompactionBlocker::KeptView(name))));
         }
         Ok(self.rewrite.leftover().await?.map(Progress::Waiting))
     }
 }
 
-impl fmt::Debug for Pass {
+impl fmt::Debug for ErasureCompactionPass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pass")
             .field("stage", &self.stage)

@@ -36,7 +36,7 @@ pub struct StagingLimits {
 /// The staged tables of an engine. No method blocks its caller's thread. Every failure stops the
 /// engine.
 #[async_trait]
-pub trait Staging: Send + Sync {
+pub trait TableStaging: Send + Sync {
     /// The sizes that suit this engine's memory and processors.
     fn limits(&self) -> StagingLimits;
 
@@ -66,7 +66,7 @@ pub trait Staging: Send + Sync {
 
     /// Adds the rows of staged tables to the store, where they replace rows with the same key. The
     /// tables stay staged, so this can be repeated. Tables that overlap no stored row are not
-    /// rewritten later, so [`clear`](Staging::clear) their family first.
+    /// rewritten later, so [`clear`](TableStaging::clear) their family first.
     ///
     /// The rows are durable when this returns. A crash before that may keep those of any tables.
     /// Writers wait for the call, so it should have only a few tables. A view that is taken during

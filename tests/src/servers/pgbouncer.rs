@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use holdfast_local::postgres::unprivileged;
+use holdfast_local::postgres::command_as_server_user;
 use rustix::process::Signal;
 
 use super::{PORT, Server, address, directory, find, give_to_postgres};
@@ -27,7 +27,7 @@ impl Server {
         fs::write(&file, settings).unwrap();
         give_to_postgres(directory.path())?;
         let command = move || {
-            let mut command = unprivileged(&program);
+            let mut command = command_as_server_user(&program);
             command.arg(&file);
             command
         };

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use holdfast_backup::{Place, Variables};
+use holdfast_backup::{Place, EnvironmentVariables};
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::servers::{AZURE_ACCOUNT, AZURE_KEY, Server};
@@ -15,7 +15,7 @@ const SAS: &str = "sv=2019-12-12&ss=b&srt=sco&sp=rwdlac&se=2100-01-01T00:00:00Z&
 
 /// The only variables of the clouds that a process gets.
 #[derive(Clone, Default)]
-struct Environment(Variables);
+struct Environment(EnvironmentVariables);
 
 impl Environment {
     fn with(&self, name: &str, value: &str) -> Self {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use holdfast_backup::Variables;
+use holdfast_backup::EnvironmentVariables;
 use holdfast_tests::servers::S3_KEY;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -68,7 +68,7 @@ impl Proxy {
     }
 
     /// The environment of a client that uses this proxy.
-    pub(super) fn variables(&self) -> Variables {
+    pub(super) fn variables(&self) -> EnvironmentVariables {
         let endpoint = format!("http://{}", self.address);
         let variables = [
             ("AWS_ENDPOINT_URL", endpoint.as_str()),

@@ -142,7 +142,7 @@ impl<'a> Network<'a> {
             balancer.accepted() > before
         })
         .await;
-        balancer.lead_to(self.home.client_address(1));
+        balancer.redirect_new_connections(self.home.client_address(1));
         assert_eq!(read.next().await.as_deref(), Ok("0"), "{name}");
     }
 
@@ -166,7 +166,7 @@ impl<'a> Network<'a> {
         create(&self.driver(&native, &second, PATIENT), format!("{name}-missed")).await;
         // The outage is longer than any call of this client may take.
         sleep(2 * IMPATIENT).await;
-        tunnel.lead_to(self.home.client_address(1));
+        tunnel.redirect_new_connections(self.home.client_address(1));
         let (mut watch, change) = (opened.take().unwrap(), format!("{name}-missed:1"));
         let arrival = async { while !watch.next().await.expect(name).contains(&change) {} };
         timeout(PATIENT, arrival).await.expect(name);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
-use holdfast_bench::{Change, Class, Existing, Failure, Found, Record, Session, Store, Updated};
+use holdfast_bench::{Change, Class, ExistingAccountPolicy, Failure, Found, Record, Session, Store, Updated};
 
 /// A store whose clients give up on each call after `limit`.
 pub(crate) struct ShortTimeout<S> {
@@ -96,7 +96,7 @@ impl<S: Session> Session for ShortTimeoutSession<S> {
         within(self.limit, self.session.lookup(email)).await
     }
 
-    async fn import(&mut self, records: Vec<Record>, existing: Existing) -> Result<(), Failure> {
+    async fn import(&mut self, records: Vec<Record>, existing: ExistingAccountPolicy) -> Result<(), Failure> {
         within(self.limit, self.session.import(records, existing)).await
     }
 }

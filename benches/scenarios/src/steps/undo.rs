@@ -23,7 +23,7 @@ impl Turn<'_> {
         let site = self.cluster.site.clone();
         let place = site.home.join("backups");
         fs::create_dir(&place)?;
-        for id in site.layout.founder_ids() {
+        for id in site.layout.initial_member_ids() {
             let config = site.node(id).config();
             let section =
                 format!("\n[backup]\nplace = {place:?}\nlog_interval_seconds = 1\nrate_mb_max = 1000\n");

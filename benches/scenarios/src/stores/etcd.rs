@@ -48,7 +48,7 @@ impl System for Etcd {
     fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {
         let url = |endpoint, id| format!("http://{}", site.layout.address(endpoint, id));
         let member = |id| format!("node{id}={}", url(Endpoint::Peer, id));
-        let members: Vec<String> = site.layout.founder_ids().map(member).collect();
+        let members: Vec<String> = site.layout.initial_member_ids().map(member).collect();
         let [client, peer] = [Endpoint::Client, Endpoint::Peer].map(|endpoint| url(endpoint, node.id));
         let text = format!(
             "{}\nname: node{}\ndata-dir: {}\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\n\

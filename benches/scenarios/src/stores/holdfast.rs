@@ -297,7 +297,7 @@ async fn shard_of(site: &Site, client: &Client, node: u64) -> Result<v1::ShardSt
 }
 
 async fn leader(site: &Site, client: &Client) -> Result<(u64, v1::ShardStatus)> {
-    for node in site.layout.founder_ids() {
+    for node in site.layout.initial_member_ids() {
         if let Ok(shard) = shard_of(site, client, node).await
             && shard.role() == v1::ReplicaRole::Leader
         {

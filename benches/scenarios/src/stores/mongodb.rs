@@ -93,7 +93,7 @@ impl System for MongoDb {
 
     fn introduce_nodes(&self, site: &Site) -> Result<()> {
         let member = |id| json!({ "_id": id, "host": site.layout.address(Endpoint::Client, id) });
-        let members: Vec<Value> = site.layout.founder_ids().map(member).collect();
+        let members: Vec<Value> = site.layout.initial_member_ids().map(member).collect();
         // Elections begin as soon as with Holdfast and etcd. The default is ten seconds.
         let settings = json!({ "electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 200 });
         let set = json!({ "_id": "bench", "members": members, "settings": settings });
@@ -127,7 +127,7 @@ impl System for MongoDb {
         let is_primary =
             |node: &u64| hello(site, *node).is_ok_and(|hello| hello["isWritablePrimary"] == true);
         site.layout
-            .founder_ids()
+            .initial_member_ids()
             .find(is_primary)
             .context("there is no primary")
     }
@@ -145,7 +145,7 @@ impl System for MongoDb {
     }
 
     fn flush(&self, site: &Site) -> Result<()> {
-        let mut nodes = site.layout.founder_ids();
+        let mut nodes = site.layout.initial_member_ids();
         nodes.try_for_each(|node| driver::command(site, node, r#"{"fsync": 1}"#).map(drop))
     }
 }

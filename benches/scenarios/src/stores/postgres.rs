@@ -46,7 +46,7 @@ impl System for Schema {
         let data = node.data_dir();
         fs::create_dir(&data)?;
         fs::set_permissions(&data, Permissions::from_mode(0o700))?;
-        postgres::give(&data)?;
+        postgres::chown_to_server_user(&data)?;
         if node.id != PRIMARY {
             let is_ready = wait_until(START_LIMIT, || self.check_node(site, PRIMARY).is_ok());
             ensure!(
@@ -143,7 +143,7 @@ impl System for Schema {
     fn flush(&self, site: &Site) -> Result<()> {
         // Otherwise the first read of each page would write to it, which halves the reads.
         sql(site, PRIMARY, "VACUUM (FREEZE, ANALYZE)")?;
-        let mut nodes = site.layout.founder_ids();
+        let mut nodes = site.layout.initial_member_ids();
         nodes.try_for_each(|node| sql(site, node, "CHECKPOINT").map(drop))
     }
 

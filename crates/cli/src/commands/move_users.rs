@@ -177,11 +177,11 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
             accept, force: false, ..
         } => show::print_cutover(format, "the source", moving.back(accept).await?),
         MoveStep::Back { lost_cluster, .. } => {
-            let forced = moving.force_back(lost_cluster.as_deref()).await?;
+            let forced = moving.force_rollback(lost_cluster.as_deref()).await?;
             output::result(format, &json!(forced), || show::forced_rollback_report(&forced))
         }
         MoveStep::Settle { id, keep } => {
-            show::print_settle_result(format, moving.settle(id, (*keep).into()).await?)
+            show::print_settle_result(format, moving.resolve_conflict(id, (*keep).into()).await?)
         }
         MoveStep::Finish { abandon, accept } => {
             moving.finish(*abandon, accept).await?;

@@ -2,7 +2,7 @@
 
 use holdfast_backup::shell_quote;
 use holdfast_client::v1;
-use holdfast_types::SessionReach;
+use holdfast_types::SessionStampScope;
 use serde_json::{Value, json};
 
 /// Printed for applications that keep their sessions outside Holdfast.
@@ -39,7 +39,7 @@ impl SessionOwner<'_> {
     }
 
     /// The collections in which sessions were and were not ended, as JSON.
-    pub(crate) fn document(self, reach: &SessionReach) -> Value {
+    pub(crate) fn document(self, reach: &SessionStampScope) -> Value {
         let unreached = reach.unreached.iter();
         let unreached =
             unreached.map(|name| json!({ "collection": name, "command": self.delete_command(name) }));
@@ -48,7 +48,7 @@ impl SessionOwner<'_> {
 
     /// A line for each collection that is not declared with `--sessions`. Sessions stored there
     /// cannot be ended automatically.
-    pub(crate) fn unended_session_lines(self, reach: &SessionReach) -> Vec<String> {
+    pub(crate) fn unended_session_lines(self, reach: &SessionStampScope) -> Vec<String> {
         let line = |name: &String| {
             format!(
                 "not reached: the plain collection {name}; only if it holds sessions or login tokens, \
@@ -61,7 +61,7 @@ impl SessionOwner<'_> {
 
     /// A line for the collections in which sessions have ended, then the lines of
     /// [`Self::unended_session_lines`].
-    pub(crate) fn lines(self, reach: &SessionReach) -> Vec<String> {
+    pub(crate) fn lines(self, reach: &SessionStampScope) -> Vec<String> {
         let (SessionOwner::Account(name) | SessionOwner::Realm(name)) = self;
         let first = match reach.reached.join(", ").as_str() {
             "" => format!(
@@ -76,7 +76,7 @@ impl SessionOwner<'_> {
     /// Nodes before release 0.7.0 do not send it.
     pub(crate) fn end_sessions_report(self, reach: Option<v1::SessionReach>) -> (Value, String) {
         let (SessionOwner::Account(name) | SessionOwner::Realm(name)) = self;
-        let reach = reach.map(|reach| SessionReach {
+        let reach = reach.map(|reach| SessionStampScope {
             reached: reach.reached_collections,
             unreached: reach.unreached_collections,
         });

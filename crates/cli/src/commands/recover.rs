@@ -125,7 +125,7 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
         );
         with_disk_full_hint(Failure::new(Exit::Conflict, why))
     })?;
-    let made = Box::pin(prepared.carry_out(open_engine(directory).await?, &mut desk)).await;
+    let made = Box::pin(prepared.execute_restore(open_engine(directory).await?, &mut desk)).await;
     let made = made.map_err(backup_failure).inspect_err(|_| {
         note!(
             "the copy in {} is of no use; delete it before the next attempt",

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use holdfast_node::{Config, DamagedData, NodeHandle};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage_rocksdb::{QuarantinedData, RocksEngine, without_advice};
+use holdfast_storage_rocksdb::{QuarantinedData, RocksEngine, strip_replacement_advice};
 use holdfast_types::{NodeId, REBUILD_STEP};
 
 use super::{engine_options, cannot_continue_failure};
@@ -76,7 +76,7 @@ impl RebuildPolicy {
     fn set_data_aside(&self, config: &Config, message: &str) -> Result<String, EngineError> {
         let new_id = config.node.id.saturating_add(REBUILD_STEP);
         let stored = format!("{} {new_id}", config.cluster.id);
-        let why = without_advice(message);
+        let why = strip_replacement_advice(message);
         self.aside.begin(&stored, why)?;
         let directory = self.aside.directory();
         let damaged_bytes = self.aside.bytes()?;
@@ -94,7 +94,7 @@ impl RebuildPolicy {
 
     /// If the node failed because of damaged data, adds a hint about what its next start will do.
     pub(super) fn add_restart_hint(&self, failure: Failure) -> Failure {
-        let found = without_advice(&failure.message);
+        let found = strip_replacement_advice(&failure.message);
         let is_damage = found.len() < failure.message.len() || self.aside.is_damage_recorded();
         if !self.is_allowed || !is_damage || failure.exit != Exit::Fatal {
             return failure;

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use holdfast_machine::{ApplyError, FEATURE_LEVEL, State, layout};
 use holdfast_markers::{crash_point, planted};
 use holdfast_metrics::handle;
-use holdfast_storage::engine::{Batch, Engine, EngineError, Stall, Usage, View};
+use holdfast_storage::engine::{Batch, Engine, EngineError, WriteStallState, Usage, View};
 use holdfast_types::{Family, Feature, Millis, ShardId};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
@@ -172,7 +172,7 @@ impl Applied {
 
     /// Whether the engine has stopped writes.
     pub(crate) fn writes_stopped(&self) -> bool {
-        self.engine.stall() == Stall::Stopped
+        self.engine.stall() == WriteStallState::Stopped
     }
 
     fn take_view(&self, generation: u64) -> IndexedView {

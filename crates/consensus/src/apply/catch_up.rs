@@ -24,7 +24,7 @@ impl CatchUp {
 
     /// Completes once the read passed to [`Self::observe`] has spent the duration `patience`
     /// waiting for this node to apply the log. Until then it stays pending.
-    pub async fn takes(&self, patience: Duration) {
+    pub async fn wait_until_read_stalled(&self, patience: Duration) {
         loop {
             let waited = self.0.lock().map_or(Duration::ZERO, |since| since.elapsed());
             if waited >= patience {
@@ -75,7 +75,7 @@ mod tests {
         let began = Instant::now();
         tokio::select! {
             () = read => panic!("the last wait was not noticed"),
-            () = catch_up.takes(TIMEOUT) => {}
+            () = catch_up.wait_until_read_stalled(TIMEOUT) => {}
         }
         assert!(began.elapsed() >= TIMEOUT * 2, "{:?}", began.elapsed());
     }

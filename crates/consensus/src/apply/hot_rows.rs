@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::sizes::HOT_ROW_MARKS;
 use holdfast_markers::{planted, reached, unlucky};
-use holdfast_storage::engine::{Batch, Direction, EngineError, Footprint, NonBlockingRead, Op, Row, View};
+use holdfast_storage::engine::{Batch, Direction, EngineError, ReadFootprint, NonBlockingRead, Op, Row, View};
 use holdfast_storage::schema::claim;
 use holdfast_types::{Family, RowKind};
 use parking_lot::Mutex;
@@ -305,8 +305,8 @@ impl View for RowCacheView {
         Some(self.hot.last_written(family, key)).filter(|written| *written <= self.generation)
     }
 
-    fn footprint(&self, rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<Footprint> {
-        Some(Footprint {
+    fn footprint(&self, rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<ReadFootprint> {
+        Some(ReadFootprint {
             generation: self.generation,
             marks: rows
                 .map(|(family, key)| (family, generation_slot(family, key)))
@@ -314,7 +314,7 @@ impl View for RowCacheView {
         })
     }
 
-    fn is_unchanged(&self, rows: &Footprint) -> bool {
+    fn is_unchanged(&self, rows: &ReadFootprint) -> bool {
         // The rows may have been read through another view, older or newer than this one. So look
         // for writes after the earlier of the two views' write generations.
         let (both, mut marks) = (rows.generation.min(self.generation), rows.marks.iter());

@@ -35,7 +35,7 @@ use holdfast_markers::{crash_point, planted, reached};
 use holdfast_metrics::handle;
 use holdfast_storage::command;
 use holdfast_storage::engine::{Batch, Engine, EngineError, View};
-use holdfast_storage::overlay::{Staged, WriteOnlyOverlay};
+use holdfast_storage::overlay::{StagedWrites, WriteOnlyOverlay};
 use holdfast_types::{Family, Millis, ShardId};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
@@ -288,7 +288,7 @@ impl StateMachine {
             return Ok(executed);
         }
         let view = self.engine.view();
-        let mut staged = Staged::new(&*view);
+        let mut staged = StagedWrites::new(&*view);
         let guards = entries.iter().flat_map(|(_, content, _)| content.guards());
         staged
             .fetch(guards.map(|guard| (guard.family, guard.key.clone())))
@@ -530,7 +530,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use bytes::BytesMut;
-    use holdfast_machine::{Sequenced, add_row, envelope};
+    use holdfast_machine::{SequencedWrites, add_row, envelope};
     use holdfast_storage_testing::faulty::FaultyDisk;
     use openraft::entry::RaftEntry;
     use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
@@ -620,11 +620,11 @@ mod tests {
             let mut rows = BytesMut::new();
             let value = envelope::encode(0, stamp, value.as_bytes());
             add_row(&mut rows, Family::Account, b"k", Some(&value));
-            let sequenced = Sequenced {
+            let sequenced = SequencedWrites {
                 base: state.digest,
                 stamp,
                 rows: rows.freeze(),
-                ..Sequenced::default()
+                ..SequencedWrites::default()
             };
             state.stamp = stamp;
             state.digest = sequenced.digest();
@@ -663,9 +663,9 @@ mod tests {
             applied.is_trusted()
         };
         let on = |base| {
-            Body::Sequenced(Sequenced {
+            Body::Sequenced(SequencedWrites {
                 base,
-                ..Sequenced::default()
+                ..SequencedWrites::default()
             })
         };
         let level = holdfast_types::Feature::Sequencer.level();

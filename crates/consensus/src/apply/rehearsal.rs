@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_machine::{Body, State, Tables};
 use holdfast_storage::command;
 use holdfast_storage::engine::View;
-use holdfast_storage::overlay::Staged;
+use holdfast_storage::overlay::StagedWrites;
 use holdfast_types::{Family, ShardId};
 
 use crate::apply::applied::StoredState;
@@ -51,7 +51,7 @@ impl<'v> DryRun<'v> {
     /// Begins a dry run on a view that includes the entries up to `index`.
     pub(crate) fn begin(view: &'v dyn View, index: u64, shard: ShardId) -> Result<Self, LocalDryRunError> {
         let rows = DryRunRows {
-            staged: Some(Staged::new(view)),
+            staged: Some(StagedWrites::new(view)),
             room_bytes: ROWS_BYTES_MAX,
         };
         let state = StoredState::state(view, shard).map_err(dry_run_error)?;
@@ -107,12 +107,12 @@ impl<'v> DryRun<'v> {
 /// The rows that a dry run of log entries reads and writes, in memory.
 struct DryRunRows<'v> {
     /// `None`: the written rows exceeded the memory limit, so reads fail from now on.
-    staged: Option<Staged<'v>>,
+    staged: Option<StagedWrites<'v>>,
     room_bytes: usize,
 }
 
 impl<'v> DryRunRows<'v> {
-    fn reserve_bytes(&mut self, bytes: usize) -> Option<&mut Staged<'v>> {
+    fn reserve_bytes(&mut self, bytes: usize) -> Option<&mut StagedWrites<'v>> {
         match self.room_bytes.checked_sub(bytes) {
             Some(left) => self.room_bytes = left,
             None => self.staged = None,
@@ -151,7 +151,7 @@ impl Tables for DryRunRows<'_> {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use holdfast_machine::{Command, Expect, Guard, Mutation, Sequenced, add_row, envelope};
+    use holdfast_machine::{Command, ExpectedRowState, Guard, Mutation, SequencedWrites, add_row, envelope};
     use holdfast_storage::engine::Engine;
     use holdfast_storage_testing::faulty::FaultyDisk;
     use holdfast_types::{Millis, ShardEpoch, Stamp};
@@ -171,14 +171,14 @@ mod tests {
         LogEntry::new(log_id(1, index), Payload::Normal(encoded))
     }
 
-    fn sequenced_on(base: [u8; 16]) -> Sequenced {
+    fn sequenced_on(base: [u8; 16]) -> SequencedWrites {
         let mut rows = BytesMut::new();
         let value = envelope::encode(0, Stamp(1), b"value");
         add_row(&mut rows, Family::Account, b"k", Some(&value));
-        Sequenced {
+        SequencedWrites {
             base,
             rows: rows.freeze(),
-            ..Sequenced::default()
+            ..SequencedWrites::default()
         }
     }
 
@@ -208,7 +208,7 @@ mod tests {
         let guard = Guard {
             family: Family::Account,
             key: Bytes::from_static(b"k"),
-            expect: Expect::Absent,
+            expect: ExpectedRowState::Absent,
         };
         let guarded = Body::Mutate(Mutation {
             guards: vec![guard],

@@ -21,7 +21,7 @@ use crate::disk::keys;
 use crate::log::writer::wait_for_stall_end;
 
 /// Voters whose state differs from this node's, each with a log index after which it did.
-pub type Disputes = BTreeMap<NodeId, u64>;
+pub type DivergentVoters = BTreeMap<NodeId, u64>;
 
 /// The error with which a node refuses requests while its state differs from another voter's.
 pub(crate) const SUSPECT_MESSAGE: &str =
@@ -31,7 +31,7 @@ pub(crate) const SUSPECT_MESSAGE: &str =
 pub(crate) struct StateDisputes {
     engine: Arc<dyn Engine>,
     shard: ShardId,
-    disputes: Mutex<Disputes>,
+    disputes: Mutex<DivergentVoters>,
     /// Whether any state mismatch with another voter is unresolved. It is atomic, because every
     /// request checks it.
     is_disputed: AtomicBool,
@@ -40,7 +40,7 @@ pub(crate) struct StateDisputes {
 impl StateDisputes {
     /// Reads the stored state mismatches with other voters.
     pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
-        let mut disputes = Disputes::new();
+        let mut disputes = DivergentVoters::new();
         let (from, to) = keys::dispute_range(shard);
         let view = engine.view();
         let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
@@ -68,13 +68,13 @@ impl StateDisputes {
         self.is_disputed.load(Ordering::Acquire)
     }
 
-    pub(crate) fn disputes(&self) -> Disputes {
+    pub(crate) fn disputes(&self) -> DivergentVoters {
         self.disputes.lock().clone()
     }
 
     /// Replaces the unresolved state mismatches in memory. Returns whether they have changed, and
     /// so must be stored.
-    pub(crate) fn replace(&self, disputes: Disputes) -> bool {
+    pub(crate) fn replace(&self, disputes: DivergentVoters) -> bool {
         let mut known = self.disputes.lock();
         self.is_disputed.store(!disputes.is_empty(), Ordering::Release);
         std::mem::replace(&mut *known, disputes) != *known
@@ -121,7 +121,7 @@ mod tests {
         let suspicion = open(&disk);
         assert!(suspicion.is_disputed());
         assert_eq!(suspicion.disputes(), [(2, 300)].into());
-        suspicion.replace(Disputes::new());
+        suspicion.replace(DivergentVoters::new());
         suspicion.store().await.unwrap();
         disk.crash();
         assert!(!open(&disk).is_disputed());

@@ -60,7 +60,7 @@ impl std::fmt::Display for BootstrapId {
     .node.map(|node| format!(" at node {node}")).unwrap_or_default(),
     std::cmp::max(.own, .other).name
 )]
-pub struct TwoClusters {
+pub struct ClusterIdConflict {
     /// Identifies the bootstrap that created this node's cluster.
     pub own: BootstrapId,
     /// A node of the other cluster, if there was recent contact with one.

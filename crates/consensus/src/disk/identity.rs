@@ -136,7 +136,7 @@ impl Owner {
 
     /// Assigns an empty data directory to this node ID, and gives the directory a new random ID.
     /// Does nothing if the directory is not empty.
-    pub async fn renumber(
+    pub async fn assign_empty_directory(
         self,
         engine: &dyn Engine,
         cluster_id: ClusterId,

@@ -344,19 +344,19 @@ mod tests {
         use std::sync::mpsc;
         use std::time::Duration;
 
-        use holdfast_storage::engine::Stall;
+        use holdfast_storage::engine::WriteStallState;
 
         let disk = FaultyDisk::new(1);
         let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
         let known = Arc::new(RollbackGuard::open(engine.clone(), SHARD).unwrap());
         known.note_matched(3, 2, 10);
         known.note_committed(3, 7);
-        disk.configure(|faults| faults.stall = Stall::Stopped);
+        disk.configure(|faults| faults.stall = WriteStallState::Stopped);
         let storing = std::thread::spawn({
             let known = known.clone();
             move || known.store()
         });
-        while disk.held_up() == 0 {
+        while disk.blocked_write_count() == 0 {
             std::thread::yield_now();
         }
         let (answer, answered) = mpsc::channel();
@@ -367,7 +367,7 @@ mod tests {
             answer.send(told.held.len()).unwrap();
         });
         let told = answered.recv_timeout(Duration::from_secs(10));
-        disk.configure(|faults| faults.stall = Stall::None);
+        disk.configure(|faults| faults.stall = WriteStallState::None);
         assert_eq!(told, Ok(1), "a message waits for the engine");
         storing.join().unwrap().unwrap();
         assert_eq!(

@@ -4,7 +4,7 @@
 use holdfast_types::NodeId;
 
 use super::Group;
-use crate::disk::bootstrap::{BootstrapId, TwoClusters};
+use crate::disk::bootstrap::{BootstrapId, ClusterIdConflict};
 
 impl Group {
     /// The bootstrap of this node's cluster. `None` until the log has an entry of an elected
@@ -18,7 +18,7 @@ impl Group {
 
     /// Records that `node` (or the backup location, if `None`) has this cluster's ID and stems from
     /// the bootstrap `other`. Returns the conflict if this node stems from a different bootstrap.
-    pub fn note_other_cluster(&self, node: Option<NodeId>, other: BootstrapId) -> Option<TwoClusters> {
+    pub fn note_other_cluster(&self, node: Option<NodeId>, other: BootstrapId) -> Option<ClusterIdConflict> {
         let own = self.bootstrap_id();
         if own == Some(other) {
             return None;
@@ -27,7 +27,7 @@ impl Group {
             .directories
             .other_clusters
             .note_contact(own, node, other, &self.inner.fatal);
-        Some(TwoClusters {
+        Some(ClusterIdConflict {
             own: own?,
             node,
             other,
@@ -45,16 +45,16 @@ impl Group {
 
     /// Describes the conflict, if this node was recently in contact with a different cluster that
     /// has the same cluster ID.
-    pub fn two_clusters(&self) -> Option<TwoClusters> {
+    pub fn recent_cluster_id_conflict(&self) -> Option<ClusterIdConflict> {
         let own = self.bootstrap_id()?;
         let (node, other) = self.inner.directories.other_clusters.recent_contact(Some(own))?;
-        Some(TwoClusters { own, node, other })
+        Some(ClusterIdConflict { own, node, other })
     }
 
     /// Describes the conflict, if this node has ever been in contact with an older cluster that has
     /// the same cluster ID.
-    pub fn earlier_cluster(&self) -> Option<TwoClusters> {
-        Some(TwoClusters {
+    pub fn conflict_with_older_cluster(&self) -> Option<ClusterIdConflict> {
+        Some(ClusterIdConflict {
             other: self.inner.directories.other_clusters.older_cluster()?,
             own: self.bootstrap_id()?,
             node: None,

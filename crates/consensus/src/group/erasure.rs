@@ -103,12 +103,12 @@ impl Group {
 
     /// The number of the last erasure for which this node has completed an erasure compaction; 0 if
     /// there is none.
-    pub fn cleaned(&self) -> u64 {
+    pub fn last_compacted_erasure_number(&self) -> u64 {
         self.inner.cleaning.cleaned.load(Ordering::SeqCst)
     }
 
     /// Stores the number of the last erasure that an erasure compaction has covered. It is durable
-    /// before [`Group::cleaned`] returns it. Calls must not overlap.
+    /// before [`Group::last_compacted_erasure_number`] returns it. Calls must not overlap.
     pub async fn set_last_compacted_erasure(&self, number: u64) -> Result<(), EngineError> {
         let cleaning = &self.inner.cleaning;
         let mut batch = Batch::default();

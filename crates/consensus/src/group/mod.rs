@@ -346,7 +346,7 @@ impl Group {
     /// Waits until this node has reapplied the log with which it started. `false`: the group has
     /// stopped first. The wait has no limit, because the node may have no leader for days, or may
     /// not have been added to the cluster yet.
-    pub async fn recovered(&self) -> bool {
+    pub async fn wait_log_reapplied(&self) -> bool {
         let mut recovered = self.inner.recovered.clone();
         recovered.wait_for(|recovered| *recovered).await.is_ok()
     }
@@ -455,7 +455,7 @@ impl Group {
 
     /// The random ID of another node's data directory, if it is known.
     pub fn directory_of(&self, node: NodeId) -> Option<Directory> {
-        let joined_with = self.with_member(node, |member| member.directory).flatten();
+        let joined_with = self.with_member_addresses(node, |member| member.directory).flatten();
         joined_with.or_else(|| self.inner.directories.directory_of(node))
     }
 
@@ -478,12 +478,12 @@ impl Group {
     /// The term of this node's last vote that is synced to disk. While a newer vote is being
     /// synced, [`GroupStatus::term`] is already later, and replies that depend on the newer vote
     /// are held back.
-    pub fn promised_term(&self) -> u64 {
-        self.inner.log.promised_term()
+    pub fn durable_vote_term(&self) -> u64 {
+        self.inner.log.durable_vote_term()
     }
 
     /// Calls `look` with a member's addresses. `None` if the node is not a member.
-    pub fn with_member<T>(&self, id: NodeId, look: impl FnOnce(&PeerAddresses) -> T) -> Option<T> {
+    pub fn with_member_addresses<T>(&self, id: NodeId, look: impl FnOnce(&PeerAddresses) -> T) -> Option<T> {
         let receiver = self.inner.raft.metrics();
         let metrics = receiver.borrow_watched();
         metrics.membership_config.get_node(&id).map(look)

@@ -24,7 +24,7 @@ use crate::apply::Raft;
 use crate::apply::rehearsal::{DryRun, LocalDryRunError};
 use crate::apply::suspicion;
 use crate::config::Directory;
-use crate::disk::bootstrap::{BootstrapId, TwoClusters};
+use crate::disk::bootstrap::{BootstrapId, ClusterIdConflict};
 use crate::disk::identity::{DirectoryMismatch, FounderListError};
 use crate::disk::rollback_guard::{missing_acknowledged_index, rollback_message};
 use crate::disk::{codec, entry};
@@ -140,7 +140,7 @@ impl PeerService {
         }
         match own {
             Some(own) => Err(Status::failed_precondition(
-                TwoClusters { own, node, other }.to_string(),
+                ClusterIdConflict { own, node, other }.to_string(),
             )),
             None => Ok(()),
         }

@@ -13,7 +13,7 @@ use tonic::Code;
 use super::Group;
 use crate::apply::recent_digests::StateDigest;
 use crate::apply::rehearsal::{DryRun, LocalDryRunError};
-use crate::apply::suspicion::Disputes;
+use crate::apply::suspicion::DivergentVoters;
 use crate::disk::entry;
 use crate::error::Timeout;
 use crate::network::peers::ChannelKind;
@@ -85,14 +85,14 @@ impl Group {
     }
 
     /// The voters whose state differs from this node's, each with the log index of the mismatch.
-    pub fn disputes(&self) -> Disputes {
+    pub fn disputes(&self) -> DivergentVoters {
         self.inner.applied.suspicion.disputes()
     }
 
     /// Replaces the list of voters whose state differs from this node's. If it is empty, the node
     /// is no longer a suspect. The new list takes effect at once, and is durable when this returns,
     /// unless the node has failed.
-    pub async fn set_disputes(&self, disputes: Disputes) {
+    pub async fn set_disputes(&self, disputes: DivergentVoters) {
         let suspicion = &self.inner.applied.suspicion;
         if !suspicion.replace(disputes) {
             return;
@@ -120,7 +120,7 @@ impl Group {
             return Err(DryRunError::Purged);
         }
         let failed = |why: &dyn std::fmt::Display| DryRunError::Failed(why.to_string());
-        let member = self.with_member(node, Clone::clone);
+        let member = self.with_member_addresses(node, Clone::clone);
         let member = member.ok_or_else(|| failed(&"it is no longer a member"))?;
         let mut header = Some(peers.header(node, member.directory, DRY_RUN_TIMEOUT));
         let (mut next, end) = (applied + 1, self.inner.applied.next_index());

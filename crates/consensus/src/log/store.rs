@@ -215,7 +215,7 @@ impl LogStore {
     }
 
     /// The term of the last vote that was reported as durable.
-    pub(crate) fn promised_term(&self) -> u64 {
+    pub(crate) fn durable_vote_term(&self) -> u64 {
         self.lock().promised_term
     }
 
@@ -826,16 +826,16 @@ mod tests {
         let disk = FaultyDisk::new(1);
         let (mut log, _) = open(&disk, 0);
         log.save_vote(&Vote::new(2, 1)).await.unwrap();
-        assert_eq!(log.promised_term(), 2);
+        assert_eq!(log.durable_vote_term(), 2);
         disk.configure(|faults| faults.sync_stalled = true);
         let saving = tokio::time::timeout(Duration::from_millis(50), log.save_vote(&Vote::new(3, 1))).await;
         assert!(saving.is_err(), "it waits for the disk");
-        assert_eq!(log.promised_term(), 2);
+        assert_eq!(log.durable_vote_term(), 2);
         disk.crash();
 
         // The unsynced vote may or may not have survived the crash.
         let (log, _) = open(&disk, 0);
-        assert!([2, 3].contains(&log.promised_term()));
+        assert!([2, 3].contains(&log.durable_vote_term()));
     }
 
     #[tokio::test]

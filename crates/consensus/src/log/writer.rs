@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use holdfast_markers::{crash_point, planted, reached};
 use holdfast_metrics::handle;
-use holdfast_storage::engine::{Batch, Engine, EngineError, Op, Stall};
+use holdfast_storage::engine::{Batch, Engine, EngineError, Op, WriteStallState};
 use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -41,7 +41,7 @@ const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Waits while the engine has stopped writes.
 pub(crate) async fn wait_for_stall_end(engine: &dyn Engine) {
-    while engine.stall() == Stall::Stopped {
+    while engine.stall() == WriteStallState::Stopped {
         tokio::time::sleep(STALL_POLL_INTERVAL).await;
     }
 }

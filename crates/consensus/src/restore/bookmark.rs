@@ -28,7 +28,7 @@ pub struct RowsSummary {
 /// message.
 #[derive(Clone, Message)]
 #[prost(skip_debug)]
-pub struct Bookmark {
+pub struct RowStreamBookmark {
     #[prost(uint64, tag = "1")]
     rows: u64,
     #[prost(uint64, tag = "2")]
@@ -42,13 +42,13 @@ pub struct Bookmark {
     pub(super) of_checksums: ResumableHash,
 }
 
-impl std::fmt::Debug for Bookmark {
+impl std::fmt::Debug for RowStreamBookmark {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Bookmark({} rows)", self.rows)
     }
 }
 
-impl Bookmark {
+impl RowStreamBookmark {
     /// Adds the next rows, which are all of one family.
     pub(super) fn add(&mut self, family: Family, rows: &[Row]) {
         for (key, value) in rows {
@@ -95,7 +95,7 @@ impl Bookmark {
     }
 }
 
-/// Encodes a row's family and key as one sortable byte string; see [`Bookmark::last_row`].
+/// Encodes a row's family and key as one sortable byte string; see [`RowStreamBookmark::last_row`].
 pub(super) fn full_row_key(family: Family, key: &[u8]) -> Bytes {
     [&[family as u8], key].concat().into()
 }
@@ -188,12 +188,12 @@ mod tests {
     #[test]
     fn the_digest_does_not_depend_on_the_chunks() {
         let row = |n: u8| (Bytes::from(vec![n]), Bytes::from(vec![n; 9]));
-        let (mut one, mut other) = (Bookmark::default(), Bookmark::default());
+        let (mut one, mut other) = (RowStreamBookmark::default(), RowStreamBookmark::default());
         one.add(Family::Account, &[row(1), row(2), row(3)]);
         other.add(Family::Account, &[row(1)]);
         other.add(Family::Account, &[row(2), row(3)]);
         assert_eq!(one.summary(), other.summary());
-        let mut wrong_family = Bookmark::default();
+        let mut wrong_family = RowStreamBookmark::default();
         wrong_family.add(Family::Claim, &[row(1), row(2), row(3)]);
         assert_ne!(one.summary(), wrong_family.summary());
     }
@@ -201,14 +201,14 @@ mod tests {
     #[test]
     fn the_stored_form_stays_the_same_and_an_impossible_one_is_refused() {
         let stored = b"\x08\x01\x10\x02\x1a\x02\x01k\x22\x0d\x1a\x0b\x01\0\0\0\x01k\0\0\0\x01v\x2a\0";
-        let mut bookmark = Bookmark::default();
+        let mut bookmark = RowStreamBookmark::default();
         bookmark.add(Family::Account, &[("k".into(), "v".into())]);
         assert_eq!(bookmark.stored(), stored);
         assert_eq!(
-            Bookmark::from_stored(stored).unwrap().summary(),
+            RowStreamBookmark::from_stored(stored).unwrap().summary(),
             bookmark.summary()
         );
         bookmark.of_rows.blocks = 1;
-        assert!(Bookmark::from_stored(&bookmark.stored()).is_none());
+        assert!(RowStreamBookmark::from_stored(&bookmark.stored()).is_none());
     }
 }

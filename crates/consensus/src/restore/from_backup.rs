@@ -34,10 +34,10 @@ use crate::disk::codec::{self, Identity};
 use crate::disk::identity::FORMAT_UNFINISHED;
 use crate::disk::keys;
 use crate::restore::amend::{self, AmendableState};
-use crate::restore::bookmark::{Bookmark, RowsSummary, parse_full_row_key, full_row_key};
+use crate::restore::bookmark::{RowStreamBookmark, RowsSummary, parse_full_row_key, full_row_key};
 use crate::restore::new_cluster::NewCluster;
 use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_from_wire};
-use crate::snapshot::staging::{self, NoRoom, Stager};
+use crate::snapshot::staging::{self, NotEnoughDiskSpace, Stager};
 use crate::snapshot::stream::ChunkVerifier;
 use crate::snapshot::{ChunkedRowScan, Progress};
 use crate::status::LogPosition;
@@ -64,7 +64,7 @@ pub enum RestoreError {
     Unfinished(&'static str),
     /// The disk is too small.
     #[error(transparent)]
-    NoRoom(#[from] NoRoom),
+    NoRoom(#[from] NotEnoughDiskSpace),
     /// The backup is damaged.
     #[error(transparent)]
     Damaged(#[from] DamagedChunk),
@@ -105,7 +105,8 @@ pub(super) struct RestoreProgressRow {
     /// The row count from the end message of the backup's stream.
     #[prost(uint64, tag = "2")]
     rows: u64,
-    /// The encoded [`Bookmark`] up to which the restored rows have been read back for verification.
+    /// The encoded [`RowStreamBookmark`] up to which the restored rows have been read back for
+    /// verification.
     #[prost(bytes = "vec", tag = "3")]
     read_back: Vec<u8>,
     /// Whether the rows were verified to equal the backup. From then on, a replay may change them.
@@ -155,11 +156,11 @@ impl RestoreProgressRow {
 
 /// Which chunks of a backup a restore still needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Needed {
+pub enum NeededChunks {
     /// All chunks are needed.
     All,
-    /// The chunks with rows after this [full key](Bookmark::last_row), and the end chunk. Earlier
-    /// chunks may be passed too.
+    /// The chunks with rows after this [full key](RowStreamBookmark::last_row), and the end chunk.
+    /// Earlier chunks may be passed too.
     After(Bytes),
     /// No chunks are needed, because all rows are already loaded.
     Nothing,
@@ -223,11 +224,11 @@ impl BackupRestore {
     }
 
     /// Which chunks of the backup the caller must still add.
-    pub fn needed(&self) -> Needed {
+    pub fn needed(&self) -> NeededChunks {
         match self.loading.as_ref().map(|loading| &loading.after) {
-            Some(None) => Needed::All,
-            Some(Some((family, key))) => Needed::After(full_row_key(*family, key)),
-            None => Needed::Nothing,
+            Some(None) => NeededChunks::All,
+            Some(Some((family, key))) => NeededChunks::After(full_row_key(*family, key)),
+            None => NeededChunks::Nothing,
         }
     }
 
@@ -262,7 +263,7 @@ impl BackupRestore {
 
     /// Loads the last rows, reads everything back and compares it with what the backup should
     /// contain.
-    pub async fn finish(mut self, expected: &RowsSummary) -> Result<Restored, RestoreError> {
+    pub async fn finish(mut self, expected: &RowsSummary) -> Result<RestoredBackupState, RestoreError> {
         let (engine, shard) = (self.engine.clone(), self.shard);
         if let Some(loading) = &mut self.loading {
             if !loading.has_ended {
@@ -294,7 +295,7 @@ impl BackupRestore {
             });
         }
         let stored = StoredState::load(&*view, shard).map_err(RestoreError::Unreadable)?;
-        Ok(Restored {
+        Ok(RestoredBackupState {
             engine,
             shard,
             state,
@@ -304,7 +305,7 @@ impl BackupRestore {
 
     /// The summary of all rows that are stored.
     async fn summarize_stored_rows(&mut self) -> Result<RowsSummary, EngineError> {
-        let mut bookmark = Bookmark::from_stored(&self.mark.read_back).unwrap_or_default();
+        let mut bookmark = RowStreamBookmark::from_stored(&self.mark.read_back).unwrap_or_default();
         let mut walk = match parse_full_row_key(bookmark.last_row()) {
             Some((family, key)) => ChunkedRowScan::resume_after(self.engine.view(), self.shard, family, key),
             None => ChunkedRowScan::new(self.engine.view(), self.shard),
@@ -351,14 +352,14 @@ impl RowLoader {
 
 /// A state restored from a backup, possibly with archived log entries replayed on it. No node can
 /// start with it yet.
-pub struct Restored {
+pub struct RestoredBackupState {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) shard: ShardId,
     pub(crate) state: State,
     pub(crate) replayed: Option<LogPosition>,
 }
 
-impl Restored {
+impl RestoredBackupState {
     /// The shard's metadata. Its digest is the one that the replicas had at the same position.
     pub fn state(&self) -> &State {
         &self.state
@@ -492,7 +493,7 @@ mod tests {
                 .written()
                 .get(Family::RaftMeta, &RestoreProgressRow::key(SHARD))
                 .unwrap()?;
-            let bookmark = Bookmark::from_stored(&RestoreProgressRow::decode(mark).unwrap().read_back)?;
+            let bookmark = RowStreamBookmark::from_stored(&RestoreProgressRow::decode(mark).unwrap().read_back)?;
             Some(bookmark.summary().rows)
         };
         for rows in [5, 10] {
@@ -504,7 +505,7 @@ mod tests {
             }
             drop(finishing);
             restoration = begin().await.unwrap();
-            assert_eq!(restoration.needed(), Needed::Nothing);
+            assert_eq!(restoration.needed(), NeededChunks::Nothing);
         }
         restoration.finish(&expected).await.unwrap();
     }

@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::disk::keys;
 use crate::restore::from_backup::{
-    RestoreError, RestoreProgressRow, Restored, check_directory_unused, mark_unfinished_batch,
+    RestoreError, RestoreProgressRow, RestoredBackupState, check_directory_unused, mark_unfinished_batch,
 };
 use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
@@ -65,7 +65,7 @@ impl LoadTarget {
         let mut batch = Batch::default();
         batch.put(Family::Meta, layout::state_key(self.shard), state.encode());
         self.engine.write(batch)?;
-        let loaded = Restored {
+        let loaded = RestoredBackupState {
             engine: self.engine.clone(),
             shard: self.shard,
             state,

@@ -23,7 +23,7 @@ use openraft::storage::RaftStateMachine;
 use crate::apply::StateMachine;
 use crate::disk::entry;
 use crate::restore::amend;
-use crate::restore::from_backup::Restored;
+use crate::restore::from_backup::RestoredBackupState;
 use crate::status::LogPosition;
 use crate::type_config::{LogEntry, Payload};
 
@@ -72,7 +72,7 @@ pub enum ReplayError {
 
 /// A state to which archived entries are being applied.
 pub struct Replay {
-    restored: Restored,
+    restored: RestoredBackupState,
     machine: StateMachine,
     until: PointInTime,
     /// The last entry that was read.
@@ -87,9 +87,9 @@ pub struct Replay {
 }
 
 /// The result of a replay.
-pub struct Replayed {
+pub struct ReplayOutcome {
     /// The state. No node can start with its directory yet.
-    pub restored: Restored,
+    pub restored: RestoredBackupState,
     /// The last log entry that the restored state includes.
     pub position: LogPosition,
     /// Whether the target was reached. Otherwise the archive ended before it.
@@ -100,8 +100,9 @@ pub struct Replayed {
 
 impl Replay {
     /// Begins a replay on the state of a backup. `position` is the last log entry that the backup
-    /// includes. An [earlier replay](Restored::replayed) must not have passed the target.
-    pub fn begin(restored: Restored, position: LogPosition, until: PointInTime) -> Result<Self, ReplayError> {
+    /// includes. An [earlier replay](RestoredBackupState::replayed) must not have passed the
+    /// target.
+    pub fn begin(restored: RestoredBackupState, position: LogPosition, until: PointInTime) -> Result<Self, ReplayError> {
         let (engine, shard) = (restored.engine.clone(), restored.shard);
         let compared = position.index;
         let position = restored.replayed.unwrap_or(position);
@@ -160,13 +161,13 @@ impl Replay {
     }
 
     /// The state at the target, or after the last entry if the archive ended earlier.
-    pub fn finish(self) -> Replayed {
+    pub fn finish(self) -> ReplayOutcome {
         let is_proven = self.is_proven();
         let is_complete = self.reached.is_some() || self.until == PointInTime::Newest;
         let now = (self.machine.state().clone(), self.last_applied());
         let (state, position) = self.reached.unwrap_or(now);
-        Replayed {
-            restored: Restored {
+        ReplayOutcome {
+            restored: RestoredBackupState {
                 state,
                 ..self.restored
             },

@@ -6,7 +6,7 @@
 //! not depend on how the rows are divided into chunks, so every later release can compare it.
 //!
 //! An export of a retained view can resume after any row. The checks then continue from a
-//! [`Bookmark`], and produce the same end chunk as an uninterrupted stream.
+//! [`RowStreamBookmark`], and produce the same end chunk as an uninterrupted stream.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use tonic::Status;
 
 use crate::apply::applied::StoredState;
 use crate::disk::keys;
-use crate::restore::bookmark::{Bookmark, RowsSummary, parse_full_row_key, full_row_key};
+use crate::restore::bookmark::{RowStreamBookmark, RowsSummary, parse_full_row_key, full_row_key};
 use crate::snapshot::ChunkedRowScan;
 use crate::snapshot::stream::{ChunkVerifier, Chunks};
 use crate::status::LogPosition;
@@ -57,8 +57,8 @@ impl StateExport {
         }))
     }
 
-    /// Restarts the export after the row with this [full key](Bookmark::last_row). `None` if the
-    /// key is invalid.
+    /// Restarts the export after the row with this [full key](RowStreamBookmark::last_row). `None`
+    /// if the key is invalid.
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
             let (family, key) = parse_full_row_key(last_row)?;
@@ -124,7 +124,8 @@ impl ChunkContent {
     }
 }
 
-/// The [full key](Bookmark::last_row) of the first row in a chunk. `None`: this is the end chunk.
+/// The [full key](RowStreamBookmark::last_row) of the first row in a chunk. `None`: this is the end
+/// chunk.
 pub fn first_row(chunk: Bytes) -> Result<Option<Bytes>, DamagedChunk> {
     Ok(chunk_rows(chunk)?.and_then(|(family, rows)| Some(full_row_key(family, &rows.first()?.0))))
 }
@@ -168,13 +169,13 @@ impl From<Status> for DamagedChunk {
 pub struct ExportVerifier {
     /// Boxed, because the verifier is large and would inflate the futures that hold it.
     checks: Box<ChunkVerifier>,
-    bookmark: Bookmark,
+    bookmark: RowStreamBookmark,
     has_ended: bool,
 }
 
 impl ExportVerifier {
     /// Creates a verifier for an export that [resumes](StateExport::after) after this bookmark.
-    pub fn after(bookmark: Bookmark) -> Self {
+    pub fn after(bookmark: RowStreamBookmark) -> Self {
         ExportVerifier {
             checks: Box::new(ChunkVerifier::resume_after(0, parse_full_row_key(bookmark.last_row()))),
             bookmark,
@@ -187,7 +188,7 @@ impl ExportVerifier {
     ///
     /// # Errors
     /// If the chunk was damaged, or if one before it is missing.
-    pub fn add(&mut self, chunk: Bytes) -> Result<Option<&Bookmark>, DamagedChunk> {
+    pub fn add(&mut self, chunk: Bytes) -> Result<Option<&RowStreamBookmark>, DamagedChunk> {
         if self.has_ended {
             return Err(DamagedChunk::chunk_after_end());
         }
@@ -276,7 +277,7 @@ mod tests {
         let mut before = ExportVerifier::default();
         for chunk in rows {
             let stored = before.add(chunk.clone()).unwrap().unwrap().stored();
-            let bookmark = Bookmark::from_stored(&stored).unwrap();
+            let bookmark = RowStreamBookmark::from_stored(&stored).unwrap();
             let repeated = ExportVerifier::after(bookmark.clone())
                 .add(chunk.clone())
                 .is_err();

@@ -151,7 +151,7 @@ impl Stager {
     needed_bytes.div_ceil(1 << 20),
     free_bytes >> 20
 )]
-pub struct NoRoom {
+pub struct NotEnoughDiskSpace {
     /// The approximate disk space that the snapshot or backup needs.
     pub needed_bytes: u64,
     /// The free disk space, including the space that an earlier attempt's staged tables occupy.
@@ -163,12 +163,12 @@ pub struct NoRoom {
 pub(crate) async fn check_room(
     engine: &dyn Engine,
     needed_bytes: u64,
-) -> Result<Result<(), NoRoom>, EngineError> {
+) -> Result<Result<(), NotEnoughDiskSpace>, EngineError> {
     let staged = engine.staging().staged().await?;
     let staged_bytes: u64 = staged.iter().map(|table| table.disk_bytes).sum();
     let free_bytes = engine.usage()?.disk_free_bytes;
     Ok(match free_bytes.map(|free| free.saturating_add(staged_bytes)) {
-        Some(free_bytes) if free_bytes < needed_bytes => Err(NoRoom {
+        Some(free_bytes) if free_bytes < needed_bytes => Err(NotEnoughDiskSpace {
             needed_bytes,
             free_bytes,
         }),

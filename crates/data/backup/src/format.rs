@@ -30,7 +30,7 @@ impl Format {
     /// The format for a cluster with this feature level. Below level 3, nodes of release 0.2.0 may
     /// share the backup location, and the operator may still go back to that release.
     pub fn at_level(feature_level: u32) -> Self {
-        match Feature::CompressedBackups.is_in(feature_level) {
+        match Feature::CompressedBackups.is_available_at(feature_level) {
             false => Format::Plain,
             true => Format::Compressed,
         }

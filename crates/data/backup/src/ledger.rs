@@ -27,8 +27,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::copier::LedgerCopier;
 pub use self::history::LedgerHistory;
-pub use self::later::{LaterErasures, LedgerProblem, Lineage, StateScope};
-pub use self::oldest_data::OldestData;
+pub use self::later::{LaterErasures, LedgerProblem, ErasureLineage, StateScope};
+pub use self::oldest_data::OldestBackupTimes;
 pub use self::predecessors::RelatedLedgerCursors;
 use crate::log_archive::{LogArchive, LogFile};
 use crate::{BackupError, Keys, Place};

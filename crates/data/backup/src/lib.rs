@@ -64,12 +64,12 @@ pub use generations::{
 };
 pub use key::{Key, Keys};
 pub use ledger::{
-    LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, Lineage, OldestData,
+    LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, ErasureLineage, OldestBackupTimes,
     RelatedLedgerCursors, StateScope,
 };
-pub use log_archive::{Continuation, KeyCheckMark, LogArchive, LogContent, LogFile};
+pub use log_archive::{ContiguousLogSuffix, KeyCheckMark, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
-pub use place::{Backup, Place, SCHEDULED};
+pub use place::{Backup, Place, SCHEDULED_BACKUP_PREFIX};
 pub use progress::Progress;
 pub use rate_limit::RateLimiter;
 pub use read::Reader;
@@ -79,7 +79,7 @@ pub use rows::Rows;
 pub use search::{KeyPrefix, head, search};
 pub use start::{StartRecord, StartWriter};
 pub use stops::{StopRecord, StopRecords};
-pub use store::{Clock, RetryPolicy, Variables};
+pub use store::{Clock, RetryPolicy, EnvironmentVariables};
 pub use time::{parse_time, scheduled_name, time_text};
 pub use workers::{Work, Workers, spawn_eager};
 pub use write::{Source, Writer};

@@ -369,14 +369,14 @@ impl LogArchive {
 
 /// The archived entries that follow a backup, up to the first gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Continuation {
+pub struct ContiguousLogSuffix {
     /// The log files that continue the backup, in order.
     pub files: Vec<LogFile>,
     /// The first and the last entry of the gap. `None` if the archive ends without one.
     pub gap: Option<(u64, u64)>,
 }
 
-impl Continuation {
+impl ContiguousLogSuffix {
     /// Selects the files that continue after the entry `index`. `files` are all files, in order.
     pub fn after(index: u64, files: &[LogFile]) -> Self {
         let mut files = files.iter().peekable();
@@ -393,7 +393,7 @@ impl Continuation {
             next = furthest.last + 1;
             found.push(furthest.clone());
         }
-        Continuation {
+        ContiguousLogSuffix {
             files: found,
             gap: files.peek().map(|later| (next, later.first - 1)),
         }
@@ -437,7 +437,7 @@ mod tests {
             (40, vec![], None),
             (50, vec![], None),
         ] {
-            let continuation = Continuation::after(after, &all);
+            let continuation = ContiguousLogSuffix::after(after, &all);
             let expected: Vec<LogFile> = found.into_iter().map(|at: usize| all[at].clone()).collect();
             assert_eq!((continuation.files, continuation.gap), (expected, gap), "{after}");
         }

@@ -12,7 +12,7 @@ use crate::BackupError;
 use crate::format::FORMAT_MAX;
 use crate::log_archive::KEY_CHECK_FILE;
 use crate::manifest::Manifest;
-use crate::store::{self, RetryPolicy, Store, Variables};
+use crate::store::{self, RetryPolicy, Store, EnvironmentVariables};
 use crate::time::parse_time;
 use crate::workers::Workers;
 
@@ -25,7 +25,7 @@ pub(crate) const ROWS_PREFIX: &str = "rows-";
 /// The file with the [`Progress`](crate::Progress) of a backup.
 pub(crate) const PROGRESS_FILE: &str = "rows-progress";
 /// Prefix of the names of scheduled backups, which a cluster makes and deletes by itself.
-pub const SCHEDULED: &str = "scheduled-";
+pub const SCHEDULED_BACKUP_PREFIX: &str = "scheduled-";
 /// Maximum length of a backup's name.
 const NAME_LEN_MAX: usize = 100;
 /// Number of manifests that are read at the same time.
@@ -60,7 +60,7 @@ impl Place {
     }
 
     /// Like [`Place::open`], with these variables instead of the environment.
-    pub fn open_with(place: &str, variables: &Variables) -> Result<Self, BackupError> {
+    pub fn open_with(place: &str, variables: &EnvironmentVariables) -> Result<Self, BackupError> {
         Ok(Place {
             store: Store::open(place, variables)?,
             workers: Workers::default(),
@@ -156,7 +156,7 @@ impl Place {
     /// The names of the scheduled backups, complete or not, oldest first.
     pub async fn scheduled(&self) -> Result<Vec<String>, BackupError> {
         let mut names = dir_names(&self.store.list_root().await?);
-        names.retain(|name| name.starts_with(SCHEDULED));
+        names.retain(|name| name.starts_with(SCHEDULED_BACKUP_PREFIX));
         names.sort_unstable();
         Ok(names)
     }

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_consensus::Bookmark;
+use holdfast_consensus::RowStreamBookmark;
 use serde::{Deserialize, Serialize};
 
 use crate::key::{Key, Keys};
@@ -28,7 +28,7 @@ pub struct Progress {
     /// The manifest so far. It has one shard, with the files that are already stored.
     pub(crate) manifest: Manifest,
     pub(crate) kept_state: Option<String>,
-    pub(crate) bookmark: Bookmark,
+    pub(crate) bookmark: RowStreamBookmark,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,7 +61,7 @@ impl Progress {
     }
 
     /// The position after the last stored row.
-    pub fn bookmark(&self) -> &Bookmark {
+    pub fn bookmark(&self) -> &RowStreamBookmark {
         &self.bookmark
     }
 
@@ -114,7 +114,7 @@ impl Progress {
         fits.then_some(Progress {
             manifest,
             kept_state,
-            bookmark: Bookmark::from_stored(&rest)?,
+            bookmark: RowStreamBookmark::from_stored(&rest)?,
         })
     }
 }

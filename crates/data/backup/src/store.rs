@@ -44,7 +44,7 @@ const DELETE_BATCH_MAX: usize = 1_000;
 type Client = Arc<dyn ObjectStore>;
 
 /// The variables of the environment, by name.
-pub type Variables = std::collections::BTreeMap<String, String>;
+pub type EnvironmentVariables = std::collections::BTreeMap<String, String>;
 
 /// A folder or a bucket that was just opened.
 struct Backend {
@@ -96,7 +96,7 @@ impl std::fmt::Debug for Store {
 
 impl Store {
     /// Opens a bucket, or a folder that exists.
-    pub(crate) fn open(place: &str, variables: &Variables) -> Result<Self, BackupError> {
+    pub(crate) fn open(place: &str, variables: &EnvironmentVariables) -> Result<Self, BackupError> {
         Ok(Store {
             opened: Arc::new(open(place, variables)?),
             learned: Arc::default(),
@@ -108,7 +108,7 @@ impl Store {
     /// The same store, with retries that give up after a few seconds.
     pub(crate) fn fail_fast(&self) -> Self {
         Store {
-            retries: self.retries.clone().brief(),
+            retries: self.retries.clone().with_short_duration(),
             ..self.clone()
         }
     }

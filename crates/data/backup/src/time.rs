@@ -3,7 +3,7 @@
 use holdfast_types::Millis;
 use prost_types::Timestamp;
 
-use crate::place::SCHEDULED;
+use crate::place::SCHEDULED_BACKUP_PREFIX;
 
 /// Formats a time in UTC.
 pub fn time_text(time: Millis) -> String {
@@ -24,12 +24,12 @@ pub fn parse_time(text: &str) -> Option<Millis> {
 
 /// The name of a scheduled backup that begins at this time, which has whole seconds.
 pub fn scheduled_name(time: Millis) -> String {
-    format!("{SCHEDULED}{}", time_text(time).replace(['-', ':'], ""))
+    format!("{SCHEDULED_BACKUP_PREFIX}{}", time_text(time).replace(['-', ':'], ""))
 }
 
 /// When the scheduled backup with this name was begun. `None` if the name does not say it.
 pub(crate) fn scheduled_time(name: &str) -> Option<Millis> {
-    let text = name.strip_prefix(SCHEDULED)?;
+    let text = name.strip_prefix(SCHEDULED_BACKUP_PREFIX)?;
     let part = |from: usize, to: usize| text.get(from..to);
     let (year, month, day_and_hour) = (part(0, 4)?, part(4, 6)?, part(6, 11)?);
     let (minute, second) = (part(11, 13)?, text.get(13..)?);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
-use holdfast_consensus::{Bookmark, ExportVerifier, RowsSummary};
+use holdfast_consensus::{RowStreamBookmark, ExportVerifier, RowsSummary};
 use holdfast_markers::{crash_point, planted, reached, unlucky};
 
 use crate::format::{Format, PARTS_AT_ONCE};
@@ -78,7 +78,7 @@ struct Piece<T> {
 
 enum PieceEnd {
     /// More rows may follow.
-    At(Bookmark),
+    At(RowStreamBookmark),
     /// The last piece of the backup, with the summary of all rows.
     Whole(RowsSummary),
 }
@@ -118,7 +118,7 @@ impl<'r> Writer<'r> {
             // Format 1 cannot be resumed: it has no random nonces, so writing a file again would
             // reuse a nonce.
             kept_state: source.kept_state.filter(|_| format != Format::Plain),
-            bookmark: Bookmark::default(),
+            bookmark: RowStreamBookmark::default(),
         };
         Writer {
             reserved,
@@ -232,7 +232,7 @@ impl<'r> Writer<'r> {
 /// error.
 fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
     chunks: BoxStream<'s, Result<Bytes, E>>,
-    after: Bookmark,
+    after: RowStreamBookmark,
     workers: &'s Workers,
 ) -> Pieces<'s, Bytes, E> {
     let begin = Some((chunks, ExportVerifier::after(after)));
@@ -242,7 +242,7 @@ fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
         };
         while let Some(content) = chunks.try_next().await? {
             let chunk = content.clone();
-            let check = move || (checks.add(chunk).map(Option::<&Bookmark>::cloned), checks);
+            let check = move || (checks.add(chunk).map(Option::<&RowStreamBookmark>::cloned), checks);
             let found;
             (found, checks) = workers.run(check).await;
             if let Some(end) = found.map_err(BackupError::from)?.map(PieceEnd::At) {

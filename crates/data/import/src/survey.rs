@@ -264,7 +264,7 @@ impl Survey {
 /// Fails if the mapping names a field that no record has. If the mistyped field marks banned users,
 /// they could otherwise log in.
 pub fn require_mapped_fields_seen(mapping: &Mapping) -> Result<(), Error> {
-    let unmet = mapping.unmet();
+    let unmet = mapping.unseen_mapped_fields();
     if unmet.is_empty() {
         return Ok(());
     }

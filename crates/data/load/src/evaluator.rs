@@ -13,7 +13,7 @@ use holdfast_machine::{FEATURE_LEVEL, State, Write};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{RowView, encode_changes, keys, ledger};
 use holdfast_types::{
-    Caller, ClockUncertainty, Millis, Payer, Realm, Refusal, Secret, ShardId, Stamp, Usage,
+    Caller, ClockUncertainty, Millis, UsageOwner, Realm, Refusal, Secret, ShardId, Stamp, Usage,
 };
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::status::Problem;
@@ -85,9 +85,9 @@ impl Evaluator {
             secrets.key_seed = Some(Secret(rand::random()));
         }
         let rows = RowView::new(view, realm.clone())
-            .opening(&self.ring)
+            .with_decryption_keys(&self.ring)
             .for_write_evaluation(&self.state, 0)
-            .sharing(Arc::new(AtomicBool::new(true)));
+            .with_has_had_accounts_flag(Arc::new(AtomicBool::new(true)));
         let now = now().max(self.state.stamp.millis());
         let context = Context {
             realm: &realm.value,
@@ -110,7 +110,7 @@ impl Evaluator {
         Ok(ItemOutcome {
             result: item_result(index, &plan, &request),
             writes: mutation.writes,
-            growth: plan.growth.remove(&Payer::Realm).unwrap_or_default(),
+            growth: plan.growth.remove(&UsageOwner::Realm).unwrap_or_default(),
         })
     }
 }

@@ -172,7 +172,7 @@ fn skip_records(records: &mut Records, count: u64, mut mapping: Option<&Mapping>
         let found = records
             .find_next()?
             .ok_or_else(|| Error::Changed("the input".into()))?;
-        mapping = mapping.filter(|mapping| !mapping.unmet().is_empty());
+        mapping = mapping.filter(|mapping| !mapping.unseen_mapped_fields().is_empty());
         if mapping.is_some() {
             records.parser().parse(found);
         }

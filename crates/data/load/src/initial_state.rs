@@ -6,7 +6,7 @@ use std::ops::{Bound, RangeBounds};
 use bytes::Bytes;
 use holdfast_accounts::normalize::NORMALIZER_VERSION;
 use holdfast_keys::{DataKey, Keyring, ReceiptKey};
-use holdfast_machine::{Expect, FEATURE_LEVEL, Mutation};
+use holdfast_machine::{ExpectedRowState, FEATURE_LEVEL, Mutation};
 use holdfast_storage::engine::{Batch, Direction, EngineError, Row, View};
 use holdfast_storage::schema::{bootstrap, keys, passkey_sweep, realm, visit};
 use holdfast_types::{Family, RealmId, RealmNumber, Stamp};
@@ -35,7 +35,7 @@ impl InitialState {
         let mut loaded = params.realm.clone();
         loaded.config.search.complete();
         new.add(match loaded.id == RealmId::default_realm() {
-            true => realm::mutation(&loaded, Expect::Absent),
+            true => realm::mutation(&loaded, ExpectedRowState::Absent),
             false => realm::create(&new, &mut loaded)?,
         });
         new.realm = loaded.number;

@@ -88,7 +88,7 @@ pub(crate) fn read_realm(
     number: RealmNumber,
     known: Option<&Arc<Versioned<Realm>>>,
 ) -> Result<Arc<Versioned<Realm>>> {
-    schema::realm::read_again(view, number, known)?.ok_or_else(|| Error::damaged("its realm is missing"))
+    schema::realm::read_if_changed(view, number, known)?.ok_or_else(|| Error::damaged("its realm is missing"))
 }
 
 impl Load<'_> {

@@ -6,7 +6,7 @@ use holdfast_accounts::Versioned;
 use holdfast_client::v1;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{inhabited, usage};
-use holdfast_types::{Family, Payer, Realm, Usage};
+use holdfast_types::{Family, UsageOwner, Realm, Usage};
 
 use crate::comparing::Collisions;
 use crate::journal::{self, Entry};
@@ -115,7 +115,7 @@ impl FinalStage<'_> {
             self.load.evaluator.stamp(0),
             &[
                 inhabited::write(realm.number),
-                usage::write(realm.number, &Payer::Realm, self.usage),
+                usage::write(realm.number, &UsageOwner::Realm, self.usage),
             ],
         )
     }

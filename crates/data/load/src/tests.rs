@@ -116,7 +116,7 @@ impl LoadFixture {
                 },
             },
             root: None,
-            realm: bootstrap::fresh_realm(RealmId::default_realm()).unwrap(),
+            realm: bootstrap::realm_with_new_keys(RealmId::default_realm()).unwrap(),
             context: None,
             limits: Limits {
                 threads: 3,

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_client::v1;
-use holdfast_formats::providers::Converted;
+use holdfast_formats::providers::ConvertedSourceRow;
 
 use crate::put_back::{self, PutBackArguments, PutBack};
 use crate::restrictions::{
@@ -26,7 +26,7 @@ impl Session<'_> {
     pub(crate) async fn compare_bans(
         &self,
         account: &v1::Account,
-        row: &Converted,
+        row: &ConvertedSourceRow,
         now_ms: i64,
     ) -> RetryableResult<&'static [&'static str]> {
         let bans = active_bans(&account.restrictions, now_ms);
@@ -77,7 +77,7 @@ impl Session<'_> {
 /// A synthetic change for the dry run, in which the account has only `ban`, or no restriction.
 fn change_with_only_ban(
     account: &v1::Account,
-    row: &Converted,
+    row: &ConvertedSourceRow,
     ban: Option<&v1::Restriction>,
 ) -> v1::AccountChange {
     let account = v1::Account {

@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use holdfast_accounts::hash::{self, Reading};
 use holdfast_accounts::passkey_claim;
 use holdfast_client::v1::credential::Value;
-use holdfast_formats::providers::{self, Converted, Mapping};
+use holdfast_formats::providers::{self, ConvertedSourceRow, Mapping};
 use holdfast_sinks::Error;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ const EXAMPLES_MAX: usize = 5;
 
 /// The result of `move check`: the problems that a move would have.
 #[derive(Debug, Default, Serialize)]
-pub struct Checked {
+pub struct MoveCheckReport {
     /// The mapping file, if this check has written it. An operator should review it.
     pub new_mapping: Option<PathBuf>,
     /// The number of users in the view.
@@ -79,12 +79,12 @@ impl Finding {
 
 impl Move {
     /// Checks the settings, the rights and all users. Writes the mapping file if there is none.
-    pub async fn check(&self, progress: Progress<'_>) -> Result<Checked, Error> {
+    pub async fn check(&self, progress: Progress<'_>) -> Result<MoveCheckReport, Error> {
         without_retry(Box::pin(async {
             let (db, settings) = (self.connect().await?, &self.settings);
-            let mut checked = Checked {
+            let mut checked = MoveCheckReport {
                 warnings: self.warnings(&db).await?,
-                ..Checked::default()
+                ..MoveCheckReport::default()
             };
             if !settings.mapping.exists() {
                 self.draft_mapping(&db).await?;
@@ -116,7 +116,7 @@ impl Move {
             let began = Instant::now();
             Box::pin(session.check_users(&mut checked, progress)).await?;
             let measured_seconds = began.elapsed().as_secs();
-            for path in session.view.mapping.unmet() {
+            for path in session.view.mapping.unseen_mapped_fields() {
                 checked
                     .warnings
                     .push(format!("the mapping names {path}, which no row has"));
@@ -198,7 +198,7 @@ impl Move {
 
 impl Session<'_> {
     /// Lets the cluster validate each user, through an import that only compares.
-    async fn check_users(&self, checked: &mut Checked, progress: Progress<'_>) -> RetryableResult<()> {
+    async fn check_users(&self, checked: &mut MoveCheckReport, progress: Progress<'_>) -> RetryableResult<()> {
         let Session { db, view, .. } = self;
         let on_disk = |error| Error::io("a temporary file", &error).hint("TMPDIR names another directory");
         let mut collisions = CollisionFinder::new().map_err(on_disk)?;
@@ -250,7 +250,7 @@ impl Session<'_> {
 
     /// Rereads each pair of users that seem to share an identifier, in one query. The identifier
     /// may only have passed from one user to the other during the scan.
-    async fn confirm_collisions(&self, pairs: &[String], checked: &mut Checked) -> RetryableResult<()> {
+    async fn confirm_collisions(&self, pairs: &[String], checked: &mut MoveCheckReport) -> RetryableResult<()> {
         let ids = pairs.iter().flat_map(|pair| pair.split(' ')).map(str::to_owned);
         let users = self.view.users(self.db, &ids.collect()).await?;
         for (one, other) in pairs.iter().filter_map(|pair| pair.split_once(' ')) {
@@ -269,13 +269,13 @@ impl Session<'_> {
     }
 }
 
-fn credentials(user: &Converted) -> impl Iterator<Item = &Value> {
+fn credentials(user: &ConvertedSourceRow) -> impl Iterator<Item = &Value> {
     let all = user.item.secrets.iter().flat_map(|secrets| &secrets.credentials);
     all.filter_map(|credential| credential.value.as_ref())
 }
 
 /// The identifiers and passkeys of a user, which must be unique in the realm.
-fn unique_keys(user: &Converted) -> BTreeSet<Vec<u8>> {
+fn unique_keys(user: &ConvertedSourceRow) -> BTreeSet<Vec<u8>> {
     let passkeys = credentials(user).filter_map(|value| match value {
         Value::Passkey(passkey) => Some(passkey_claim(&passkey.raw_id).claim_bytes()),
         _ => None,

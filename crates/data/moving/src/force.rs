@@ -13,7 +13,7 @@ use crate::{Move, RetryableResult, problems, realm, refusal, timeline, without_r
 
 /// The result of `back --force`, a rollback to the source without Holdfast's last changes.
 #[derive(Debug, Serialize)]
-pub struct Forced {
+pub struct ForcedRollbackReport {
     /// The source has all of Holdfast's changes before this time. `None`: that is not known.
     pub complete_time: Option<String>,
 }
@@ -21,7 +21,7 @@ pub struct Forced {
 impl Move {
     /// Closes the realm and lifts the fence. `lost` is the ID of the move's cluster, if all its
     /// nodes are stopped permanently. It is ignored while one of them answers.
-    pub async fn force_back(&self, lost: Option<&str>) -> Result<Forced, Error> {
+    pub async fn force_rollback(&self, lost: Option<&str>) -> Result<ForcedRollbackReport, Error> {
         without_retry(Box::pin(async {
             let (db, state) = self.connect_with_step_lock(&[]).await?;
             if let Some(target) = &state.target
@@ -58,7 +58,7 @@ impl Move {
             }
             timeline::allow_writes(&db).await?;
             self.enter_phase(&db, state, Phase::Forced).await?;
-            Ok(Forced {
+            Ok(ForcedRollbackReport {
                 complete_time: State::read(&db).await?.complete_time,
             })
         }))

@@ -67,15 +67,15 @@ use holdfast_client::{CallOptions, Client};
 use holdfast_sinks::{AttemptError, Error, ErrorKind, Notify, PostgresServer};
 use parking_lot::Mutex;
 
-pub use self::check::{Checked, Finding};
-pub use self::force::Forced;
+pub use self::check::{MoveCheckReport, Finding};
+pub use self::force::ForcedRollbackReport;
 pub use self::loader::Loader;
 pub use self::problems::Problem;
 use self::settings::Settings;
 pub use self::settle::Side;
 pub use self::state::Phase;
 pub use self::status::Status;
-pub use self::verify::Verified;
+pub use self::verify::VerificationReport;
 pub use self::view::Rows;
 
 /// The polling interval for the source's state and queue.

@@ -8,7 +8,7 @@ mod open;
 use std::collections::BTreeSet;
 
 use holdfast_client::v1;
-use holdfast_formats::providers::Converted;
+use holdfast_formats::providers::ConvertedSourceRow;
 use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio_postgres::{Client, Row};
@@ -118,7 +118,7 @@ pub(crate) fn from_results(users: &Users, results: &ImportResults) -> Vec<Proble
 
 /// The problem's detail: the rejection, followed by the values that were not converted. A user has
 /// at most one problem, so the operator must see both before accepting it.
-pub(crate) fn detail_with_losses(rejection: Option<String>, user: &Converted) -> String {
+pub(crate) fn detail_with_losses(rejection: Option<String>, user: &ConvertedSourceRow) -> String {
     let losses = user
         .losses
         .iter()

@@ -7,7 +7,7 @@ use holdfast_accounts::{LOCKED_OUT, hash};
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use holdfast_formats::json::AccountJson;
-use holdfast_formats::providers::Converted;
+use holdfast_formats::providers::ConvertedSourceRow;
 use holdfast_sinks::{AttemptError, Error};
 use holdfast_types::Secret;
 use tokio_postgres::error::SqlState;
@@ -140,7 +140,7 @@ fn has_unconverted_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool
 
 /// If the password is unchanged, replaces its hash with the row's original text, and returns that.
 /// The old service may not understand Holdfast's normalized format.
-fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &Converted) -> Option<Secret<String>> {
+fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &ConvertedSourceRow) -> Option<Secret<String>> {
     let converted = password(row.item.secrets.as_ref()?)?;
     let stored = secrets
         .credentials
@@ -149,7 +149,7 @@ fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &Converted) -> Opti
             Some(Value::PasswordHash(password)) => Some(&mut password.hash),
             _ => None,
         })?;
-    let is_same = stored == converted || stored == hash::unlabelled(converted);
+    let is_same = stored == converted || stored == hash::strip_scheme_label(converted);
     let original = row.original_hash.clone().filter(|_| is_same)?;
     stored.clone_from(&original.0);
     Some(original)

@@ -37,7 +37,7 @@ pub enum Side {
 impl Move {
     /// Makes a protected row and its account equal. The bans, withdrawals and newest credentials of
     /// both stay. Returns the problem that the user still has. Needs [`run`](Self::run).
-    pub async fn settle(&self, id: &str, keep: Side) -> Result<Option<Problem>, Error> {
+    pub async fn resolve_conflict(&self, id: &str, keep: Side) -> Result<Option<Problem>, Error> {
         without_retry(Box::pin(async {
             let (db, state) = self.connect_with_step_lock(&[]).await?;
             let session = self.session(&db).await?;

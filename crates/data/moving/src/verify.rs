@@ -24,7 +24,7 @@ const MAPPING_RELOAD_SECONDS: u64 = 10;
 
 /// The result of a verification.
 #[derive(Debug, Serialize)]
-pub struct Verified {
+pub struct VerificationReport {
     /// The number of users in the view.
     pub users: u64,
     /// The number of users that differed at first, and were compared again or repaired.
@@ -38,7 +38,7 @@ pub struct Verified {
 impl Move {
     /// Waits for the copy, and compares both sides. With `repair`, the side that takes the writes
     /// overwrites the other where they differ. Needs [`run`](Self::run).
-    pub async fn verify(&self, repair: bool, progress: Progress<'_>) -> Result<Verified, Error> {
+    pub async fn verify(&self, repair: bool, progress: Progress<'_>) -> Result<VerificationReport, Error> {
         without_retry(Box::pin(async {
             let db = self.connect().await?;
             let session = self.session(&db).await?;
@@ -79,7 +79,7 @@ impl Move {
                     "run it again",
                 ));
             }
-            Ok(Verified {
+            Ok(VerificationReport {
                 users,
                 doubted: differing + rowless,
                 open_problems: open.count,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_client::v1;
-use holdfast_formats::providers::{self, Converted, Mapping};
+use holdfast_formats::providers::{self, ConvertedSourceRow, Mapping};
 use holdfast_sinks::{AttemptError, Error, ErrorKind};
 use tokio::time::Instant;
 use tokio_postgres::types::{Kind, Type};
@@ -38,7 +38,7 @@ impl Rows {
 
 /// What the source has for one ID.
 pub(crate) enum User {
-    Present(Box<Converted>),
+    Present(Box<ConvertedSourceRow>),
     Absent {
         /// Whether a soft-deleted row remains.
         has_row: bool,

@@ -50,7 +50,7 @@ use crate::support::damaged;
 pub(crate) type SharedRealm = Arc<Versioned<Realm>>;
 
 /// An empty temporary store.
-pub struct Scratch {
+pub struct ScratchStore {
     /// The store.
     pub engine: Arc<dyn Engine>,
     /// Removes the store's files when it is dropped. It must be dropped after the store.
@@ -93,7 +93,7 @@ pub(crate) struct RestorePoint {
 }
 
 pub(crate) struct AccountHistory {
-    scratch: Scratch,
+    scratch: ScratchStore,
     /// The restored state, which the log entries follow. When only a plan is written, it has only
     /// the meta column family.
     restored: Arc<dyn View>,
@@ -126,7 +126,7 @@ pub(crate) struct AccountHistory {
 
 impl AccountHistory {
     pub(crate) async fn new(
-        scratch: Scratch,
+        scratch: ScratchStore,
         restored: Arc<dyn View>,
         since: Millis,
         root: Option<RootKeys>,
@@ -209,7 +209,7 @@ impl AccountHistory {
         let mut read = Ok(None);
         for (_, ring) in self.rings.iter().rev() {
             read = RowView::new(view.clone(), realm.clone())
-                .opening(ring)
+                .with_decryption_keys(ring)
                 .get::<K>(id);
             if !is_decryption_failure(&read) {
                 break;

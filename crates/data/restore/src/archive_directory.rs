@@ -25,7 +25,7 @@ const FILE_BYTES: usize = 32 << 20;
 ///
 /// # Errors
 /// If the location fails, has nothing of this cluster, or has another history.
-pub async fn archive_rest(
+pub async fn archive_log_of_stopped_node(
     place: &Place,
     survivor: &Survivor,
     copy: Arc<dyn Engine>,
@@ -92,7 +92,7 @@ async fn archive_whole_log(
     archive_remaining_log(&archive, &*view, state, keys).await?;
     let end = archive.newest(Some(&end), 0).await?.unwrap_or(end);
     let last = survivor.last_log;
-    if (end.last_term, end.last) < (last.term, last.index) || !ledger.has_all_of(&*view).await? {
+    if (end.last_term, end.last) < (last.term, last.index) || !ledger.covers_state(&*view).await? {
         return Err(RefusalKind::State.because(
             format!(
                 "{} ends with other entries than node {} has",

@@ -16,10 +16,10 @@ use crate::account_history::{
     AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_key, code_use_times,
     covers_restriction, has_same_secret, is_still_accepted, last_code_use, latest_per_author,
 };
-use crate::sparing::Sparing;
+use crate::sparing::ExemptedChanges;
 
 /// The restriction for an account whose newer password or second factor is lost in the restore.
-pub const OUTDATED: &str = "credentials_outdated";
+pub const CREDENTIALS_OUTDATED_RESTRICTION: &str = "credentials_outdated";
 
 /// What has happened to an account after the restored point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -98,7 +98,7 @@ impl Finding {
     /// second factor.
     pub fn repair(&self, now: Millis) -> Option<Reinstatement> {
         let outdated = Restriction {
-            code: OUTDATED.into(),
+            code: CREDENTIALS_OUTDATED_RESTRICTION.into(),
             create_time: now,
             expire_time: None,
             actor: "holdfast".into(),
@@ -140,7 +140,7 @@ pub(crate) fn findings<'t>(
     history: &'t AccountHistory,
     later: &'t dyn View,
     view: Arc<dyn View>,
-    sparing: &'t Sparing,
+    sparing: &'t ExemptedChanges,
     now: Millis,
 ) -> impl Iterator<Item = Result<AccountFindings, EngineError>> + 't {
     let rows = |family| {
@@ -198,7 +198,7 @@ impl<'t> AccountComparison<'t> {
     /// later.
     fn for_account(
         history: &'t AccountHistory,
-        sparing: &Sparing,
+        sparing: &ExemptedChanges,
         view: &Arc<dyn View>,
         key: &[u8],
     ) -> Result<Option<Self>, EngineError> {
@@ -220,7 +220,7 @@ impl<'t> AccountComparison<'t> {
         let merged = (restored.id != key.id).then_some(key.id);
         if let Some(id) = merged.as_ref().filter(|_| last.id == restored.id) {
             // The survivor of the merge is compared separately.
-            (last, holders) = (last.emptied(), vec![id.clone()]);
+            (last, holders) = (last.to_empty_account(), vec![id.clone()]);
             last.id = id.clone();
         }
         Ok(Some(AccountComparison {

@@ -36,7 +36,7 @@ use holdfast_types::{
 
 pub(crate) use self::exemptions::{Exemption, StatesBeforeSparing};
 use self::final_states::{FinalStates, name_of, subjects};
-pub use self::losses::{Loss, losses};
+pub use self::losses::{ErasureToReapply, losses};
 use self::realm_writer::{Edit, RealmWriter};
 
 /// The maximum number of operator decisions in one audit log row, or in one ledger write.
@@ -70,7 +70,7 @@ pub(crate) struct ErasureReplay<'e> {
 
 /// The erasures that a restore has re-applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reapplied {
+pub struct ReappliedErasures {
     /// The accounts that were purged.
     pub accounts: u64,
     /// The realms whose purge has begun.
@@ -95,7 +95,7 @@ pub struct Reapplied {
     pub unmerged: BTreeMap<String, String>,
 }
 
-impl Reapplied {
+impl ReappliedErasures {
     fn count(&mut self, before: Option<Deletion>, after: Option<Deletion>) {
         self.deletions += u64::from(before.is_none() && after.is_some());
         self.undeletions += u64::from(before.is_some() && after.is_none());
@@ -128,7 +128,7 @@ impl ErasureReplay<'_> {
     /// # Errors
     /// If the disk fails, a key is missing, or the rules refuse a change. The state must then not
     /// be used.
-    pub(crate) async fn apply(&self, state: &mut AmendableState) -> Result<Reapplied, BackupError> {
+    pub(crate) async fn apply(&self, state: &mut AmendableState) -> Result<ReappliedErasures, BackupError> {
         let applied = self.apply_erasures(state).await;
         applied
             .map_err(|error| BackupError::Erasures(format!("later erasures cannot be re-applied: {error}")))
@@ -150,7 +150,7 @@ impl ErasureReplay<'_> {
             }
             let edit = Edit::Reinstate(account.clone(), change);
             RealmWriter::new(self, state, realm)
-                .apply_edit(edit, Millis(0), &mut Reapplied::default())
+                .apply_edit(edit, Millis(0), &mut ReappliedErasures::default())
                 .await
         };
         let failed = |error| {
@@ -161,9 +161,9 @@ impl ErasureReplay<'_> {
         protected.await.map_err(failed)
     }
 
-    async fn apply_erasures(&self, state: &mut AmendableState) -> Result<Reapplied, ReplayFailure> {
+    async fn apply_erasures(&self, state: &mut AmendableState) -> Result<ReappliedErasures, ReplayFailure> {
         self.undo_clock_leap(state).await?;
-        let (then, mut repeated) = (state.state().stamp.millis(), Reapplied::default());
+        let (then, mut repeated) = (state.state().stamp.millis(), ReappliedErasures::default());
         let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
         if let Some(level) = self.needed_feature().map(Feature::level) {
             state.apply(Body::RaiseFeatureLevel { level }, then).await?;
@@ -291,7 +291,7 @@ impl ErasureReplay<'_> {
     async fn postpone_purges(
         &self,
         state: &mut AmendableState,
-        repeated: &mut Reapplied,
+        repeated: &mut ReappliedErasures,
     ) -> Result<(), ReplayFailure> {
         let purge_time = self.now.plus(self.pause_ms);
         let put_off = |deletion: Deletion| Deletion {
@@ -411,7 +411,7 @@ impl ErasureReplay<'_> {
 }
 
 /// Finds the accounts that inherit a deletion or a hold through a later merge, for
-/// [`Reapplied::unmerged`].
+/// [`ReappliedErasures::unmerged`].
 fn unmerged_accounts(
     rows: &RowView,
     final_states: &FinalStates,
@@ -444,7 +444,7 @@ fn unpurged_realms(view: &dyn View) -> Result<Vec<Arc<Versioned<Realm>>>, Engine
 /// The accounts whose purge is due at this time.
 fn due_purges(view: &dyn View, time: Millis) -> Result<BTreeMap<RealmNumber, Vec<AccountId>>, EngineError> {
     let mut accounts: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for row in due::dues_until(view, time, Bucket(0)) {
+    for row in due::scheduled_actions_due_at(view, time, Bucket(0)) {
         let row = row?;
         if row.action.value == DueAction::PurgeAccount {
             accounts.entry(row.realm).or_default().push(row.key.subject);

@@ -13,7 +13,7 @@
 //! | `support` | the shard, and local errors |
 //! | `load` | [`restore()`]: loads a backup, and replays the archived log to a point in time |
 //! | `newest_state` | refuses a state that is wanted as the newest, if a later one exists |
-//! | `archive_directory` | [`archive_rest`]: archives what only a stopped node's directory has |
+//! | `archive_directory` | [`archive_log_of_stopped_node`], for entries that only it has |
 //! | `erasures` | re-applies the later entries of the ledgers |
 //! | `log_reader` | turns archived log entries into the rows that they wrote |
 //! | `account_history` | records what those rows did to each account |
@@ -46,10 +46,10 @@ mod sessions;
 mod sparing;
 mod support;
 
-pub use account_history::{Author, Scratch};
-pub use archive_directory::archive_rest;
-pub use comparison::{Change, Finding, OUTDATED, Outcome, Part};
-pub use erasures::{Loss, Reapplied, losses};
+pub use account_history::{Author, ScratchStore};
+pub use archive_directory::archive_log_of_stopped_node;
+pub use comparison::{Change, Finding, CREDENTIALS_OUTDATED_RESTRICTION, Outcome, Part};
+pub use erasures::{ErasureToReapply, ReappliedErasures, losses};
 pub use load::{RestoreStep, restore};
 pub use newest_state::require_newest;
 pub use options::{Origin, Purpose, RestoreHost, RestoreOptions, RootKeyChoice};
@@ -57,4 +57,4 @@ pub use preflight::Preflight;
 pub use report::{ArchiveEnd, Changes, EndedSessions, ErasureReport, Report};
 pub use restoring::Restore;
 pub use root_key::open_keys;
-pub use sparing::Sparing;
+pub use sparing::ExemptedChanges;

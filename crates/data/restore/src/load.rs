@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{
-    BackupError, ChosenBackup, Continuation, Keys, LogArchive, LogFile, Manifest, Place, Reader, ShardCopy,
+    BackupError, ChosenBackup, ContiguousLogSuffix, Keys, LogArchive, LogFile, Manifest, Place, Reader, ShardCopy,
     digest_text, spawn_eager, time_text,
 };
-use holdfast_consensus::{BackupRestore, Needed, PointInTime, Replay, Replayed, Restored};
+use holdfast_consensus::{BackupRestore, NeededChunks, PointInTime, Replay, ReplayOutcome, RestoredBackupState};
 use holdfast_markers::reached;
 use holdfast_storage::engine::Engine;
 use holdfast_types::{Millis, ShardId};
@@ -41,7 +41,7 @@ pub enum RestoreStep {
 /// which must not be before the backup. `progress` is told of each step.
 ///
 /// No node can start with the result until a cluster is bootstrapped from it, see
-/// [`Restored::bootstrap`](holdfast_consensus::Restored::bootstrap).
+/// [`RestoredBackupState::bootstrap`](holdfast_consensus::RestoredBackupState::bootstrap).
 ///
 /// # Errors
 /// If a file cannot be read, or the archived log has a gap or ends before the point in time.
@@ -52,13 +52,13 @@ pub async fn restore(
     keys: &Keys,
     engine: Arc<dyn Engine>,
     mut progress: impl FnMut(RestoreStep),
-) -> Result<Replayed, BackupError> {
+) -> Result<ReplayOutcome, BackupError> {
     let shard = manifest.shard()?;
     let position = shard.position();
     let archive = LogArchive::new(place, &manifest.cluster_id);
     let log = match until {
         Some(until) => {
-            let log = Continuation::after(position.index, &archive.files().await?);
+            let log = ContiguousLogSuffix::after(position.index, &archive.files().await?);
             require_reachable(place, &log, until, manifest, shard)?;
             Some((until, log))
         }
@@ -70,7 +70,7 @@ pub async fn restore(
         restored = load(place, manifest, keys, engine, &mut progress).await?;
     }
     let Some((until, log)) = log else {
-        return Ok(Replayed {
+        return Ok(ReplayOutcome {
             restored,
             position,
             is_complete: true,
@@ -144,7 +144,7 @@ impl ReplayEstimate {
         let Some(until) = *until else { return Ok(reach) };
         let files = archive.files().await?;
         reach.has_log = !files.is_empty();
-        let log = Continuation::after(shard.log_index, &files);
+        let log = ContiguousLogSuffix::after(shard.log_index, &files);
         require_reachable(place, &log, until, manifest, shard)?;
         if let PointInTime::Time(time) = until {
             reach.expected_error = require_reachable(
@@ -190,7 +190,7 @@ pub(crate) async fn begin(
 }
 
 /// Whether an earlier attempt has applied entries after this point in time.
-fn is_replayed_past(restored: &Restored, moment: PointInTime) -> bool {
+fn is_replayed_past(restored: &RestoredBackupState, moment: PointInTime) -> bool {
     restored.replayed().is_some_and(|last| match moment {
         PointInTime::Index(index) => last.index > index,
         PointInTime::Time(time) => restored.state().stamp.millis() > time,
@@ -205,7 +205,7 @@ async fn load(
     keys: &Keys,
     engine: Arc<dyn Engine>,
     progress: &mut impl FnMut(RestoreStep),
-) -> Result<Restored, BackupError> {
+) -> Result<RestoredBackupState, BackupError> {
     let shard = manifest.shard()?;
     let damaged = |what: &str| BackupError::Damaged {
         name: manifest.name.clone(),
@@ -217,9 +217,9 @@ async fn load(
     let reader = Reader::new(place, manifest, keys)?;
     let mut restoration = begin(manifest, engine).await?;
     let first = match restoration.needed() {
-        Needed::All => 0,
-        Needed::After(row) => reader.find_file_with_row(&row).await?,
-        Needed::Nothing => shard.files.len(),
+        NeededChunks::All => 0,
+        NeededChunks::After(row) => reader.find_file_with_row(&row).await?,
+        NeededChunks::Nothing => shard.files.len(),
     };
     if first > 0 {
         reached!("restore.files-skipped");
@@ -244,7 +244,7 @@ async fn load(
 /// in vain.
 fn require_reachable(
     place: &Place,
-    log: &Continuation,
+    log: &ContiguousLogSuffix,
     until: PointInTime,
     manifest: &Manifest,
     shard: &ShardCopy,

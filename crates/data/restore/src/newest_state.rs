@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_backup::{
-    BackupError, ChosenBackup, ClusterFamily, Liveness, RefusalKind, SCHEDULED, time_text,
+    BackupError, ChosenBackup, ClusterFamily, Liveness, RefusalKind, SCHEDULED_BACKUP_PREFIX, time_text,
 };
 use holdfast_consensus::PointInTime;
 
@@ -79,7 +79,7 @@ pub(crate) async fn require_no_later_activity(
     }
     let lag = match reach.has_log {
         true => TOLERATED_LAG_MIN.max(own.interval() * 5),
-        false if chosen.manifest.name.starts_with(SCHEDULED) => own.timeout(),
+        false if chosen.manifest.name.starts_with(SCHEDULED_BACKUP_PREFIX) => own.timeout(),
         // Without a log archive, the operator expects only the state at the time of the backup.
         false => return Ok(()),
     };

@@ -9,11 +9,11 @@ use holdfast_keys::RootKeys;
 use holdfast_storage::engine::{Engine, View};
 use holdfast_types::{Actor, Millis};
 
-use crate::account_history::Scratch;
+use crate::account_history::ScratchStore;
 use crate::comparison::Finding;
 use crate::load::RestoreStep;
 use crate::report::Changes;
-use crate::sparing::Sparing;
+use crate::sparing::ExemptedChanges;
 
 /// What the new cluster is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct RestoreOptions {
     /// The names of the accounts and realms that stay although they were deleted or purged.
     pub spared: BTreeSet<String>,
     /// The later changes that are not re-applied.
-    pub sparing: Sparing,
+    pub sparing: ExemptedChanges,
     /// For how long nothing is purged, in milliseconds.
     pub pause_ms: u64,
     /// Whether the restored sessions and codes stay valid, although some have ended since.
@@ -83,7 +83,7 @@ impl RestoreOptions {
             relatives: BTreeMap::new(),
             accepts_gaps: false,
             spared: BTreeSet::new(),
-            sparing: Sparing::default(),
+            sparing: ExemptedChanges::default(),
             pause_ms: 0,
             keeps_sessions: false,
             actor: Actor::default(),
@@ -147,7 +147,7 @@ pub trait RestoreHost {
     ///
     /// # Errors
     /// If the store cannot be created.
-    fn scratch(&mut self) -> Result<Scratch, BackupError>;
+    fn scratch(&mut self) -> Result<ScratchStore, BackupError>;
 
     /// Shows the progress of the copy.
     fn step(&mut self, _step: RestoreStep) {}

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup::{Provenance, time_text};
 use holdfast_consensus::LogPosition;
-use holdfast_types::{Millis, RealmId, SessionReach};
+use holdfast_types::{Millis, RealmId, SessionStampScope};
 
 use crate::comparison::{Change, Outcome};
-use crate::erasures::Reapplied;
+use crate::erasures::ReappliedErasures;
 
 /// What a restore has done.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ pub struct Report {
 pub struct EndedSessions {
     /// For each realm, the collections in which sessions were ended, and those in which they were
     /// not.
-    pub realms: Vec<(RealmId, SessionReach)>,
+    pub realms: Vec<(RealmId, SessionStampScope)>,
     /// Whether the state rules out nodes of earlier releases, which would accept the ended codes.
     pub is_upgraded: bool,
 }
@@ -53,7 +53,7 @@ pub struct ErasureReport {
     /// Whether the old cluster's ledger also records deletion requests and legal holds.
     pub has_requests: bool,
     /// The erasures that were re-applied.
-    pub repeated: Reapplied,
+    pub repeated: ReappliedErasures,
     /// Nothing is purged before this time.
     pub paused_until: Option<Millis>,
     /// Whether all credentials, codes, items and consents were given up.

@@ -6,7 +6,7 @@
 //! | [`Preflight::check`] | runs the checks that do not need the restored state | nothing |
 //! | [`Preflight::write_plan`] | lists the later changes and their authors | the plan |
 //! | [`Preflight::prepare`] | checks the spared changes and the fence | a probe file |
-//! | [`Restore::carry_out`] | claims, copies, fences, re-applies changes, bootstraps | the rest |
+//! | [`Restore::execute_restore`] | claims, copies, fences, re-applies, bootstraps | the rest |
 
 mod old_location;
 
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_backup::{BackupError, ChosenBackup, Fence, LaterErasures, Provenance, RefusalKind, StateScope};
-use holdfast_consensus::{AmendableState, LogPosition, Restored, bootstrap_from_survivor};
+use holdfast_consensus::{AmendableState, LogPosition, RestoredBackupState, bootstrap_from_survivor};
 use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::Engine;
@@ -41,7 +41,7 @@ pub struct Restore<'o> {
 struct CopiedState {
     engine: Arc<dyn Engine>,
     /// `None`: the state comes from a surviving node, not from a backup.
-    restored: Option<Restored>,
+    restored: Option<RestoredBackupState>,
     state: State,
     position: LogPosition,
     is_proven: bool,
@@ -92,7 +92,7 @@ impl Restore<'_> {
     ///
     /// # Errors
     /// If any step fails. No node can then start with the engine.
-    pub async fn carry_out(
+    pub async fn execute_restore(
         self,
         engine: Arc<dyn Engine>,
         host: &mut dyn RestoreHost,
@@ -141,7 +141,7 @@ impl Restore<'_> {
             Box::pin(self.reapply_and_bootstrap(copied, pending, later_changes, descent, host)).await
         };
         let report = Box::pin(rest).await;
-        report.inspect_err(|_| host.note(format!("warning: {}", fence.lift_hint())))
+        report.inspect_err(|_| host.note(format!("warning: {}", fence.advice_to_lift_fence())))
     }
 
     async fn copy_state(

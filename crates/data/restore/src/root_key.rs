@@ -33,14 +33,14 @@ pub async fn open_keys(root: &RootKeys, stored: &Keys) -> Result<Keyring, RootKe
     match ring_of(&stored.keys).await {
         Err(first) if !stored.proposed.is_empty() => ring_of(&stored.proposed)
             .await
-            .map_err(|second| if second.may_pass() { second } else { first }),
+            .map_err(|second| if second.may_be_transient() { second } else { first }),
         opened => opened,
     }
 }
 
 /// A refusal for a root key error. It is retryable if that error is transient.
 fn root_key_refusal(what: &str, error: &RootKeyError, advice: &str) -> BackupError {
-    let obstacle = if error.may_pass() {
+    let obstacle = if error.may_be_transient() {
         RefusalKind::Outage
     } else {
         RefusalKind::Input
@@ -111,7 +111,7 @@ impl DataKeys {
                 let why = "--give-up-secrets: the secrets of this state can be read, so they are not lost";
                 return Err(RefusalKind::Input.because(why, "run the command again without this option"));
             }
-            Err(error) if error.may_pass() => {
+            Err(error) if error.may_be_transient() => {
                 return Err(root_key_refusal(
                     "--give-up-secrets: this may only be an outage",
                     &error,

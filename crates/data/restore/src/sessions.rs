@@ -6,7 +6,7 @@ use holdfast_consensus::AmendableState;
 use holdfast_machine::Body;
 use holdfast_markers::planted;
 use holdfast_storage::schema::realm;
-use holdfast_types::{Feature, Millis, SessionReach};
+use holdfast_types::{Feature, Millis, SessionStampScope};
 
 use crate::report::EndedSessions;
 use crate::support::local_error;
@@ -35,7 +35,7 @@ pub(crate) async fn end_all(state: &mut AmendableState) -> Result<EndedSessions,
             .apply(Body::Mutate(mutation), Millis(0))
             .await
             .map_err(local_error)?;
-        let reach = SessionReach::of_realm(&one.value.config);
+        let reach = SessionStampScope::of_realm(&one.value.config);
         ended.realms.push((one.value.id.clone(), reach));
     }
     Ok(ended)

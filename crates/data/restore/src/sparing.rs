@@ -104,7 +104,7 @@ impl fmt::Display for PlanLine {
 
 /// The later changes that the operator has marked as mistakes.
 #[derive(Debug, Clone, Default)]
-pub struct Sparing {
+pub struct ExemptedChanges {
     /// The actors whose changes are all spared.
     pub actors: BTreeSet<String>,
     /// The marked lines, each with its number in the file.
@@ -113,15 +113,15 @@ pub struct Sparing {
     has_plan: bool,
 }
 
-impl Sparing {
+impl ExemptedChanges {
     /// Reads an edited plan. A change whose line was deleted is still re-applied.
     ///
     /// # Errors
     /// If a line is malformed. The error names the first one.
     pub fn of_plan(text: &str) -> Result<Self, BackupError> {
-        let mut sparing = Sparing {
+        let mut sparing = ExemptedChanges {
             has_plan: true,
-            ..Sparing::default()
+            ..ExemptedChanges::default()
         };
         for (number, line) in (1..).zip(text.lines()) {
             let wrong = |why: String| plan_line_error(number, &why);
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn an_edited_plan_is_read_or_its_wrong_line_is_named() {
         let line = "realms/default/accounts/ann deleted 2026-01-31T14:32:10Z caller=null actor=\"a b\"";
-        let read = |text: &str| Sparing::of_plan(&format!("# plan\r\n\r\n{text}\r\n"));
+        let read = |text: &str| ExemptedChanges::of_plan(&format!("# plan\r\n\r\n{text}\r\n"));
         assert!(read(&format!("repeat {line}")).unwrap().lines.is_empty());
         assert_eq!(read(&format!(" Spare\t{line}")).unwrap().lines.len(), 1);
         for (text, why) in [

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_backup::{
-    BackupError, Continuation, KeyPrefix, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader, Rows,
+    BackupError, ContiguousLogSuffix, KeyPrefix, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader, Rows,
     search,
 };
 use holdfast_client::v1;
@@ -207,7 +207,7 @@ async fn choose_backup(backups: &Backups, cluster: &str, time: Option<Millis>) -
         let log = LogArchive::new(place, cluster).files().await?;
         let is_continued = |one: &&Manifest| {
             one.shard()
-                .is_ok_and(|shard| Continuation::after(shard.log_index, &log).gap.is_none())
+                .is_ok_and(|shard| ContiguousLogSuffix::after(shard.log_index, &log).gap.is_none())
         };
         return Ok(own.iter().find(is_continued).unwrap_or(oldest).clone());
     };
@@ -242,7 +242,7 @@ async fn await_log(backups: &Backups, manifest: &Manifest, index: u64) -> Result
     let (start, began) = (manifest.shard()?.log_index, Instant::now());
     let mut files = archive.files().await?;
     loop {
-        let log = Continuation::after(start, &files);
+        let log = ContiguousLogSuffix::after(start, &files);
         let end = log.files.last().map_or(start, |file| file.last);
         if end >= index {
             return Ok(log.files);

@@ -158,7 +158,7 @@ impl<'s> Timeline<'s> {
             &schema::key(&realm.value, &K::key(key.clone())).1,
             stored.as_deref(),
         );
-        let view = RowView::new(Arc::new(rows), realm.clone()).opening(ring);
+        let view = RowView::new(Arc::new(rows), realm.clone()).with_decryption_keys(ring);
         Ok(view.get::<K>(key)?.map(|row| row.value))
     }
 }

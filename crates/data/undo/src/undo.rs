@@ -8,7 +8,7 @@
 use futures::future::try_join_all;
 use holdfast_client::v1::{self, AccountState, ChangeKind};
 use holdfast_formats::json::account_id;
-use holdfast_types::{AccountId, CredentialValue, Millis, SessionReach};
+use holdfast_types::{AccountId, CredentialValue, Millis, SessionStampScope};
 use holdfast_wire::convert::time;
 use tonic::Code;
 
@@ -122,8 +122,8 @@ impl Undo {
 
     /// The collections whose sessions end when the undo logs an account out, and those whose
     /// sessions it cannot end.
-    pub fn reach(&self) -> SessionReach {
-        SessionReach::of_account(&self.survey.realm.value.config)
+    pub fn reach(&self) -> SessionStampScope {
+        SessionStampScope::of_account(&self.survey.realm.value.config)
     }
 
     /// Undoes the next batch of accounts. `None`: all accounts are done.

@@ -26,7 +26,7 @@ use unicode_segmentation::UnicodeSegmentation;
 
 pub use self::credential::credential_violations;
 use crate::limits::*;
-use crate::normalize::{canonicalize_new, canonicalize_restored, check_issuer, recognize};
+use crate::normalize::{canonicalize_new, canonicalize_restored, check_issuer, canonicalize_for_lookup};
 use crate::{
     ChangeIdentifiers, Context, IdentifierChange, IdentifierRef, NewAccount, NewAttribute, NewIdentifier,
     NewVerification, Update,
@@ -313,7 +313,7 @@ impl<'a> Check<'a> {
         old: &'a IdentifierRef,
     ) -> Option<IdentifierArg<'a>> {
         self.check_issuer(path, old.kind, &old.issuer)?;
-        let canonical = recognize(old, &self.ctx.realm.config)
+        let canonical = canonicalize_for_lookup(old, &self.ctx.realm.config)
             .map_err(|why| self.reject_identifier(path, "value", old.kind, &why))
             .ok()?;
         Some(self.identifier_arg(canonical, &old.value))

@@ -22,7 +22,7 @@ use holdfast_types::{AttributeValue, IdentifierKind, KeptSession, Millis, Realm}
 
 use crate::{
     ExportedForm, IdentifierChange, IdentifierRef, ImportEdit, ImportMode, NewAccount, NewAttribute,
-    NewIdentifier, NewVerification, Operation, Past, Request, Update,
+    NewIdentifier, NewVerification, Operation, RestoredAccountHistory, Request, Update,
 };
 
 /// The digest of a request's content.
@@ -164,8 +164,8 @@ impl DigestInput {
         self.put_secrets(account);
     }
 
-    fn put_account_history(&mut self, past: &Past) {
-        let Past {
+    fn put_account_history(&mut self, past: &RestoredAccountHistory) {
+        let RestoredAccountHistory {
             create_time,
             deletion,
             identifier_times,

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Erasure, Expect, Feature, IdentifierKind, Item,
-    Millis, Payer, Refusal, Rejection, RequestId, Stamp, Usage,
+    Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, Feature, IdentifierKind, Item,
+    Millis, UsageOwner, Refusal, Rejection, RequestId, Stamp, Usage,
 };
 
 use crate::check::Check;
@@ -15,7 +15,7 @@ use crate::items::WorkingSet;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
     ChangeKind, Claim, Context, ItemKey, ItemStepResults, Kind, Lifecycle, Operation, Outcome, Plan, Request,
-    Right, Row, RowKey, Versioned, View, kind,
+    RequiredRight, Row, RowKey, Versioned, View, kind,
 };
 
 pub(crate) use losses::OtherAccount;
@@ -122,13 +122,13 @@ pub(crate) struct PlanDraft<'a, V: View> {
     pub(crate) ctx: &'a Context<'a>,
     pub(crate) request: &'a Request,
     pub(crate) check: Check<'a>,
-    guards: Vec<(RowKey, Expect)>,
+    guards: Vec<(RowKey, ExpectedRowState)>,
     writes: Vec<(RowKey, Option<Row>)>,
     losses: Vec<losses::IdentifierLoss>,
     /// The credentials of accounts as they were read.
     credentials_read: BTreeMap<AccountId, Vec<Credential>>,
-    rights: BTreeSet<Right>,
-    growth: BTreeMap<Payer, Usage>,
+    rights: BTreeSet<RequiredRight>,
+    growth: BTreeMap<UsageOwner, Usage>,
     erasures: Vec<Erasure>,
     /// The accounts whose sessions the plan ends explicitly, whatever changes in their records.
     sessions_ended: BTreeSet<AccountId>,
@@ -278,8 +278,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
     pub(crate) fn stamp_as_read(&self, key: &RowKey) -> Option<Stamp> {
         let (_, expect) = self.guards.iter().find(|(guarded, _)| guarded == key)?;
         match expect {
-            Expect::Stamp(stamp) => Some(*stamp),
-            Expect::Absent => None,
+            ExpectedRowState::Stamp(stamp) => Some(*stamp),
+            ExpectedRowState::Absent => None,
         }
     }
 
@@ -307,7 +307,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// Whether the cluster's feature level allows this feature.
     pub(crate) fn has(&self, feature: Feature) -> bool {
-        feature.is_in(self.view.feature_level())
+        feature.is_available_at(self.view.feature_level())
     }
 
     /// Whether the cluster has ever discarded secrets after losing a root key. Earlier backups may
@@ -317,12 +317,12 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     /// Records that the caller needs this right for the plan.
-    pub(crate) fn add_required_right(&mut self, right: Right) {
+    pub(crate) fn add_required_right(&mut self, right: RequiredRight) {
         self.rights.insert(right);
     }
 
     /// Records a change in storage usage, if the feature level tracks usage.
-    pub(crate) fn add_usage(&mut self, payer: Payer, by: Usage) {
+    pub(crate) fn add_usage(&mut self, payer: UsageOwner, by: Usage) {
         if self.has(Feature::Usage) {
             let sum = self.growth.entry(payer).or_default();
             *sum = *sum + by;
@@ -405,10 +405,10 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     fn add_guard<T>(&mut self, key: RowKey, row: Option<Versioned<T>>) -> Option<T> {
         let (expect, value) = match row {
-            None => (Expect::Absent, None),
-            Some(Versioned { value, stamp }) => (Expect::Stamp(stamp), Some(value)),
+            None => (ExpectedRowState::Absent, None),
+            Some(Versioned { value, stamp }) => (ExpectedRowState::Stamp(stamp), Some(value)),
         };
-        if matches!(expect, Expect::Absent) && planted!("absence-guard-dropped") {
+        if matches!(expect, ExpectedRowState::Absent) && planted!("absence-guard-dropped") {
             return value;
         }
         if self.guards.iter().all(|(guarded, _)| *guarded != key) {

@@ -9,7 +9,7 @@ use crate::limits::{ATTRIBUTES_MAX, CLOCK_SKEW_MS_MAX};
 use crate::lookup::stored_id;
 use crate::size::record_bytes;
 use crate::{
-    ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Lifecycle, Mirroring,
+    ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Lifecycle, MirrorRequest,
     Operation, Outcome, Plan, Privacy, Request, RequestKey, RequestRecord, Row, RowKey, SourceRow, View,
     event, kind, mirrored, operation, retention, side_effects,
 };
@@ -147,7 +147,7 @@ fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffec
         request.operation,
         Operation::RecordLogin(_)
             | Operation::Privacy(Privacy::Reinstate(_) | Privacy::GiveUp(_))
-            | Operation::Mirror(Mirroring {
+            | Operation::Mirror(MirrorRequest {
                 row: SourceRow::Unreadable,
                 ..
             })

@@ -93,7 +93,7 @@ impl ChangeKind {
 /// uses. `beside` names the changed fields that are stored outside the account's record.
 pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &Account) -> Vec<String> {
     // A new account is compared with an empty one.
-    let nothing = after.emptied();
+    let nothing = after.to_empty_account();
     let before = before.unwrap_or(&nothing);
     let fixed = [
         ("deletion", before.deletion != after.deletion),

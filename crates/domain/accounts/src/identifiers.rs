@@ -442,7 +442,7 @@ fn release_claim<V: View>(draft: &mut PlanDraft<'_, V>, canonical: &CanonicalIde
         return Ok(());
     }
     let key = RowKey::Claim(canonical.clone());
-    match draft.ctx.realm.config.quarantine_of(canonical.kind) {
+    match draft.ctx.realm.config.identifier_quarantine_ms(canonical.kind) {
         0 => draft.delete(key),
         _ if matches!(draft.request.operation, Operation::Mirror(_)) => draft.delete(key),
         quarantine_ms => {

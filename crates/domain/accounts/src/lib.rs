@@ -82,7 +82,7 @@ pub use digest::digest;
 pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind, ItemChange, SESSIONS_FIELD};
 pub use items::{
-    Found, Keyed, end_stale_sessions, find_inventory, find_item, is_listed, item_bytes, key_claim,
+    Found, ItemKeyLookup, end_stale_sessions, find_inventory, find_item, is_listed, item_bytes, key_claim,
     legal_hold_copy, look_up_item, needs_cleanup, placeholder_account_for_key, read_taken_items,
 };
 pub use latch::latch_keys;
@@ -91,25 +91,25 @@ pub use lookup::{
     LoginName, LookupResult, find_account, find_final_survivor, look_up, look_up_login, look_up_passkey,
     read_account, read_credentials, refresh_undo_time,
 };
-pub use merge::{Moved, Remains};
+pub use merge::{MovedByMerge, Remains};
 pub use normalize::canonicalize;
 pub use operation::{LOCKED_OUT, LOCKOUT_REASON};
-pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
+pub use plan::{Context, EvaluateError, Evaluation, Plan, RequiredRight};
 pub use realm::{changes_claim_keys, check_config, is_attribute_name, is_collection_name};
 pub use record::{
     Claim, ClaimState, DueAction, ImportAction, ItemStepResults, Outcome, PartResult, RequestRecord,
 };
 pub use request::{
-    ChangeIdentifiers, CredentialTimes, Expire, Expiry, ExportedForm, IdentifierChange, IdentifierOperation,
+    ChangeIdentifiers, CredentialTimes, ItemExpiryBatch, Expiry, ExportedForm, IdentifierChange, IdentifierOperation,
     IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login,
-    Lost, Mirroring, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets,
-    NewVerification, NewVerificationCode, Operation, Part, Past, Privacy, Redemption, Reinstatement,
-    ReplaceCredential, Request, SessionAction, SourceRow, StepPath, Tidy, Transaction, Update, Use,
+    UndecryptableData, MirrorRequest, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets,
+    NewVerification, NewVerificationCode, Operation, Part, RestoredAccountHistory, Privacy, Redemption, Reinstatement,
+    ReplaceCredential, Request, SessionAction, SourceRow, StepPath, ItemCleanupStep, Transaction, Update, ConsumedLoginProof,
     UsedCredential,
 };
-pub use retention::{Expired, expired, expired_attributes};
+pub use retention::{ExpiredByRetention, expired, expired_attributes};
 pub use rows::{DueKey, ExpiryKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, SessionDueKey, kind};
-pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, searched_text};
+pub use search::{IndexedValue, Search, SearchPredicate, indexed_values, search_field, searched_text};
 pub use secrets::{passkey_claim, passkey_claims};
 pub use size::{record_bytes, usage_of};
 pub use verification::{is_code, recorded_id, verification_code};

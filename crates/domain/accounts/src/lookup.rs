@@ -8,7 +8,7 @@ use holdfast_types::{
     LoginActivity, Realm, RealmConfig, UnverifiedPolicy,
 };
 
-use crate::normalize::{legacy_form_as_typed, is_same, other_legacy_forms, recognize};
+use crate::normalize::{legacy_form_as_typed, is_same, other_legacy_forms, canonicalize_for_lookup};
 use crate::secrets::passkey_claim;
 use crate::{Claim, ClaimState, IdentifierRef, Versioned, View, kind};
 
@@ -25,8 +25,8 @@ pub enum LookupResult {
 }
 
 /// Finds the account that an identifier belongs to. `named` is the result of
-/// [`recognize`](crate::normalize::recognize) for `typed`. With `login_only`, only an identifier
-/// that may be used to log in matches.
+/// [`canonicalize_for_lookup`](crate::normalize::canonicalize_for_lookup) for `typed`. With
+/// `login_only`, only an identifier that may be used to log in matches.
 ///
 /// The claim and the account are separate rows that are read one after the other. A later release
 /// may store them in different shards, so there are two views. Usually only one claim is read. More
@@ -116,7 +116,7 @@ pub fn look_up_login<V: View>(view: &V, name: &LoginName, realm: &Realm) -> Resu
             issuer: issuer.clone(),
             value: name.value.clone(),
         };
-        let Ok(named) = recognize(&typed, &realm.config) else {
+        let Ok(named) = canonicalize_for_lookup(&typed, &realm.config) else {
             continue;
         };
         match look_up(view, view, &typed, &named, true, realm)? {

@@ -16,12 +16,12 @@ pub struct Remains {
     /// The merged account's login activity.
     pub activity: LoginActivity,
     /// What moved to the survivor, apart from the identifiers.
-    pub moved: Moved,
+    pub moved: MovedByMerge,
 }
 
 /// The attributes, restrictions and credentials that a survivor has taken over.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Moved {
+pub struct MovedByMerge {
     /// The names of the moved attributes.
     pub attributes: BTreeSet<String>,
     /// The codes of the moved restrictions.

@@ -7,7 +7,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{RealmConfig, Refusal, Rejection};
 
 use crate::draft::OperationError;
-use crate::{Lifecycle, Mirroring, Operation, Privacy, Request};
+use crate::{Lifecycle, MirrorRequest, Operation, Privacy, Request};
 
 pub(crate) fn check_mirror_allows<E>(
     config: &RealmConfig,
@@ -15,8 +15,8 @@ pub(crate) fn check_mirror_allows<E>(
 ) -> Result<(), OperationError<E>> {
     let mirror = config.mirrored();
     let is_allowed = match &request.operation {
-        Operation::Mirror(Mirroring { generation: None, .. }) => true,
-        Operation::Mirror(Mirroring {
+        Operation::Mirror(MirrorRequest { generation: None, .. }) => true,
+        Operation::Mirror(MirrorRequest {
             generation: Some(generation),
             ..
         }) => mirror.is_some_and(|mirror| {

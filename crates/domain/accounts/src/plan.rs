@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    Account, ClockUncertainty, Erasure, Expect, Item, Millis, Payer, Realm, Rejection, Stamp, Usage,
+    Account, ClockUncertainty, Erasure, ExpectedRowState, Item, Millis, UsageOwner, Realm, Rejection, Stamp, Usage,
 };
 
 use crate::{ChangeEvent, ItemKey, Outcome, RequestRecord, Row, RowKey};
@@ -42,7 +42,7 @@ impl Context<'_> {
 pub struct Plan {
     /// The rows that the plan depends on, each with the state that it must still have. Absent rows
     /// are included. Each row occurs once.
-    pub guards: Vec<(RowKey, Expect)>,
+    pub guards: Vec<(RowKey, ExpectedRowState)>,
     /// Rows to write (`None`: delete). Each row occurs once.
     pub writes: Vec<(RowKey, Option<Row>)>,
     /// The entries for the change log.
@@ -56,10 +56,10 @@ pub struct Plan {
     /// applied, the request is refused: records of requests that old have been deleted.
     pub request_birth: Option<Millis>,
     /// The rights that the caller needs for this plan, whichever method it has called.
-    pub rights: BTreeSet<Right>,
+    pub rights: BTreeSet<RequiredRight>,
     /// The plan's change in storage usage. All plans add to the same few counter rows, so these
     /// rows are in neither its guards nor its writes.
-    pub growth: BTreeMap<Payer, Usage>,
+    pub growth: BTreeMap<UsageOwner, Usage>,
     /// The part of the realm's added storage that comes from restrictions and identifier
     /// verifications. These protect accounts, so quotas never refuse it.
     pub protective_bytes: i64,
@@ -77,7 +77,7 @@ pub struct Plan {
 
 /// A right that a plan requires of its caller.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Right {
+pub enum RequiredRight {
     /// The right to give an account a secret, a code or a session with which a person can log in to
     /// it.
     LetIn,

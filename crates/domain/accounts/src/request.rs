@@ -17,10 +17,10 @@ use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
 pub use items::{
-    Expire, Expiry, ItemAction, ItemCondition, ItemStep, Part, SessionAction, StepPath, Tidy, Transaction,
+    ItemExpiryBatch, Expiry, ItemAction, ItemCondition, ItemStep, Part, SessionAction, StepPath, ItemCleanupStep, Transaction,
 };
-pub use moving::{CredentialTimes, Mirroring, NewSecrets, SourceRow};
-pub use privacy::{Lost, NewConsent, Privacy, Reinstatement};
+pub use moving::{CredentialTimes, MirrorRequest, NewSecrets, SourceRow};
+pub use privacy::{UndecryptableData, NewConsent, Privacy, Reinstatement};
 
 /// One mutation of one account.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,11 +63,11 @@ pub enum Operation {
         /// The account to create.
         account: NewAccount,
         /// The times and the deletion of the account.
-        past: Past,
+        past: RestoredAccountHistory,
     },
     /// Copies or compares one account of a live migration: an import with the mode MIRROR or
     /// COMPARE.
-    Mirror(Mirroring),
+    Mirror(MirrorRequest),
     /// Changes fields other than identifiers.
     Update(Update),
     /// Adds, removes and replaces identifiers atomically.
@@ -124,9 +124,9 @@ pub enum Operation {
     Transact(Transaction),
     /// Removes some of an account's expired or deleted items, or moves them after a merge. Holdfast
     /// sends this without a request id.
-    Tidy(Tidy),
+    Tidy(ItemCleanupStep),
     /// Removes some expired items of the realm. Holdfast sends this without a request id.
-    Expire(Expire),
+    Expire(ItemExpiryBatch),
     /// Removes a session at its deadline, or gives it a later one. Holdfast sends this without a
     /// request id.
     ExpireSession {
@@ -226,7 +226,7 @@ impl Operation {
             Operation::Create(_)
                 | Operation::Import { .. }
                 | Operation::Restore { .. }
-                | Operation::Mirror(Mirroring {
+                | Operation::Mirror(MirrorRequest {
                     generation: Some(_),
                     row: SourceRow::Present(_)
                 })
@@ -243,12 +243,12 @@ impl Operation {
 
     /// Whether the operation only compares. It then writes nothing, not even a request record.
     pub(crate) fn is_compare_only(&self) -> bool {
-        matches!(self, Operation::Mirror(Mirroring { generation: None, .. }))
+        matches!(self, Operation::Mirror(MirrorRequest { generation: None, .. }))
     }
 
     /// Whether the operation slides (extends) a session. That is idempotent, so it needs no request
     /// record.
-    pub fn slides(&self) -> bool {
+    pub fn extends_session(&self) -> bool {
         let is_slide = |step: &ItemStep| matches!(step.action, ItemAction::Session(SessionAction::Slide(_)));
         matches!(self, Operation::Transact(transaction) if transaction.steps.iter().any(is_slide))
     }
@@ -270,7 +270,7 @@ impl Operation {
             Operation::Import { account, .. } | Operation::Restore { account, .. } => {
                 account.secrets.as_deref_mut()
             }
-            Operation::Mirror(Mirroring {
+            Operation::Mirror(MirrorRequest {
                 row: SourceRow::Present(row),
                 ..
             }) => row.0.secrets.as_deref_mut(),
@@ -352,7 +352,7 @@ pub struct ImportedCredential {
 /// The history of an account to restore, such as its original times and its deletion. A missing
 /// time means now.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Past {
+pub struct RestoredAccountHistory {
     /// When the account was created. If this is missing: when its deletion was requested, or now if
     /// there is no deletion.
     pub create_time: Option<Millis>,
@@ -553,12 +553,12 @@ pub struct UsedCredential {
     /// If set, the etag that the credential must have.
     pub etag: Option<String>,
     /// What the login has consumed.
-    pub what: Use,
+    pub what: ConsumedLoginProof,
 }
 
 /// What a login consumes, so that it cannot be replayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Use {
+pub enum ConsumedLoginProof {
     /// A password. Nothing is consumed, because it can be used again.
     Password,
     /// A value of a passkey's signature counter.

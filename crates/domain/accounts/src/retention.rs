@@ -5,7 +5,7 @@
 //! import may backdate. When Holdfast changes a row on its own, it records the row's previous time.
 //! So callers' writes have no extra cost.
 
-use holdfast_types::{Account, AccountState, Feature, Idle, LoginActivity, Millis, Retention, Stamp};
+use holdfast_types::{Account, AccountState, Feature, AutomaticChangeMarker, LoginActivity, Millis, Retention, Stamp};
 
 use crate::draft::{OpResult, PlanDraft};
 use crate::operation::LOCKED_OUT;
@@ -13,7 +13,7 @@ use crate::{ChangeKind, Row, RowKey, Versioned, View, kind};
 
 /// What the retention rules would delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Expired {
+pub enum ExpiredByRetention {
     /// The account, which was last active at this time.
     Account(Millis),
     /// The attributes with these names.
@@ -29,7 +29,7 @@ pub fn expired<V: View>(
     rules: &Retention,
     account: &Versioned<Account>,
     safe_time: Millis,
-) -> Result<Option<Expired>, V::Error> {
+) -> Result<Option<ExpiredByRetention>, V::Error> {
     let Versioned {
         value: account,
         stamp,
@@ -41,12 +41,12 @@ pub fn expired<V: View>(
             let items = view.get::<kind::Inventory>(&account.id)?;
             let used = items.map_or(used, |row| used.max(row.value.last_use(row.stamp)));
             if used <= limit {
-                return Ok(Some(Expired::Account(used)));
+                return Ok(Some(ExpiredByRetention::Account(used)));
             }
         }
     }
     let names = expired_attributes(rules, account, safe_time);
-    Ok((!names.is_empty()).then_some(Expired::Attributes(names)))
+    Ok((!names.is_empty()).then_some(ExpiredByRetention::Attributes(names)))
 }
 
 /// Whether the realm's rules delete this account, which the plan has read.
@@ -116,7 +116,7 @@ pub(crate) fn track_idle_time<V: View>(
     if is_upkeep && bans(before) == bans(after) && draft.has(Feature::IdleTime) {
         let mut activity = draft.read_with_pending_writes::<kind::Activity>(&before.id)?;
         let stamp = draft.stamp_as_read(&RowKey::Account(before.id.clone()));
-        activity.idle = stamp.map(|stamp| Idle {
+        activity.idle = stamp.map(|stamp| AutomaticChangeMarker {
             since: last_change(before, stamp, &activity),
             revision: before.revision + 1,
         });

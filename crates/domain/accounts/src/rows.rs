@@ -177,7 +177,7 @@ impl RequestKey {
         let operation = &request.operation;
         let id = request
             .request_id
-            .filter(|_| !operation.is_compare_only() && !operation.slides())?;
+            .filter(|_| !operation.is_compare_only() && !operation.extends_session())?;
         Some(RequestKey {
             home: request.account.clone(),
             request: id,

@@ -36,15 +36,15 @@ pub struct Search {
     /// The states of the accounts to find.
     pub states: BTreeSet<AccountState>,
     /// The values that the search matches.
-    pub wanted: Wanted,
+    pub wanted: SearchPredicate,
 }
 
 impl Search {
     /// The variants of [`wanted`](Self::wanted) to look for in the index. No indexed value matches
     /// more than one of them.
-    pub fn forms(&self) -> Vec<Wanted> {
+    pub fn forms(&self) -> Vec<SearchPredicate> {
         let wanted = self.wanted.clone();
-        let (SearchField::DisplayName, Wanted::Prefix(typed) | Wanted::Text(typed)) =
+        let (SearchField::DisplayName, SearchPredicate::Prefix(typed) | SearchPredicate::Text(typed)) =
             (&self.field, &self.wanted)
         else {
             return vec![wanted];
@@ -52,16 +52,16 @@ impl Search {
         let plain = words(typed);
         match wanted {
             _ if plain.is_empty() || plain == *typed => vec![wanted],
-            Wanted::Prefix(_) if typed.starts_with(&plain) => vec![Wanted::Prefix(plain)],
-            Wanted::Prefix(_) => vec![wanted, Wanted::Prefix(plain)],
-            _ => vec![wanted, Wanted::Text(plain)],
+            SearchPredicate::Prefix(_) if typed.starts_with(&plain) => vec![SearchPredicate::Prefix(plain)],
+            SearchPredicate::Prefix(_) => vec![wanted, SearchPredicate::Prefix(plain)],
+            _ => vec![wanted, SearchPredicate::Text(plain)],
         }
     }
 }
 
 /// The values that a search finds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wanted {
+pub enum SearchPredicate {
     /// Every value.
     All,
     /// Texts that begin with this one.
@@ -312,9 +312,9 @@ mod tests {
         let search = Search {
             field: SearchField::DisplayName,
             states: BTreeSet::new(),
-            wanted: Wanted::Prefix(searched_text(&SearchField::DisplayName, typed).unwrap()),
+            wanted: SearchPredicate::Prefix(searched_text(&SearchField::DisplayName, typed).unwrap()),
         };
-        let finds = |form: &Wanted| matches!(form, Wanted::Prefix(prefix) if value.starts_with(prefix));
+        let finds = |form: &SearchPredicate| matches!(form, SearchPredicate::Prefix(prefix) if value.starts_with(prefix));
         search.forms().into_iter().filter(finds).count()
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use holdfast_types::{Account, AccountId, Expect, Feature, Millis, Stamp};
+use holdfast_types::{Account, AccountId, ExpectedRowState, Feature, Millis, Stamp};
 
 use crate::{Claim, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, Versioned, View};
 
@@ -59,7 +59,7 @@ impl MemoryView {
         self.tick(wall);
         for (key, expect) in &plan.guards {
             let stamp = self.rows.get(&StorageKey::of(key)).map(|row| row.stamp);
-            if stamp.map_or(Expect::Absent, Expect::Stamp) != *expect {
+            if stamp.map_or(ExpectedRowState::Absent, ExpectedRowState::Stamp) != *expect {
                 return Err(key.clone());
             }
         }

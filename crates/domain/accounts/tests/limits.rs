@@ -8,7 +8,7 @@ use holdfast_accounts::limits::{
 use holdfast_accounts::testing::MemoryView;
 use holdfast_accounts::{
     Context, EvaluateError, Evaluation, ImportMode, NewAccount, NewAttribute, NewIdentifier, Operation,
-    Outcome, Past, Plan, Request, Update, evaluate,
+    Outcome, RestoredAccountHistory, Plan, Request, Update, evaluate,
 };
 use holdfast_types::{
     AccountId, Actor, AttributeValue, Caller, IdentifierKind, Millis, Realm, RealmConfig, RealmId,
@@ -186,9 +186,9 @@ fn the_actor_of_a_restored_restriction_has_the_limit_of_any_actor() {
             restrictions: ["fraud".to_owned()].into(),
             ..NewAccount::default()
         },
-        past: Past {
+        past: RestoredAccountHistory {
             restriction_actors: [("fraud".to_owned(), "x".repeat(bytes))].into(),
-            ..Past::default()
+            ..RestoredAccountHistory::default()
         },
     };
     let mut view = MemoryView::default();

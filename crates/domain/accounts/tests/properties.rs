@@ -213,7 +213,7 @@ fn imported_credentials() -> impl Strategy<Value = Vec<ImportedCredential>> {
 /// An operation on one of a few credentials, or a login.
 fn credential_operation() -> impl Strategy<Value = Operation> {
     let id = || (0..4_u8).prop_map(|id| CredentialId::from_bytes([id; 16]));
-    let what = Use::RecoveryCode { index: 0 };
+    let what = ConsumedLoginProof::RecoveryCode { index: 0 };
     let login = |succeeded, used| {
         Operation::RecordLogin(Login {
             succeeded,
@@ -267,10 +267,10 @@ fn restore_operation(
         } else {
             account
         },
-        past: Past {
+        past: RestoredAccountHistory {
             create_time: Some(START_TIME.minus(100 * HOUR_MS)),
             deletion,
-            ..Past::default()
+            ..RestoredAccountHistory::default()
         },
     }
 }

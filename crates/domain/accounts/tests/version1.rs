@@ -154,7 +154,7 @@ impl TestRealm {
 
     fn look_up(&self, kind: IdentifierKind, value: &str) -> Option<String> {
         let typed = identifier_ref(kind, value);
-        let recognized = normalize::recognize(&typed, &self.realm.config).ok()?;
+        let recognized = normalize::canonicalize_for_lookup(&typed, &self.realm.config).ok()?;
         match look_up(&self.view, &self.view, &typed, &recognized, false, &self.realm).unwrap() {
             LookupResult::Found(account, matched) => {
                 assert!(account.identifiers.contains(&matched));
@@ -199,7 +199,7 @@ fn restore_operation(kind: IdentifierKind, identifiers: &[(&str, &str)]) -> Oper
             identifiers: identifiers.iter().map(identifier).collect(),
             ..NewAccount::default()
         },
-        past: Past::default(),
+        past: RestoredAccountHistory::default(),
     }
 }
 

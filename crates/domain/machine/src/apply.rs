@@ -8,7 +8,7 @@ use holdfast_types::{Bucket, Family, Millis, ShardEpoch, Stamp};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
-    Body, Command, Expect, FEATURE_LEVEL, Guard, Mutation, Sequenced, State, Tables, UnreadableRows, Write,
+    Body, Command, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, SequencedWrites, State, Tables, UnreadableRows, Write,
     envelope, layout,
 };
 
@@ -17,14 +17,15 @@ use crate::{
 pub enum Reply {
     /// The command was applied.
     Applied {
-        /// The stamp of the rows that the command wrote. The rows of a [`Sequenced`] command have
-        /// their own, earlier stamps.
+        /// The stamp of the rows that the command wrote. The rows of a [`SequencedWrites`] command
+        /// have their own, earlier stamps.
         stamp: Stamp,
     },
-    /// A guard failed: another command has changed the row since it was read. Or a [`Sequenced`]
-    /// command was evaluated on another state. The proposer must evaluate the request again.
+    /// A guard failed: another command has changed the row since it was read. Or a
+    /// [`SequencedWrites`] command was evaluated on another state. The proposer must evaluate the
+    /// request again.
     GuardFailed {
-        /// The guard's index in the command. 0 for a [`Sequenced`] command.
+        /// The guard's index in the command. 0 for a [`SequencedWrites`] command.
         guard: u32,
     },
     /// The request id is older than `floor`, so the record of an earlier run may have been deleted.
@@ -123,7 +124,7 @@ fn apply_sequenced<T: Tables>(
     state: &mut State,
     tables: &mut T,
     index: u64,
-    sequenced: &Sequenced,
+    sequenced: &SequencedWrites,
 ) -> Result<Reply, ApplyError<T::Error>> {
     let is_expected = sequenced.base == state.digest;
     if !is_expected && !planted!("entry-applied-without-its-predecessor") {
@@ -191,8 +192,8 @@ impl Guard {
     /// If the value has no [`envelope`] that this build knows.
     pub fn holds(&self, value: Option<&Bytes>) -> Result<bool, envelope::UnknownEnvelope> {
         Ok(match (&self.expect, value) {
-            (Expect::Absent, None) => true,
-            (Expect::Stamp(stamp), Some(value)) => envelope::decode(value)?.stamp == *stamp,
+            (ExpectedRowState::Absent, None) => true,
+            (ExpectedRowState::Stamp(stamp), Some(value)) => envelope::decode(value)?.stamp == *stamp,
             _ => false,
         })
     }

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-pub use holdfast_types::Expect;
+pub use holdfast_types::ExpectedRowState;
 use holdfast_types::{Bucket, Content, Era, Family, Feature, Millis, RowKind, ShardEpoch, Stamp};
 
-use crate::{Sequenced, envelope};
+use crate::{SequencedWrites, envelope};
 
 /// One proposed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub enum Body {
         level: u32,
     },
     /// The rows of many requests, without guards.
-    Sequenced(Sequenced),
+    Sequenced(SequencedWrites),
     /// Sets the log clock back to the command's time. It begins a later era, so that stamps keep
     /// rising.
     SetClock {
@@ -123,7 +123,7 @@ pub struct Guard {
     /// The row's key.
     pub key: Bytes,
     /// The state that the row must still have.
-    pub expect: Expect,
+    pub expect: ExpectedRowState,
 }
 
 /// One row to write.

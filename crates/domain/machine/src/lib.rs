@@ -6,8 +6,8 @@
 //!
 //! There are two kinds of commands with such outcomes:
 //!
-//! - [`Sequenced`] has the rows of many requests. It identifies the state that they were evaluated
-//!   on, and has no effect on any other state.
+//! - [`SequencedWrites`] has the rows of many requests. It identifies the state that they were
+//!   evaluated on, and has no effect on any other state.
 //! - [`Mutation`] has the rows of one request, and *guards*: the rows that were read, including
 //!   those that were absent. It has no effect if one of them has changed.
 //!
@@ -27,8 +27,8 @@ mod state;
 mod tables;
 
 pub use apply::{ApplyError, Reply, apply};
-pub use command::{Body, Command, Expect, Guard, Mutation, Write};
+pub use command::{Body, Command, ExpectedRowState, Guard, Mutation, Write};
 pub use holdfast_types::FEATURE_LEVEL;
-pub use sequenced::{Evaluated, Sequenced, SequencedRow, UnreadableRows, add_row};
+pub use sequenced::{SequencedChange, SequencedWrites, SequencedRow, UnreadableRows, add_row};
 pub use state::{CorruptState, State};
 pub use tables::Tables;

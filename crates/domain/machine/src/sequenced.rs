@@ -23,11 +23,11 @@ use crate::{Mutation, Tables, layout};
 
 /// Rows that are written only if the shard is in the expected state.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct Sequenced {
+pub struct SequencedWrites {
     /// The digest of the state that the rows were evaluated on. The shard must still have this
     /// state.
     pub base: [u8; 16],
-    /// A random number, the seed of [`Sequenced::digest`].
+    /// A random number, the seed of [`SequencedWrites::digest`].
     pub seed: u64,
     /// The log clock once the rows are written. Not earlier than the stamp of any row.
     pub stamp: Stamp,
@@ -35,12 +35,12 @@ pub struct Sequenced {
     pub rows: Bytes,
     /// The original mutations behind `rows`, so that replicas can check the rows against them.
     /// Empty in release builds.
-    pub evaluated: Vec<Evaluated>,
+    pub evaluated: Vec<SequencedChange>,
 }
 
 /// One change of a sequenced command, as it was evaluated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Evaluated {
+pub struct SequencedChange {
     /// The stamp of the rows that this change writes.
     pub stamp: Stamp,
     /// The change, with the guards of the rows that were read.
@@ -48,7 +48,7 @@ pub struct Evaluated {
 }
 
 /// Leaves out the rows, which may contain secrets and personal data.
-impl fmt::Debug for Sequenced {
+impl fmt::Debug for SequencedWrites {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sequenced")
             .field("base", &self.base)
@@ -58,8 +58,8 @@ impl fmt::Debug for Sequenced {
     }
 }
 
-/// Adds a row to [`Sequenced::rows`]. `value` includes its envelope; `None` deletes the row. The
-/// key of a new change event is empty, because it depends on the log index.
+/// Adds a row to [`SequencedWrites::rows`]. `value` includes its envelope; `None` deletes the row.
+/// The key of a new change event is empty, because it depends on the log index.
 pub fn add_row(rows: &mut BytesMut, family: Family, key: &[u8], value: Option<&Bytes>) {
     rows.put_u8(family as u8);
     rows.put_u32(key.len() as u32);
@@ -96,7 +96,7 @@ fn next_field(rows: &mut Bytes) -> Option<Bytes> {
 #[error("the rows of a command cannot be read")]
 pub struct UnreadableRows;
 
-impl Sequenced {
+impl SequencedWrites {
     /// The state's digest after the rows are written, which is the `base` of the next command.
     pub fn digest(&self) -> [u8; 16] {
         let mut hasher = Xxh3::with_seed(self.seed);

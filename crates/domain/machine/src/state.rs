@@ -61,7 +61,7 @@ impl State {
 
     /// Whether the cluster's feature level has this feature.
     pub fn has(&self, feature: Feature) -> bool {
-        feature.is_in(self.feature_level)
+        feature.is_available_at(self.feature_level)
     }
 
     /// What the log clock shows once this command is applied, whether it has an effect or not.

@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_machine::{
-    ApplyError, Body, Command, Evaluated, Expect, FEATURE_LEVEL, Guard, Mutation, Reply, Sequenced, State,
+    ApplyError, Body, Command, SequencedChange, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, Reply, SequencedWrites, State,
     Tables, Write, add_row, apply, envelope, layout,
 };
 use holdfast_types::{Bucket, Family, Millis, ShardEpoch, ShardId, Stamp};
@@ -172,7 +172,7 @@ fn delete(family: Family, key: &str) -> Write {
     }
 }
 
-fn guard(family: Family, key: &str, expect: Expect) -> Guard {
+fn guard(family: Family, key: &str, expect: ExpectedRowState) -> Guard {
     Guard {
         family,
         key: bytes(key),
@@ -251,8 +251,8 @@ fn run_guard_cases(replica: &mut Replica) {
     let create = Mutation {
         request_birth: Some(Millis(900)),
         guards: vec![
-            guard(account, "ann", Expect::Absent),
-            guard(claim, "email", Expect::Absent),
+            guard(account, "ann", ExpectedRowState::Absent),
+            guard(claim, "email", ExpectedRowState::Absent),
         ],
         writes: vec![put(account, "ann", "Ann"), email, request_record(5, 900)],
         events: vec![bytes("created"), bytes("claimed")],
@@ -262,8 +262,8 @@ fn run_guard_cases(replica: &mut Replica) {
     // The second guard fails, so nothing is written: no rows, no request record and no event.
     let again = Mutation {
         guards: vec![
-            guard(claim, "other", Expect::Absent),
-            guard(account, "ann", Expect::Absent),
+            guard(claim, "other", ExpectedRowState::Absent),
+            guard(account, "ann", ExpectedRowState::Absent),
         ],
         writes: vec![
             put(claim, "other", "ann's"),
@@ -280,7 +280,7 @@ fn run_guard_cases(replica: &mut Replica) {
     let read = replica.stamp_of(account, "ann");
     let rename = |key: &str, name: &str| {
         guarded_write(
-            vec![guard(account, key, Expect::Stamp(read))],
+            vec![guard(account, key, ExpectedRowState::Stamp(read))],
             vec![put(account, key, name)],
         )
     };
@@ -300,12 +300,12 @@ fn run_guard_cases(replica: &mut Replica) {
     // stamp fails.
     let read = replica.stamp_of(claim, "email");
     let give_up = guarded_write(
-        vec![guard(claim, "email", Expect::Stamp(read))],
+        vec![guard(claim, "email", ExpectedRowState::Stamp(read))],
         vec![delete(claim, "email")],
     );
     replica.apply("delete the claim", 1_004, give_up.clone());
     let recreate = guarded_write(
-        vec![guard(claim, "email", Expect::Absent)],
+        vec![guard(claim, "email", ExpectedRowState::Absent)],
         vec![put(claim, "email", "ann's")],
     );
     replica.apply("recreate the claim", 1_004, recreate);
@@ -438,7 +438,7 @@ fn a_damaged_row_stops_the_node() {
     let mut tables = MemoryTables::default();
     tables.put(Family::Account, bytes("ann"), bytes("no envelope"));
     let body = guarded_write(
-        vec![guard(Family::Account, "ann", Expect::Stamp(Stamp(1)))],
+        vec![guard(Family::Account, "ann", ExpectedRowState::Stamp(Stamp(1)))],
         vec![],
     );
     let command = Command {
@@ -488,7 +488,7 @@ fn digests_agree_and_differ() {
         }),
         ("an event", |mutation| mutation.events[0] = bytes("updated")),
         ("the outcome", |mutation| {
-            mutation.guards = vec![guard(Family::Due, "x", Expect::Stamp(Stamp(1)))]
+            mutation.guards = vec![guard(Family::Due, "x", ExpectedRowState::Stamp(Stamp(1)))]
         }),
     ];
     for (what, change) in changes {
@@ -506,11 +506,11 @@ fn a_sequenced_command_needs_the_one_before() {
         let mut rows = BytesMut::new();
         add_row(&mut rows, Family::Account, key.as_bytes(), Some(&bytes("value")));
         add_row(&mut rows, Family::Change, &[], Some(&bytes("event")));
-        Sequenced {
+        SequencedWrites {
             base,
             stamp: Stamp(7 << 16),
             rows: rows.freeze(),
-            ..Sequenced::default()
+            ..SequencedWrites::default()
         }
     };
     let first = on(State::new(ShardId(1)).digest, "first");
@@ -548,9 +548,9 @@ fn a_sequenced_command_needs_the_one_before() {
 
 /// Builds a shard's first command from two changes that store the same row. `found` is the state of
 /// that row as the second change has read it.
-fn evaluated_command(found: Expect, last: &str) -> Command {
+fn evaluated_command(found: ExpectedRowState, last: &str) -> Command {
     let (first, second) = (Stamp(7 << 16), Stamp(8 << 16));
-    let change = |stamp, expect, value| Evaluated {
+    let change = |stamp, expect, value| SequencedChange {
         stamp,
         mutation: Mutation {
             guards: vec![guard(Family::Account, "ann", expect)],
@@ -564,11 +564,11 @@ fn evaluated_command(found: Expect, last: &str) -> Command {
     add_row(&mut rows, Family::Account, b"ann", Some(&value(second, last)));
     add_row(&mut rows, Family::Change, &[], Some(&value(first, "one")));
     add_row(&mut rows, Family::Change, &[], Some(&value(second, "two")));
-    let sequenced = Sequenced {
+    let sequenced = SequencedWrites {
         stamp: Stamp(9 << 16),
         rows: rows.freeze(),
-        evaluated: vec![change(first, Expect::Absent, "one"), change(second, found, "two")],
-        ..Sequenced::default()
+        evaluated: vec![change(first, ExpectedRowState::Absent, "one"), change(second, found, "two")],
+        ..SequencedWrites::default()
     };
     Command {
         era: holdfast_types::Era::FIRST,
@@ -580,7 +580,7 @@ fn evaluated_command(found: Expect, last: &str) -> Command {
 
 #[test]
 fn a_change_of_a_sequenced_command_sees_the_one_before() {
-    let command = evaluated_command(Expect::Stamp(Stamp(7 << 16)), "two");
+    let command = evaluated_command(ExpectedRowState::Stamp(Stamp(7 << 16)), "two");
     let reply = apply(
         &mut State::new(ShardId(1)),
         &mut MemoryTables::default(),
@@ -594,7 +594,7 @@ fn a_change_of_a_sequenced_command_sees_the_one_before() {
 #[test]
 #[should_panic(expected = "was evaluated on other rows")]
 fn a_change_that_was_evaluated_on_other_rows_is_noticed() {
-    let command = evaluated_command(Expect::Absent, "two");
+    let command = evaluated_command(ExpectedRowState::Absent, "two");
     drop(apply(
         &mut State::new(ShardId(1)),
         &mut MemoryTables::default(),
@@ -606,7 +606,7 @@ fn a_change_that_was_evaluated_on_other_rows_is_noticed() {
 #[test]
 #[should_panic(expected = "are not those of its changes")]
 fn rows_that_no_change_has_written_are_noticed() {
-    let command = evaluated_command(Expect::Stamp(Stamp(7 << 16)), "three");
+    let command = evaluated_command(ExpectedRowState::Stamp(Stamp(7 << 16)), "three");
     drop(apply(
         &mut State::new(ShardId(1)),
         &mut MemoryTables::default(),

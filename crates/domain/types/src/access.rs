@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CallerPattern, Millis, PATTERN, RealmId, TOKEN_CALLER, is_reserved_name};
+use crate::{CallerPattern, Millis, CALLER_PATTERN_PREFIX, RealmId, TOKEN_CALLER, is_reserved_name};
 
 /// What a caller may do. A caller may have several roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -188,7 +188,7 @@ impl AccessRules {
         let roles = self.roles.get(name).into_iter().chain(there).flatten();
         // An earlier release treated a pattern as a plain name, and so may have stored any role for
         // it.
-        let is_pattern = name.starts_with(PATTERN);
+        let is_pattern = name.starts_with(CALLER_PATTERN_PREFIX);
         roles.copied().filter(move |role| match role {
             Role::None => false,
             Role::Operator | Role::Mover => !is_pattern,
@@ -204,7 +204,7 @@ impl AccessRules {
             return caller;
         }
         let matches = |name: &&str| {
-            CallerPattern::parse(&name[PATTERN.len()..]).is_ok_and(|pattern| pattern.matches(caller))
+            CallerPattern::parse(&name[CALLER_PATTERN_PREFIX.len()..]).is_ok_and(|pattern| pattern.matches(caller))
         };
         let refuses = |name: &str| {
             self.roles
@@ -235,10 +235,10 @@ impl AccessRules {
     /// The names of the rules that are patterns. A name may occur twice.
     pub fn patterns(&self) -> impl Iterator<Item = &str> {
         fn rule_names<T>(rules: &BTreeMap<String, T>) -> impl Iterator<Item = &str> {
-            let later = rules.range::<str, _>((Bound::Included(PATTERN), Bound::Unbounded));
+            let later = rules.range::<str, _>((Bound::Included(CALLER_PATTERN_PREFIX), Bound::Unbounded));
             later
                 .map(|(name, _)| name.as_str())
-                .take_while(|name| name.starts_with(PATTERN))
+                .take_while(|name| name.starts_with(CALLER_PATTERN_PREFIX))
         }
         rule_names(&self.roles).chain(rule_names(&self.realm_roles))
     }

@@ -72,7 +72,7 @@ impl Account {
 
     /// What is left of the account without its data: the id, the revision and the times.
     #[must_use]
-    pub fn emptied(&self) -> Account {
+    pub fn to_empty_account(&self) -> Account {
         Account::without_data(self.id.clone(), self.revision, self.create_time, self.update_time)
     }
 

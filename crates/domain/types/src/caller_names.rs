@@ -4,22 +4,22 @@
 pub const ANONYMOUS: &str = "anonymous";
 /// The prefix for a name that a caller without a certificate declares, on a node that asks for
 /// certificates. It keeps such a name from ever matching one from a certificate.
-pub const UNVERIFIED: &str = "unverified:";
+pub const UNVERIFIED_CALLER_PREFIX: &str = "unverified:";
 /// The prefix of a caller name that comes from a JWT. It is followed by the issuer's name, a colon,
 /// and the value of the JWT claim that identifies the caller.
 pub const TOKEN_CALLER: &str = "token:";
 /// The prefix of a pattern in a rule. Without it, `*` is a literal character, as in the name of a
 /// wildcard certificate.
-pub const PATTERN: &str = "match:";
+pub const CALLER_PATTERN_PREFIX: &str = "match:";
 
 /// Whether this name is reserved, so that neither a certificate nor a header may claim it.
 pub fn is_reserved_name(name: &str) -> bool {
-    name.starts_with(TOKEN_CALLER) || name.starts_with(PATTERN)
+    name.starts_with(TOKEN_CALLER) || name.starts_with(CALLER_PATTERN_PREFIX)
 }
 
 /// Whether a caller name comes from a certificate or a token, on a node that asks for them.
 pub fn is_verified_name(name: &str) -> bool {
-    name != ANONYMOUS && !name.starts_with(UNVERIFIED)
+    name != ANONYMOUS && !name.starts_with(UNVERIFIED_CALLER_PREFIX)
 }
 
 /// A pattern that matches names by prefix and suffix.
@@ -30,7 +30,7 @@ pub struct CallerPattern<'a> {
 }
 
 impl<'a> CallerPattern<'a> {
-    /// Parses the text after the prefix [`PATTERN`].
+    /// Parses the text after the prefix [`CALLER_PATTERN_PREFIX`].
     ///
     /// # Errors
     /// What the text must look like.

@@ -194,7 +194,7 @@ impl Corrections {
 /// The state of a row when a request was evaluated. If the row has changed by the time the result
 /// is applied, nothing is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expect {
+pub enum ExpectedRowState {
     /// The row does not exist.
     Absent,
     /// The row exists, and was last written with this stamp.

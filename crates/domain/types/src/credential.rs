@@ -71,7 +71,7 @@ pub struct Credential {
     /// Whether an import stored the credential's value. Only then may another import replace it.
     pub imported: bool,
     /// When the password was set, if an earlier revision set it. `None`: this revision did.
-    pub password_set: Option<PasswordSet>,
+    pub password_set: Option<PasswordSetRevision>,
     /// The value that logins are verified against.
     pub value: CredentialValue,
 }
@@ -79,7 +79,7 @@ pub struct Credential {
 /// The revision of a credential in which its password was set. It includes the time, because a
 /// cluster that was restored from a backup can reuse revision numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PasswordSet {
+pub struct PasswordSetRevision {
     /// The credential's revision.
     pub revision: u64,
     /// The update time of that revision.
@@ -88,8 +88,8 @@ pub struct PasswordSet {
 
 impl Credential {
     /// The revision and time at which the password was set. A rehash or rename does not count.
-    pub fn last_password_change(&self) -> PasswordSet {
-        self.password_set.unwrap_or(PasswordSet {
+    pub fn last_password_change(&self) -> PasswordSetRevision {
+        self.password_set.unwrap_or(PasswordSetRevision {
             revision: self.revision,
             time: self.update_time,
         })
@@ -252,7 +252,7 @@ pub struct LoginActivity {
     pub failures: u64,
     /// Set if Holdfast itself made the latest changes of the account, which do not count as
     /// activity.
-    pub idle: Option<Idle>,
+    pub idle: Option<AutomaticChangeMarker>,
     /// The last login with the password. It is kept here, so that a login need not re-encrypt and
     /// rewrite the credentials row.
     pub password_use: Option<PasswordUse>,
@@ -285,7 +285,7 @@ pub struct PasswordUse {
 /// Records that Holdfast itself made an account's latest changes, so that they do not count as
 /// activity for the retention rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Idle {
+pub struct AutomaticChangeMarker {
     /// When a caller last changed the account.
     pub since: Millis,
     /// The account's revision after Holdfast's own changes. If the account has a higher revision, a

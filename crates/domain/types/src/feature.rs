@@ -152,7 +152,7 @@ pub const FEATURE_LEVEL: u32 = Feature::ALL[Feature::ALL.len() - 1].level();
 
 impl Feature {
     /// Whether this feature is available at the feature level `level`.
-    pub const fn is_in(self, level: u32) -> bool {
+    pub const fn is_available_at(self, level: u32) -> bool {
         level >= self.level()
     }
 }

@@ -80,7 +80,7 @@ impl Collection {
 
     /// The lifetime of an item that is written without an expiry, in milliseconds. `None`: it does
     /// not expire.
-    pub fn usual_ttl_ms(&self) -> Option<u64> {
+    pub fn effective_default_ttl_ms(&self) -> Option<u64> {
         self.default_ttl_ms.or(self.ttl_max_ms())
     }
 
@@ -94,7 +94,7 @@ impl Collection {
             .or(self.default_ttl_ms.filter(|_| !rules.no_personal_data))
     }
 
-    /// Whether inventories list this collection's login sessions in [`Tally::logins`].
+    /// Whether inventories list this collection's login sessions in [`CollectionCounts::logins`].
     pub fn tracks_login_sessions(&self) -> bool {
         self.sessions && self.items_max <= SessionRules::TRACKED_ITEMS_MAX
     }
@@ -247,12 +247,12 @@ pub struct Inventory {
     /// Grows by one with each change of the items.
     pub revision: u64,
     /// The item counts of each collection that has stored rows.
-    pub collections: BTreeMap<String, Tally>,
+    pub collections: BTreeMap<String, CollectionCounts>,
     /// The account is merged into another one, so its items are hidden.
     pub is_set_aside: bool,
     /// Set while a merge or its undo moves the items to another account. Requests for the items
     /// have to wait until then.
-    pub moving: Option<Moving>,
+    pub moving: Option<ItemTransfer>,
     /// When the next cleanup of the items is due. It stays set until that cleanup has finished.
     pub due: Option<Millis>,
     /// The earliest time at which another cleanup is needed, among the items that were scanned or
@@ -336,7 +336,7 @@ impl Inventory {
 
 /// The item counts of one collection of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Tally {
+pub struct CollectionCounts {
     /// The number of items whose revision is above `floor`. Some may have expired.
     pub items: u64,
     /// How many of [`Self::items`] were written with a claim that reserves their unique key.
@@ -353,20 +353,20 @@ pub struct Tally {
     pub logins: Vec<String>,
 }
 
-impl Tally {
+impl CollectionCounts {
     /// Deletes the items that were written up to this revision of the inventory.
     pub fn clear(&mut self, floor: u64) {
-        *self = Tally {
+        *self = CollectionCounts {
             deleted: self.deleted + self.items,
             floor,
-            ..Tally::default()
+            ..CollectionCounts::default()
         };
     }
 }
 
 /// How items move between two accounts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Moving {
+pub enum ItemTransfer {
     /// This account was merged, and its items go to the survivor.
     ToSurvivor(AccountId),
     /// The merge of the named account into this one was undone, and its items go back.
@@ -375,12 +375,12 @@ pub enum Moving {
     ArrivingFrom(AccountId),
 }
 
-impl Moving {
+impl ItemTransfer {
     /// The account that the items move to. `None` if they move to this account.
     pub fn destination(&self) -> Option<&AccountId> {
         match self {
-            Moving::ToSurvivor(account) | Moving::BackTo(account) => Some(account),
-            Moving::ArrivingFrom(_) => None,
+            ItemTransfer::ToSurvivor(account) | ItemTransfer::BackTo(account) => Some(account),
+            ItemTransfer::ArrivingFrom(_) => None,
         }
     }
 }

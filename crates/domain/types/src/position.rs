@@ -13,7 +13,7 @@ pub struct StreamPosition {
     /// The position of the next change within its log entry, from 0.
     pub sequence: u32,
     /// Which accounts of the initial snapshot have been delivered.
-    pub accounts: Delivered,
+    pub accounts: SnapshotDelivery,
 }
 
 impl StreamPosition {
@@ -23,7 +23,7 @@ impl StreamPosition {
     /// The position of a change stream whose realm is purged. The stream stopped reading the log at
     /// `index`, and now delivers a purge event for each account, in id order. `accounts` says how
     /// far it has got.
-    pub fn ending(index: u64, accounts: Delivered) -> Self {
+    pub fn ending(index: u64, accounts: SnapshotDelivery) -> Self {
         StreamPosition {
             index,
             sequence: Self::REALM_PURGED_SEQUENCE,
@@ -42,7 +42,7 @@ impl StreamPosition {
 /// Changes of accounts that are not delivered yet are skipped. They are not lost: the snapshot
 /// later delivers each of these accounts in its current state, which includes the changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Delivered {
+pub enum SnapshotDelivery {
     /// All accounts of the snapshot were delivered, or the stream began without a snapshot.
     All,
     /// The stream began without a snapshot, and was asked to begin at this time, which the log had
@@ -52,12 +52,12 @@ pub enum Delivered {
     Through(Option<AccountId>),
 }
 
-impl Delivered {
+impl SnapshotDelivery {
     /// Whether the stream has no accounts of a snapshot left to deliver.
     pub fn is_complete(&self) -> bool {
         match self {
-            Delivered::All | Delivered::Since(_) => true,
-            Delivered::Through(_) => false,
+            SnapshotDelivery::All | SnapshotDelivery::Since(_) => true,
+            SnapshotDelivery::Through(_) => false,
         }
     }
 }

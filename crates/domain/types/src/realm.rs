@@ -134,7 +134,7 @@ impl RealmConfig {
     }
 
     /// The rate limit and quota of this caller.
-    pub fn share_of(&self, caller: &str) -> Share {
+    pub fn limits_of_caller(&self, caller: &str) -> Share {
         let own = self.caller_shares.get(caller);
         let share = own.or_else(|| self.caller_shares.get(OTHER_CALLERS));
         share.copied().unwrap_or_default()
@@ -142,7 +142,7 @@ impl RealmConfig {
 
     /// How long a removed identifier of this kind stays reserved for its former account, in
     /// milliseconds.
-    pub fn quarantine_of(&self, kind: IdentifierKind) -> u64 {
+    pub fn identifier_quarantine_ms(&self, kind: IdentifierKind) -> u64 {
         *self
             .quarantine_by_kind_ms
             .get(&kind)

@@ -170,7 +170,7 @@ pub struct KeptSession {
 
 /// Which collections of a realm a new [`SessionStamp`] affects. Both lists are sorted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SessionReach {
+pub struct SessionStampScope {
     /// The session collections, whose items end when the session stamp changes.
     pub reached: Vec<String>,
     /// The other collections whose items may grant access. Ending sessions leaves these items
@@ -178,7 +178,7 @@ pub struct SessionReach {
     pub unreached: Vec<String>,
 }
 
-impl SessionReach {
+impl SessionStampScope {
     /// The collections affected by ending one account's sessions. Those that the realm owns are
     /// left out.
     pub fn of_account(config: &RealmConfig) -> Self {

@@ -63,7 +63,7 @@ impl Sub for Usage {
 
 /// Whom storage usage is charged to, within a realm.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Payer {
+pub enum UsageOwner {
     /// The whole realm.
     Realm,
     /// One caller. Only the items that it has written count as its usage.

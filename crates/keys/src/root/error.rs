@@ -50,7 +50,7 @@ impl RootKeyError {
     }
 
     /// Whether the failure may be transient, such as the outage of a key server.
-    pub fn may_pass(&self) -> bool {
+    pub fn may_be_transient(&self) -> bool {
         self.may_pass
     }
 }

@@ -33,7 +33,7 @@ pub use source::RootKeySource;
 pub use token::Token;
 use versions::Versions;
 
-use crate::{DataKey, Wrapped};
+use crate::{DataKey, WrappedDataKey};
 
 /// The first byte of a data key that is wrapped by a root key from a file or a command.
 const WRAPPED_BY_LOCAL_KEY: u8 = 1;
@@ -83,7 +83,7 @@ impl RootKeys {
     ///
     /// # Errors
     /// If the source cannot be read or refuses.
-    pub async fn wrap(&self, keys: &[DataKey]) -> Result<Vec<Wrapped>, RootKeyError> {
+    pub async fn wrap(&self, keys: &[DataKey]) -> Result<Vec<WrappedDataKey>, RootKeyError> {
         let failed = |cause| RootKeyError::new("cannot use the root key", [(self.current.shown(), cause)]);
         let opened = OpenedKeySource::from_source(&self.current).await.map_err(failed)?;
         let mut wrapped = Vec::with_capacity(keys.len());
@@ -97,7 +97,7 @@ impl RootKeys {
     ///
     /// # Errors
     /// If neither source unwraps one of the keys. The error has the cause for each source.
-    pub async fn unwrap(&self, wrapped: &[Wrapped]) -> Result<Vec<DataKey>, RootKeyError> {
+    pub async fn unwrap(&self, wrapped: &[WrappedDataKey]) -> Result<Vec<DataKey>, RootKeyError> {
         let mut attempts = vec![LazySource::new(&self.current)];
         attempts.extend(self.previous.as_ref().map(LazySource::new));
         let mut keys = Vec::with_capacity(wrapped.len());
@@ -212,7 +212,7 @@ impl OpenedKeySource {
         }
     }
 
-    async fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
+    async fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, SourceError> {
         match self {
             OpenedKeySource::Versions(versions) => versions.wrap(key),
             #[cfg(not(madsim))]

@@ -26,7 +26,7 @@ pub fn set(name: &str, versions: &[u32]) {
 }
 
 /// Begins or ends an outage of the source.
-pub fn set_down(name: &str, is_down: bool) {
+pub fn set_outage(name: &str, is_down: bool) {
     SOURCES.with_borrow_mut(|all| all.entry(name.to_owned()).or_default().is_down = is_down);
 }
 

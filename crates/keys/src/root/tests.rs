@@ -37,7 +37,7 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, RootKeyError>, words: &[&s
         words.iter().all(|word| error.to_string().contains(word)),
         "{error}"
     );
-    assert_eq!(error.may_pass(), may_pass, "{error}");
+    assert_eq!(error.may_be_transient(), may_pass, "{error}");
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn a_stored_key_unwraps_unless_a_byte_is_changed() {
     let stored = BASE64_STANDARD.decode(stored).unwrap();
     let unwrap = async |bytes: &[u8]| {
         let (root_key, bytes) = (String::new(), bytes.to_vec());
-        root.unwrap(&[Wrapped { root_key, bytes }]).await
+        root.unwrap(&[WrappedDataKey { root_key, bytes }]).await
     };
     let keys = unwrap(&stored).await.unwrap();
     assert_eq!(keys, [DataKey::from([7; 32])]);

@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 use super::command::redact_output;
 use super::{RootKeySource, SourceError, Token, WRAPPED_BY_TRANSIT, text};
-use crate::{DataKey, Wrapped};
+use crate::{DataKey, WrappedDataKey};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -122,11 +122,11 @@ impl Transit {
         })
     }
 
-    pub(super) async fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
+    pub(super) async fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, SourceError> {
         let plain = Zeroizing::new(BASE64_STANDARD.encode(key.bytes()));
         let ciphertext = self.call_engine("encrypt", "plaintext", &plain).await?.ciphertext;
         let version = version_of(&ciphertext).ok_or_else(unexpected_response_error)?;
-        let wrapped = Wrapped {
+        let wrapped = WrappedDataKey {
             root_key: format!("transit key {}, version {version}", self.address.key),
             bytes: [&[WRAPPED_BY_TRANSIT], ciphertext.as_bytes()].concat(),
         };

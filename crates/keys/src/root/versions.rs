@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
 use super::{SourceError, WRAPPED_BY_LOCAL_KEY};
-use crate::data_key::{DataKey, PlaintextKind, Wrapped};
+use crate::data_key::{DataKey, PlaintextKind, WrappedDataKey};
 
 const FINGERPRINT_CONTEXT: &str = "holdfast 2026 root key fingerprint v1";
 const HEADER_BYTES: usize = 9;
@@ -25,7 +25,7 @@ impl Versions {
         })
     }
 
-    pub(super) fn wrap(&self, key: &DataKey) -> Result<Wrapped, SourceError> {
+    pub(super) fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, SourceError> {
         let (version, root) = self.newest()?;
         let header = [
             &[WRAPPED_BY_LOCAL_KEY][..],
@@ -36,7 +36,7 @@ impl Versions {
         let mut bytes = header.clone();
         root.seal(PlaintextKind::Key, &header, key.bytes(), &mut bytes);
         let root_key = describe_version(version, root);
-        Ok(Wrapped { root_key, bytes })
+        Ok(WrappedDataKey { root_key, bytes })
     }
 
     pub(super) fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {

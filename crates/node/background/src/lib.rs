@@ -17,7 +17,7 @@ use holdfast_node_calls::audit;
 use holdfast_node_duties::runner::RunsOn::{EveryNode, Leader, UnfencedLeader};
 use holdfast_node_duties::runner::{RunsOn, Task};
 use holdfast_node_duties::{
-    TICK, backups, bootstrap, certificates, due, expiry, fence, indexing, log_clock, privacy, realms,
+    LOG_CLOCK_TICK, backups, bootstrap, certificates, due, expiry, fence, indexing, log_clock, privacy, realms,
     retention, scrubbing, stopping, upgrades,
 };
 use holdfast_node_members::{
@@ -57,7 +57,7 @@ const TASKS: &[TaskSpec] = &[
         |_, task| realms::purge_due_realms(task).boxed()),
     ("retention", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
         |_, task| privacy::retaining::apply_rules(task).boxed()),
-    ("search_indexes", Leader, TICK, Throttle::deferrable,
+    ("search_indexes", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |_, task| indexing::build_indexes(task).boxed()),
     ("request_expiry", Leader, expiry::EXPIRE_INTERVAL, Throttle::with_deadline,
         |_, task| expiry::expire(task).boxed()),
@@ -65,33 +65,33 @@ const TASKS: &[TaskSpec] = &[
         |_, task| retention::trim_changes(task).boxed()),
     ("audit_log_trim", Leader, TRIM_INTERVAL, Throttle::with_deadline,
         |_, task| retention::trim_audit_log(task).boxed()),
-    ("roster", Leader, TICK, Throttle::deferrable,
+    ("roster", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |parts, _| roster::record_members(&parts.members).boxed()),
-    ("leader_zone", Leader, TICK, Throttle::deferrable,
+    ("leader_zone", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |parts, _| zones::transfer_to_preferred_zone(&parts.members).boxed()),
-    ("leader_handover", Leader, TICK, Throttle::deferrable,
+    ("leader_handover", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |parts, _| reachability::hand_over_if_unreachable(&parts.members).boxed()),
-    ("rebuilt_nodes", Leader, TICK, Throttle::deferrable,
+    ("rebuilt_nodes", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |parts, _| rebuilding::reintegrate(&parts.members).boxed()),
     ("upgrade", Leader, DUE_INTERVAL, Throttle::deferrable,
         |_, task| feature_level::finalize_if_due(&task.writer).boxed()),
     ("upgrade_counts", Leader, DUE_INTERVAL, Throttle::deferrable,
         |_, task| upgrades::count_accounts(task).boxed()),
-    ("upgrade_passkeys", Leader, TICK, Throttle::deferrable,
+    ("upgrade_passkeys", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |_, task| upgrades::backfill_passkey_lookups(task).boxed()),
-    ("keys", Leader, TICK, Throttle::with_deadline,
+    ("keys", Leader, LOG_CLOCK_TICK, Throttle::with_deadline,
         |parts, task| privacy::keys::advance_rotation(&parts.privacy, task).boxed()),
-    ("sealing", Leader, TICK, Throttle::with_deadline,
+    ("sealing", Leader, LOG_CLOCK_TICK, Throttle::with_deadline,
         |parts, task| privacy::visit::scan_rows(&parts.privacy, task).boxed()),
-    ("log_redaction", Leader, TICK, Throttle::with_deadline,
-        |parts, task| privacy::rounds::order_compaction(&parts.privacy, task).boxed()),
-    ("pass_confirmation", Leader, TICK, Throttle::deferrable,
+    ("log_redaction", Leader, LOG_CLOCK_TICK, Throttle::with_deadline,
+        |parts, task| privacy::rounds::order_erasure_compaction_if_due(&parts.privacy, task).boxed()),
+    ("pass_confirmation", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |parts, _| privacy::rounds::mark_compacted_erasures(&parts.privacy).boxed()),
-    ("pass", EveryNode, TICK, Throttle::with_long_steps,
+    ("pass", EveryNode, LOG_CLOCK_TICK, Throttle::with_long_steps,
         |parts, task| privacy::compaction::run(&parts.privacy, task).boxed()),
     ("log_reach", EveryNode, DUE_INTERVAL, Throttle::deferrable,
         |parts, task| logs::measure(parts, task).boxed()),
-    ("scrubbing", EveryNode, TICK, Throttle::deferrable,
+    ("scrubbing", EveryNode, LOG_CLOCK_TICK, Throttle::deferrable,
         |_, task| scrubbing::scrub(task).boxed()),
 ];
 
@@ -161,7 +161,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
 /// Waits until this node has reapplied everything that was acknowledged before it started. It needs
 /// a leader for this, because its own log does not show which of the last entries were committed.
 async fn await_recovery(shard: Arc<Shard>) {
-    if shard.group.recovered().await {
+    if shard.group.wait_log_reapplied().await {
         shard.node.lifecycle.advance(Phase::Serving);
     }
 }

@@ -41,7 +41,7 @@ tokio::task_local! {
 
 /// Runs a step of bulk work. If `is_urgent`, it is not throttled, and has the priority of a
 /// request.
-pub async fn urgent_if<T>(is_urgent: bool, step: impl Future<Output = T>) -> T {
+pub async fn run_unthrottled_if<T>(is_urgent: bool, step: impl Future<Output = T>) -> T {
     IS_URGENT.scope(is_urgent, step).await
 }
 
@@ -102,7 +102,7 @@ impl Budget {
     }
 
     /// How many accounts the next step of bulk work should write.
-    pub fn step_accounts(&self) -> usize {
+    pub fn accounts_per_step(&self) -> usize {
         let (at_one, [least, most]) = STEP_ACCOUNTS;
         ((self.concurrency() * at_one) as usize).clamp(least, most)
     }

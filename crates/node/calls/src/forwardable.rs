@@ -3,7 +3,7 @@
 //! A public request is forwardable if the `route` option of its method says so, and the method's
 //! other options give its properties. A *step* is an internal request that a node sends for a
 //! stream or for itself. Steps are listed here. `forward` in `holdfast-node-services` executes both
-//! kinds, and does not compile until each implements `OnLeader` or `Read`.
+//! kinds, and does not compile until each implements `ExecuteOnLeader` or `Read`.
 
 use bytes::Bytes;
 use holdfast_api::methods::{Callers, Effect, IMPORT_ACCOUNTS, Rpc, realm_of};

@@ -159,7 +159,7 @@ fn realm_of(shard: &Shard, call: &Call) -> Option<Arc<Versioned<Realm>>> {
 /// The rate limits of a caller and of its realm, in requests per second.
 fn limits(realm: &Realm, caller: &str) -> Vec<(LimitKey, u32)> {
     let config = &realm.config;
-    [(Some(caller), config.share_of(caller)), (None, config.share)]
+    [(Some(caller), config.limits_of_caller(caller)), (None, config.share)]
         .into_iter()
         .filter(|(_, share)| share.requests_per_second_max > 0)
         .map(|(caller, share)| {
@@ -198,7 +198,7 @@ mod tests {
             requests_per_second_max,
             stored_bytes_max: 0,
         };
-        let mut realm = holdfast_storage::schema::bootstrap::fresh_realm(RealmId::default_realm()).unwrap();
+        let mut realm = holdfast_storage::schema::bootstrap::realm_with_new_keys(RealmId::default_realm()).unwrap();
         realm.config.share = share(whole);
         realm.config.caller_shares.insert("*".into(), share(each));
         realm

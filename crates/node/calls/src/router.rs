@@ -28,7 +28,7 @@ use holdfast_node_shard::Shard;
 use holdfast_node_write::feature_level;
 use holdfast_types::{Feature, NodeId};
 use holdfast_wire::internal::ForwardRequest;
-use holdfast_wire::status::{ErrorView, Problem, Reason, settles};
+use holdfast_wire::status::{ErrorView, Problem, Reason, reason_is_final_for_request_id};
 
 use crate::call::Call;
 use crate::forwardable::{ErasedRequest, RequestAndResponse, Forwardable};
@@ -48,7 +48,7 @@ const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(10);
 /// `Layer` is the state type of the layer that executes it. It exists for Rust's orphan rule:
 /// requests are types of `holdfast-api`, so another crate must name a type of its own to implement
 /// this trait.
-pub trait OnLeader<Layer>: Forwardable {
+pub trait ExecuteOnLeader<Layer>: Forwardable {
     /// Whether a retry on the next leader resumes the work that the previous leader began.
     const RESUMES_ON_NEXT_LEADER: bool = Self::IDEMPOTENT;
 
@@ -71,7 +71,7 @@ pub trait OnLeader<Layer>: Forwardable {
 /// What the caller is told after the last attempt. `unknown`: whether any attempt may have applied
 /// the mutation.
 fn final_failure(last: Failure, unknown: bool) -> Failure {
-    if unknown && !settles(last.reason()) && !last.may_have_applied() {
+    if unknown && !reason_is_final_for_request_id(last.reason()) && !last.may_have_applied() {
         reached!("router.unknown-not-hidden");
         Problem::outcome_unknown().into()
     } else {
@@ -102,7 +102,7 @@ trait ErasedMutation: Send {
 
 struct TypedMutation<'m, Layer, M: Forwardable>(RequestAndResponse<'m, M>, PhantomData<fn(Layer)>);
 
-impl<Layer, M: OnLeader<Layer>> ErasedMutation for TypedMutation<'_, Layer, M> {
+impl<Layer, M: ExecuteOnLeader<Layer>> ErasedMutation for TypedMutation<'_, Layer, M> {
     fn feature(&self) -> Option<Feature> {
         self.0.request.feature()
     }
@@ -125,7 +125,7 @@ impl<Layer, M: OnLeader<Layer>> ErasedMutation for TypedMutation<'_, Layer, M> {
 }
 
 /// Executes a mutation on the leader, forwarding and retrying it as needed.
-pub async fn route<Layer, M: OnLeader<Layer>>(
+pub async fn route<Layer, M: ExecuteOnLeader<Layer>>(
     calls: &Calls,
     message: &M,
     call: &Call,
@@ -288,7 +288,7 @@ pub fn send_to_leader<'a>(
     exchange: &'a mut dyn ErasedRequest,
     call: &'a Call,
 ) -> Result<BoxFuture<'a, Result<(), Failure>>, Failure> {
-    let address = shard.group.with_member(leader, |member| member.peer.clone());
+    let address = shard.group.with_member_addresses(leader, |member| member.peer.clone());
     let Some(address) = address else {
         return Err(Failure::no_leader(format!(
             "node {leader} leads, but its address is not known yet"

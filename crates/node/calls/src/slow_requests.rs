@@ -102,7 +102,7 @@ impl SlowRequests {
 /// Whether this method is expected to answer quickly. The internal requests of imports are not.
 fn is_expected_quick(name: &str) -> bool {
     let mut methods = methods::ALL.iter();
-    methods.any(|method| method.name == name && method.is_quick())
+    methods.any(|method| method.name == name && method.is_short_lived())
 }
 
 fn timing_message(now: Millis, request: &FinishedRequest<'_>, spent: &[Duration]) -> v1::RequestTiming {

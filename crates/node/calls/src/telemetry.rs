@@ -213,7 +213,7 @@ impl<'a> CallObserver<'a> {
             code => request_counter(method, code).increment(1),
         }
         self.series.duration.record(took.as_secs_f64());
-        if method.is_quick() {
+        if method.is_short_lived() {
             self.calls.load.record_call(method, code, took);
         }
         // Reads that timed out are latency samples too, or a node whose reads all time out would
@@ -255,7 +255,7 @@ impl CallScope {
     /// Runs `work` in this context.
     pub fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         let work = self.timeline.scope(work).instrument(self.span);
-        holdfast_consensus::traced(self.trace_parent, work)
+        holdfast_consensus::with_trace_parent(self.trace_parent, work)
     }
 }
 
@@ -323,7 +323,7 @@ fn metadata_of<T>(answer: &mut Result<Response<T>, Status>) -> &mut MetadataMap 
 /// Account reads and writes get a log span only at the level `debug`, because formatting thousands
 /// per second is expensive. All other calls get one at `info`.
 fn call_span(method: &Method, trace: &TraceContext) -> tracing::Span {
-    if (method.is_quick() && method.is_on_client_port()) || method.number == methods::BATCH.number {
+    if (method.is_short_lived() && method.is_on_client_port()) || method.number == methods::BATCH.number {
         tracing::debug_span!("rpc", method = method.name, trace_id = %trace.trace_id)
     } else {
         tracing::info_span!("rpc", method = method.name, trace_id = %trace.trace_id)

@@ -16,7 +16,7 @@ use holdfast_node_config::Config;
 use holdfast_node_shard::node::Node;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_node_transport::start_error::StartError;
-use holdfast_node_transport::{Reload, SpanExporter, Tls, TransportError};
+use holdfast_node_transport::{CertificateReload, SpanExporter, Tls, TransportError};
 use holdfast_types::{Clock, Millis};
 use holdfast_wire::v1;
 
@@ -125,21 +125,21 @@ async fn poll_files(shard: &Shard, tls: &Tls) {
             () = tokio::time::sleep(POLL_INTERVAL) => false,
         };
         match tls.reload(asked).await {
-            Reload::Taken => {
+            CertificateReload::Taken => {
                 reconnect_peers(shard, tls);
                 tracing::info!("new connections use the certificates that were just read");
                 log_certificate_errors(tls);
             }
-            Reload::Unchanged if asked => tracing::info!("the certificate files have not changed"),
+            CertificateReload::Unchanged if asked => tracing::info!("the certificate files have not changed"),
             // Log the refusal of a requested reload at once. The alarm about it is logged only when
             // it begins, and then every hour.
-            Reload::Refused(why) if asked => {
+            CertificateReload::Refused(why) if asked => {
                 tracing::error!(
                     why,
                     "the certificate files cannot be used; the earlier certificates stay in use"
                 );
             }
-            Reload::Unchanged | Reload::Changing | Reload::Refused(_) => {}
+            CertificateReload::Unchanged | CertificateReload::Changing | CertificateReload::Refused(_) => {}
         }
     }
 }

@@ -13,7 +13,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_accounts::{DueAction, Lifecycle, Operation, Request};
 use holdfast_machine::Mutation;
 use holdfast_markers::reached;
-use holdfast_markers::sizes::DUE_MAX;
+use holdfast_markers::sizes::DUE_ACTIONS_PER_READ_MAX;
 use holdfast_node_base::budget;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
@@ -23,7 +23,7 @@ use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::{self as write, Answer, proposal};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
-use holdfast_storage::schema::due::{DueRow, dues_until};
+use holdfast_storage::schema::due::{DueRow, scheduled_actions_due_at};
 use holdfast_types::{Bucket, Stamp};
 use holdfast_wire::status::Reason;
 use tokio::time::Instant;
@@ -66,15 +66,15 @@ async fn run_due_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> R
             // cleanup is exempt, because it also finishes purges and merges.
             let is_held =
                 |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.safe_time;
-            dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
+            scheduled_actions_due_at(&*input.view, input.state.stamp.millis(), Bucket(first))
                 .filter(|row| !row.as_ref().is_ok_and(is_held))
-                .take(DUE_MAX)
+                .take(DUE_ACTIONS_PER_READ_MAX)
                 .collect()
         });
         let due: Vec<DueRow> = due.await?;
         // Always advance by at least one bucket, so that changes that keep failing cannot block the
         // later buckets.
-        let cut = due.get(DUE_MAX - 1);
+        let cut = due.get(DUE_ACTIONS_PER_READ_MAX - 1);
         next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
         match execute_due_changes(calls, task, pace, due).await {
             Ok(has_more) => unfinished |= has_more,
@@ -126,7 +126,7 @@ async fn execute_due_changes(
             // may therefore need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished
-                .extend(budget::urgent_if(urgent.is_some(), run_step(calls, task, pace, rows, steps)).await?);
+                .extend(budget::run_unthrottled_if(urgent.is_some(), run_step(calls, task, pace, rows, steps)).await?);
         }
         due = unfinished;
     }

@@ -18,7 +18,7 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use super::backups::read_key;
-use super::{TICK, privacy};
+use super::{LOG_CLOCK_TICK, privacy};
 
 /// The longest pause between two checks of the backup location for a fence (a restore's order to
 /// stop writes).
@@ -49,7 +49,7 @@ pub async fn watch(writer: Arc<Writer>) {
     let pause = POLL_PAUSE_MAX.min(shard.node.config.ledger_interval());
     let (mut place, mut polled, mut has_failed) = (None, None::<Instant>, false);
     loop {
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(LOG_CLOCK_TICK).await;
         let leads = proposal::leader_term(shard).is_ok();
         let seen = shard.fence.lock().clone();
         if !leads && seen.successor.or(seen.doubt).is_none() {

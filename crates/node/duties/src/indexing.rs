@@ -76,7 +76,7 @@ async fn index_accounts(
     drop(step_permit);
     let visited = task.scan(0, move |input, visited: &mut usize| {
         let Some(next) = accounts[*visited..]
-            .chunks(input.shard.node.budget.step_accounts())
+            .chunks(input.shard.node.budget.accounts_per_step())
             .next()
         else {
             return Ok(None);

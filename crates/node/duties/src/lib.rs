@@ -44,7 +44,7 @@ use holdfast_types::{AccountId, Realm};
 /// The timeout of a background task's proposal.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The log clock advances at least this often.
-pub const TICK: Duration = Duration::from_secs(1);
+pub const LOG_CLOCK_TICK: Duration = Duration::from_secs(1);
 
 /// Proposes a separate log entry, bypassing the sequencer.
 async fn propose(shard: &Shard, body: Body) -> Result<(), Failure> {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | near the steady time | follows them |
 //! | ahead, after a start of all nodes | follows at once, and records the leap as unconfirmed |
-//! | ahead, after a leap that it saw | does the same after [`LEAP_IGNORED`], because a paused machine's monotonic clock stops |
+//! | ahead, after a leap that it saw | does the same after [`CLOCK_JUMP_IGNORED_FOR`], because a paused machine's monotonic clock stops |
 //! | behind, within an unconfirmed leap | sets the log clock back |
 //! | further behind | continues in steady time, and defers what the wall clocks have not reached |
 //!
@@ -15,7 +15,7 @@ use std::time::Duration;
 use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
 use holdfast_backup::time_text;
 use holdfast_machine::Body;
-use holdfast_markers::sizes::{LEAP_IGNORED, TIME_SERVER_WAIT_MS};
+use holdfast_markers::sizes::{CLOCK_JUMP_IGNORED_FOR, TIME_SERVER_WAIT_MS};
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::deadline::Deadline;
@@ -29,7 +29,7 @@ use holdfast_types::{Correction, Feature, Millis, Stamp, span_text};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
-use super::{PROPOSAL_TIMEOUT, TICK, propose};
+use super::{PROPOSAL_TIMEOUT, LOG_CLOCK_TICK, propose};
 
 /// While writes are queued, the log clock may lag by this much before a tick is proposed.
 const BUSY_TICK_INTERVAL: Duration = Duration::from_secs(10);
@@ -64,7 +64,7 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
     let now = ClockState::of(shard)?;
     let (steady, recorded) = (now.steady, &now.record.value);
     let (apart, _) = shard.node.steady_time.drift_duration_and_start(now.log);
-    let has_lasted = steady.leap_ms() > 0 && apart >= LEAP_IGNORED && now.wall_time() <= Stamp::TIME_MAX;
+    let has_lasted = steady.leap_ms() > 0 && apart >= CLOCK_JUMP_IGNORED_FOR && now.wall_time() <= Stamp::TIME_MAX;
     if steady.is_after_outage() || has_lasted {
         now.jump_forward(!steady.is_witnessed).await
     } else if now.can_set_back() && shard.has(Feature::ClockCorrection) {
@@ -84,7 +84,7 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
 async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
     let is_busy = now.shard.uses_sequencer() && writer.waiting() > 0;
     let behind = now.steady.time.0.saturating_sub(now.log.millis().0);
-    if Duration::from_millis(behind) >= if is_busy { BUSY_TICK_INTERVAL } else { TICK } {
+    if Duration::from_millis(behind) >= if is_busy { BUSY_TICK_INTERVAL } else { LOG_CLOCK_TICK } {
         propose(now.shard, Body::Tick).await?;
     }
     Ok(())
@@ -121,7 +121,7 @@ pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<ConfirmedClo
 impl<'s> ClockState<'s> {
     fn of(shard: &'s Shard) -> Result<Self, Failure> {
         let view = shard.group.view();
-        let log = shard.state_in(&*view)?.stamp;
+        let log = shard.machine_state_in(&*view)?.stamp;
         Ok(ClockState {
             shard,
             log,
@@ -265,7 +265,7 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
              so nothing expires or is purged early. If the wall clocks are wrong, correct them. If they are right, \
              {CONFIRM_HINT}",
             span_text(steady.leap_ms()),
-            span_text(LEAP_IGNORED.as_millis() as u64)
+            span_text(CLOCK_JUMP_IGNORED_FOR.as_millis() as u64)
         )
     } else if record.unconfirmed_ms > 0 {
         let or_wait = match record.confirm_time_ms {

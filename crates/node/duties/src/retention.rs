@@ -93,7 +93,7 @@ fn first_retained_index(
     let oldest = schema::clock::corrections(view)?.stamp_at(safe_time.minus(retention_ms));
     let by_time = log.first_at(oldest)?;
     let by_time = by_time.map_or(applied + 1, |place| place.index);
-    let by_size = log.newest_within(bytes_max)?;
+    let by_size = log.oldest_index_within_bytes(bytes_max)?;
     // Also keep the newest change that is past retention. It proves that nothing after it was
     // deleted, so the log is known to cover the whole retention time even if nothing changed in it.
     let Some(last) = log.last_before(by_time.max(by_size).max(by_entries))? else {

@@ -24,12 +24,12 @@ use holdfast_node_shard::Shard;
 use holdfast_node_write::{self as write, Writer, proposal};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_types::Millis;
-use holdfast_wire::status::{Reason, settles};
+use holdfast_wire::status::{Reason, reason_is_final_for_request_id};
 use holdfast_wire::v1;
 use parking_lot::Mutex;
 
 use self::report::TaskReport;
-use super::{PROPOSAL_TIMEOUT, TICK};
+use super::{PROPOSAL_TIMEOUT, LOG_CLOCK_TICK};
 
 /// A scan fails if one of its steps conflicts with concurrent writes this many times.
 const CONFLICTS_MAX: u32 = 100;
@@ -182,7 +182,7 @@ impl Task {
                     false => round().await,
                 };
                 if ended.as_ref().is_err_and(is_temporary) {
-                    pause = pause.min(TICK);
+                    pause = pause.min(LOG_CLOCK_TICK);
                 }
                 self.record_error(ended);
                 self.report.lock().end_round(self.shard.node.clock.now());
@@ -226,7 +226,7 @@ impl Task {
         read: impl FnOnce(&StepInput) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, Failure> {
         let (shard, view) = (self.shard.clone(), self.shard.group.view());
-        let (state, budget) = (shard.state_in(&*view)?, &self.shard.node.budget);
+        let (state, budget) = (shard.machine_state_in(&*view)?, &self.shard.node.budget);
         let safe_time = shard.safe_time(&*view)?;
         let (_, read) = budget
             .run(
@@ -288,7 +288,7 @@ impl Task {
                         .into_iter()
                         .for_each(|name| metrics::counter!(name).increment(1)),
                     // The account has changed since the step was computed.
-                    Err(refusal) if settles(refusal.reason()) => {}
+                    Err(refusal) if reason_is_final_for_request_id(refusal.reason()) => {}
                     Err(failure) if is_temporary(&failure) => return Err(failure),
                     Err(failure) => self.record_error(Err(failure)),
                 }

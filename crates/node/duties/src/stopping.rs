@@ -128,7 +128,7 @@ async fn archive_before_deadline(
 async fn archive_and_record_stop(shard: Arc<Shard>, backups: Arc<Backups>, location: String) -> Result<u64, Problem> {
     let (shard, backups) = (&*shard, &*backups);
     let retries = RetryPolicy::default()
-        .reporting(|error| tracing::warn!(%error, "a request for the last archive failed, and is retried"));
+        .with_retry_callback(|error| tracing::warn!(%error, "a request for the last archive failed, and is retried"));
     let place = backups.location(&location)?.with_retries(retries);
     let (log_index, state) = shard.group.applied();
     if !planted!("stop-archives-nothing") {

@@ -6,7 +6,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::realms::DEFAULT;
 use holdfast_node_write::proposal;
 use holdfast_storage::schema::{self, passkey_sweep, usage};
-use holdfast_types::{AccountId, Feature, Payer, Usage};
+use holdfast_types::{AccountId, Feature, UsageOwner, Usage};
 
 use super::fraction_of_accounts_before;
 use super::runner::{ScanStep, Task};
@@ -37,7 +37,7 @@ pub async fn count_accounts(task: &Task) -> Result<(), Failure> {
         if !input.state.has(Feature::Usage) || usage::base(&**view, DEFAULT)?.is_some() {
             return Ok(None);
         }
-        let grown = usage::grown(&**view, DEFAULT, &Payer::Realm)?;
+        let grown = usage::usage_since_tracking_began(&**view, DEFAULT, &UsageOwner::Realm)?;
         Ok(schema::realm::read(&**view, DEFAULT)?.map(|realm| (view.clone(), realm.value, grown)))
     });
     let Some((view, realm, grown)) = uncounted.await? else {

@@ -10,7 +10,7 @@ use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::node::Node;
 use holdfast_types::{NodeId, former_ids};
@@ -83,7 +83,7 @@ pub async fn handle_join(
             calls
                 .shard
                 .group
-                .with_member(leader, |member| member.peer.clone())
+                .with_member_addresses(leader, |member| member.peer.clone())
         };
         let leader = leadership.leader.and_then(peer);
         let leader = leader.ok_or_else(|| Failure::no_leader("no leader is known"))?;

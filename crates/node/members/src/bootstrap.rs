@@ -18,7 +18,7 @@ use holdfast_node_config::{Config, ConfigProblem, Found};
 use holdfast_node_shard::Shard;
 use holdfast_node_transport::start_error::StartError;
 use holdfast_types::NodeId;
-use holdfast_wire::convert::members::BootstrapSkips;
+use holdfast_wire::convert::members::SkippableBootstrapChecks;
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
@@ -51,7 +51,7 @@ enum BootstrapTrigger {
     Configured,
     /// An operator has requested the bootstrap. The backup location must answer within `timeout`.
     Commanded {
-        excused: BootstrapSkips,
+        excused: SkippableBootstrapChecks,
         timeout: Duration,
     },
 }
@@ -155,7 +155,7 @@ pub async fn wait_until_joined(members: Arc<Members>) {
 /// Executes InitCluster. Returns whether this call bootstrapped the cluster.
 pub async fn init_cluster(
     shard: &Shard,
-    excused: BootstrapSkips,
+    excused: SkippableBootstrapChecks,
     deadline: Deadline,
 ) -> Result<bool, Failure> {
     if has_data(shard) {
@@ -207,7 +207,7 @@ async fn require_unknown_cluster(shard: &Shard, trigger: BootstrapTrigger) -> Re
         return Err(InitError::NoCommand);
     }
     let (excused, timeout) = match trigger {
-        BootstrapTrigger::Configured => (BootstrapSkips::default(), BACKUP_LOCATION_TIMEOUT),
+        BootstrapTrigger::Configured => (SkippableBootstrapChecks::default(), BACKUP_LOCATION_TIMEOUT),
         BootstrapTrigger::Commanded { excused, timeout } => (excused, timeout),
     };
     match require_empty_seeds(shard).await {
@@ -267,7 +267,7 @@ pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item
     let two = members
         .shard
         .group
-        .two_clusters()
+        .recent_cluster_id_conflict()
         .or_else(|| members.shard.later_bootstrap());
     let found = [
         (

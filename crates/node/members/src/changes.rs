@@ -9,11 +9,11 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{CLUSTER_CALLER, Call};
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::{Shard, reads};
 use holdfast_node_write::{Writer, feature_level};
 use holdfast_types::{Actor, Feature, FieldViolation, Location, NodeId, Rejection};
-use holdfast_wire::convert::members::{self, Terms};
+use holdfast_wire::convert::members::{self, MembershipChangeOptions};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
@@ -25,7 +25,7 @@ use crate::{joining, roster};
 macro_rules! membership_changes {
     ($($request:ident => $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
         $(
-            impl OnLeader<Members> for v1::$request {
+            impl ExecuteOnLeader<Members> for v1::$request {
                 const RESUMES_ON_NEXT_LEADER: bool = $continues;
 
                 async fn run(
@@ -83,7 +83,7 @@ fn dry_run_membership(status: &GroupStatus, change: impl FnOnce(&mut Vec<v1::Mem
 async fn add_learner(
     writer: &Writer,
     call: &Call,
-    learner: (NodeId, v1::MemberAddresses, Terms),
+    learner: (NodeId, v1::MemberAddresses, MembershipChangeOptions),
 ) -> Result<DryRunResult, Failure> {
     add_member(writer, call, learner, None).await
 }
@@ -92,7 +92,7 @@ async fn add_learner(
 async fn add_member(
     writer: &Writer,
     call: &Call,
-    (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
+    (node, addresses, terms): (NodeId, v1::MemberAddresses, MembershipChangeOptions),
     replaced: Option<NodeId>,
 ) -> Result<DryRunResult, Failure> {
     let shard = &writer.shard;
@@ -170,7 +170,7 @@ pub(crate) async fn add_rebuilt_node(
     let Some(member) = status.members.iter().find(|member| member.id == old) else {
         return Ok(());
     };
-    let terms = Terms {
+    let terms = MembershipChangeOptions {
         expected_membership_id: Some(status.membership_id.clone()),
         validate_only: false,
         actor: Actor {
@@ -192,7 +192,7 @@ fn log_change(actor: &Actor, membership: &str, what: &str) {
 async fn promote(
     shard: &Shard,
     call: &Call,
-    (node, terms): (NodeId, Terms),
+    (node, terms): (NodeId, MembershipChangeOptions),
 ) -> Result<DryRunResult, Failure> {
     let status = shard.group.status();
     require_membership_id(&status, &terms)?;
@@ -224,7 +224,7 @@ async fn promote(
 async fn remove(
     writer: &Writer,
     call: &Call,
-    (node, terms): (NodeId, Terms),
+    (node, terms): (NodeId, MembershipChangeOptions),
 ) -> Result<DryRunResult, Failure> {
     let status = writer.shard.group.status();
     require_membership_id(&status, &terms)?;
@@ -309,7 +309,7 @@ async fn replace(
     }
     // The first step of a replacement changes the membership. So the later steps must not check it
     // against the membership that the caller expects.
-    let next = Terms {
+    let next = MembershipChangeOptions {
         expected_membership_id: None,
         ..terms.clone()
     };
@@ -324,7 +324,7 @@ async fn swap_members(
     call: &Call,
     before: &GroupStatus,
     (old, new): (NodeId, NodeId),
-    terms: Terms,
+    terms: MembershipChangeOptions,
 ) -> Result<DryRunResult, Failure> {
     if !is_voter(before, old) || is_voter(before, new) {
         if !roster::location(&writer.shard, new)?.read_replica {
@@ -349,7 +349,7 @@ async fn swap_members(
 async fn set_addresses(
     shard: &Shard,
     call: &Call,
-    (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
+    (node, addresses, terms): (NodeId, v1::MemberAddresses, MembershipChangeOptions),
 ) -> Result<DryRunResult, Failure> {
     let status = shard.group.status();
     require_membership_id(&status, &terms)?;
@@ -408,7 +408,7 @@ fn is_voter(status: &GroupStatus, node: NodeId) -> bool {
 
 /// Refuses a request whose expected membership ID is not the current one. The consensus layer
 /// checks this again when it makes the change.
-fn require_membership_id(status: &GroupStatus, terms: &Terms) -> Result<(), Failure> {
+fn require_membership_id(status: &GroupStatus, terms: &MembershipChangeOptions) -> Result<(), Failure> {
     match &terms.expected_membership_id {
         Some(expected) if *expected != status.membership_id => Err(stale_membership(&status.membership_id)),
         _ => Ok(()),

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use holdfast_consensus::{Disputes, DryRunError, StateDigest};
+use holdfast_consensus::{DivergentVoters, DryRunError, StateDigest};
 use holdfast_markers::reached;
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_shard::Shard;
@@ -72,7 +72,7 @@ impl VoterSets {
 struct DigestComparison {
     /// The members whose state differs from this node's, each with the first log index at which it
     /// is known to differ.
-    differing: Disputes,
+    differing: DivergentVoters,
     /// The members whose state equalled this node's, each with the last log index at which it is
     /// known to be equal.
     agreeing: BTreeMap<NodeId, u64>,
@@ -85,11 +85,11 @@ impl DigestComparison {
     /// Whether a member's state equalled this node's after all log entries at which another
     /// member's state differed. Earlier agreement proves nothing, because the differing member
     /// agreed then, too.
-    fn is_confirmed_by_member(&self, node: NodeId, disputes: &Disputes) -> bool {
+    fn is_confirmed_by_member(&self, node: NodeId, disputes: &DivergentVoters) -> bool {
         self.agreeing.get(&node) >= disputes.values().max()
     }
 
-    fn is_confirmed_by_majority(&self, me: NodeId, disputes: &Disputes, voters: &VoterSets) -> bool {
+    fn is_confirmed_by_majority(&self, me: NodeId, disputes: &DivergentVoters, voters: &VoterSets) -> bool {
         voters.have_majority(|node| node == me || self.is_confirmed_by_member(node, disputes))
     }
 }

@@ -11,7 +11,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_types::NodeId;
 use holdfast_wire::convert::members;
@@ -64,7 +64,7 @@ async fn transfer(shard: &Shard, to: Option<NodeId>, deadline: Instant) -> Resul
     shard.group.transfer_leadership(to, &avoid, deadline).await
 }
 
-impl OnLeader<Members> for v1::TransferLeadershipRequest {
+impl ExecuteOnLeader<Members> for v1::TransferLeadershipRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -56,7 +56,7 @@ pub async fn choose_node_id(config: &mut Config, engine: &dyn Engine, tls: Optio
     let new_id = usable_id(config, owner.identity.map(|(_, directory)| directory), tls).await?;
     if new_id != old_id && !planted!("emptied-node-keeps-its-id") {
         reached!("numbering.empty-node-renumbered");
-        owner.renumber(engine, config.cluster_id(), new_id).await?;
+        owner.assign_empty_directory(engine, config.cluster_id(), new_id).await?;
         config.change_node_id(new_id);
         tracing::warn!(
             old_id,

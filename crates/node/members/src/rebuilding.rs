@@ -19,7 +19,7 @@ use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_transport::peers::NODE_ID_KEY;
 use holdfast_types::NodeId;
 use holdfast_wire::status::ErrorView;

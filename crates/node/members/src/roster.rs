@@ -9,7 +9,7 @@
 //! The rows also say each node's zone and region. That is not in Raft's membership, because earlier
 //! releases could not read it there.
 
-use holdfast_machine::Expect;
+use holdfast_machine::ExpectedRowState;
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
@@ -79,8 +79,8 @@ pub(crate) async fn update_record(
     let changed = writer.change("the record of this node", ReadFreshness::Applied, |view| {
         let found = row::read(&**view, node).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
         let (before, expect) = match found {
-            Some(found) => (found.value, Expect::Stamp(found.stamp)),
-            None => (Member::default(), Expect::Absent),
+            Some(found) => (found.value, ExpectedRowState::Stamp(found.stamp)),
+            None => (Member::default(), ExpectedRowState::Absent),
         };
         let mut after = before.clone();
         change(&mut after);

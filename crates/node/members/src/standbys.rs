@@ -17,7 +17,7 @@ use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_config::AutomationSection;
 use holdfast_types::NodeId;
 use holdfast_wire::status::Reason;

@@ -6,14 +6,14 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_write::feature_level;
 use holdfast_wire::convert::members;
 use holdfast_wire::v1;
 
 use crate::Members;
 
-impl OnLeader<Members> for v1::FinalizeUpgradeRequest {
+impl ExecuteOnLeader<Members> for v1::FinalizeUpgradeRequest {
     async fn run(
         self,
         calls: &Calls,

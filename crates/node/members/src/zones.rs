@@ -11,7 +11,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
-use holdfast_storage::engine::Stall;
+use holdfast_storage::engine::WriteStallState;
 use holdfast_types::NodeId;
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
@@ -75,7 +75,7 @@ pub fn is_fit_to_lead(members: &Members) -> bool {
         .last
         .lock()
         .is_none_or(|led| led.until.elapsed() >= FORMER_LEADER_COOLDOWN);
-    let is_well = fitness::write_blocker(shard).is_none() && shard.engine.stall() == Stall::None;
+    let is_well = fitness::write_blocker(shard).is_none() && shard.engine.stall() == WriteStallState::None;
     let is_serving = node.lifecycle.phase() == Phase::Serving && shard.group.trusts_state();
     has_rested && is_well && is_serving && node.started.elapsed() >= UPTIME_MIN
 }

@@ -8,7 +8,7 @@ use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::access;
 use holdfast_node_duties::{backups, certificates, fence, log_clock};
 use holdfast_node_members::{bootstrap, divergence, rebuilding, roster, zones};
-use holdfast_storage::engine::Stall;
+use holdfast_storage::engine::WriteStallState;
 use holdfast_wire::v1;
 
 use crate::Observer;
@@ -107,7 +107,7 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
         let what = format!("a disk sync has been running for {age_ms} ms");
         raise(v1::AlarmKind::DiskSlow, None, what);
     }
-    if observer.shard.engine.stall() != Stall::None {
+    if observer.shard.engine.stall() != WriteStallState::None {
         let what = "the storage engine is delaying writes";
         raise(v1::AlarmKind::WriteStall, None, what.to_owned());
     }

@@ -109,7 +109,7 @@ impl RealmMeasurements {
         }
         if !config.caller_shares.is_empty() {
             for (caller, usage) in usage::of_callers(view, *number)? {
-                let limit = config.share_of(&caller).stored_bytes_max;
+                let limit = config.limits_of_caller(&caller).stored_bytes_max;
                 self.check_quota(format_args!("{caller:?} in the realm {id}"), usage.bytes(), limit);
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_storage::engine::Stall;
+use holdfast_storage::engine::WriteStallState;
 use holdfast_types::{Clock, Millis};
 use holdfast_wire::v1;
 use serde_json::{Value, json};
@@ -95,7 +95,7 @@ async fn an_import_gives_way_to_requests_and_to_the_engine() {
     let (entries, _) = timed_import(&cluster, "beside").await;
     assert!(entries >= 7, "{entries}");
 
-    cluster.disks[&1].configure(|faults| faults.stall = Stall::Slow);
+    cluster.disks[&1].configure(|faults| faults.stall = WriteStallState::Slow);
     sleep(Duration::from_secs(2)).await;
     let (_, stalled) = timed_import(&cluster, "stalled").await;
     assert!(stalled > 10 * idle, "{stalled:?} {idle:?}");
@@ -126,7 +126,7 @@ async fn the_progress_of_an_index_does_not_jump_back() {
         timed_import(&cluster, prefix).await;
     }
     cluster.disks[&1]
-        .configure(|faults| (faults.stall, faults.sync_delay) = (Stall::Slow, Duration::from_millis(20)));
+        .configure(|faults| (faults.stall, faults.sync_delay) = (WriteStallState::Slow, Duration::from_millis(20)));
     sleep(Duration::from_secs(1)).await;
     api.set_rule(REALM, "searchIndexes", json!(["email"])).await;
     let ratios = progress_ratios(&api, "search_indexes").await;
@@ -138,7 +138,7 @@ async fn a_duty_shows_its_progress_while_the_engine_slows_it_down() {
     let (cluster, api) = start_with_config(|_| {}).await;
     timed_import(&cluster, "user").await;
     cluster.disks[&1]
-        .configure(|faults| (faults.stall, faults.sync_delay) = (Stall::Slow, Duration::from_millis(20)));
+        .configure(|faults| (faults.stall, faults.sync_delay) = (WriteStallState::Slow, Duration::from_millis(20)));
     sleep(Duration::from_secs(1)).await;
     api.set_rule(REALM, "searchIndexes", json!(["email"])).await;
     sleep(Duration::from_secs(3)).await;

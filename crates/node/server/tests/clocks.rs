@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_backup::{SCHEDULED, scheduled_name, time_text};
+use holdfast_backup::{SCHEDULED_BACKUP_PREFIX, scheduled_name, time_text};
 use holdfast_node::config::BackupSection;
 use holdfast_types::{Clock, Millis, RowKind};
 use holdfast_wire::v1::AlarmKind;
@@ -333,7 +333,7 @@ async fn the_backup_after_an_outage_is_named_after_its_own_day() {
             .unwrap()
             .map(|one| one.unwrap().file_name());
         let names = names.map(|name| name.into_string().unwrap());
-        BTreeSet::from_iter(names.filter(|name| name.starts_with(SCHEDULED)))
+        BTreeSet::from_iter(names.filter(|name| name.starts_with(SCHEDULED_BACKUP_PREFIX)))
     };
     let before = backups().await;
     world.restart_with_skew(5 * DAY_MS).await;

@@ -48,7 +48,7 @@ impl PrivacyCluster {
         holdfast_keys::key_file::create(&file).unwrap();
         for id in 1..=nodes {
             cluster.configs.get_mut(&id).unwrap().root_key = has_root_key.then(|| from_file(&file));
-            cluster.disks[&id].keep_remnants_with(TEXT_MARKER.as_bytes());
+            cluster.disks[&id].retain_deleted_rows_containing(TEXT_MARKER.as_bytes());
             cluster.start(id).await;
         }
         cluster.wait_ready().await;

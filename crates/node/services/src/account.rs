@@ -2,7 +2,7 @@
 
 use holdfast_accounts::{self as accounts, LookupResult};
 use holdfast_api::encoded::account_service_server::AccountService;
-use holdfast_api::encoded::{Encoded, Served};
+use holdfast_api::encoded::{Encoded, HandlerResponse};
 use holdfast_markers::planted;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
@@ -42,14 +42,14 @@ impl AccountService for Service {
     async fn get_account(
         &self,
         request: Request<v1::GetAccountRequest>,
-    ) -> Result<Response<Served<v1::GetAccountResponse>>, Status> {
+    ) -> Result<Response<HandlerResponse<v1::GetAccountResponse>>, Status> {
         self.point_read_encoded(request, Encoded::served).await
     }
 
     async fn batch_get_accounts(
         &self,
         request: Request<v1::BatchGetAccountsRequest>,
-    ) -> Result<Response<Served<v1::BatchGetAccountsResponse>>, Status> {
+    ) -> Result<Response<HandlerResponse<v1::BatchGetAccountsResponse>>, Status> {
         self.read_encoded(request, Encoded::served).await
     }
 
@@ -85,9 +85,9 @@ impl Read for v1::LookupAccountRequest {
                 .await?
                 .with_read_mask(Some(&read.mask));
             let (realm, typed) = (fresh.realm(), &read.identifier);
-            let named = accounts::normalize::recognize(typed, &realm.config)
+            let named = accounts::normalize::canonicalize_for_lookup(typed, &realm.config)
                 .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
-            let early = early.map(|view| fresh.rows_in(view));
+            let early = early.map(|view| fresh.realm_rows_in(view));
             let looked_up = fresh.read(|rows| {
                 let claims = early.as_ref().unwrap_or(rows);
                 accounts::look_up(claims, rows, typed, &named, read.login_only, realm)

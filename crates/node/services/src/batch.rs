@@ -17,7 +17,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{execute_all, requests_of};
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::reading::FETCH_BATCH;
@@ -111,7 +111,7 @@ type CanonicalLookup<'w> = Result<(&'w WantedIdentifier, CanonicalIdentifier), R
 
 fn canonicalize<'w>(realm: &Realm, wanted: &'w Result<WantedIdentifier, Rejection>) -> CanonicalLookup<'w> {
     let wanted = wanted.as_ref().map_err(Rejection::clone)?;
-    let named = accounts::normalize::recognize(&wanted.identifier, &realm.config)
+    let named = accounts::normalize::canonicalize_for_lookup(&wanted.identifier, &realm.config)
         .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
     Ok((wanted, named))
 }
@@ -126,7 +126,7 @@ fn response_full_error(bytes: usize) -> Problem {
         .fact("actual", bytes)
 }
 
-impl OnLeader<Service> for v1::BatchChangeAccountsRequest {
+impl ExecuteOnLeader<Service> for v1::BatchChangeAccountsRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -36,7 +36,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::telemetry::CallArrival;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::reads::{self, BarrierResult};
-use holdfast_node_transport::Backlog;
+use holdfast_node_transport::ResponseBacklog;
 use holdfast_types::FieldViolation;
 use holdfast_wire::status::{OutcomeView, Problem};
 use holdfast_wire::v1;
@@ -120,7 +120,7 @@ impl BatchService for Service {
     type BatchStream = BoxStream<'static, Result<v1::BatchResponse, Status>>;
 
     async fn batch(&self, request: Request<v1::BatchRequest>) -> Result<Response<Self::BatchStream>, Status> {
-        let backlog = Backlog::of(request.extensions());
+        let backlog = ResponseBacklog::of(request.extensions());
         let admitted = self.call(request, async |message: v1::BatchRequest, call, permit| {
             let calls = assign_handlers(message.calls)?;
             let (outbox, messages) = Outbox::new(self.shard.clone(), backlog.clone(), calls.len());
@@ -192,7 +192,7 @@ fn shared_barrier(
     calls: usize,
 ) -> impl Future<Output = Option<BarrierResult>> + use<> {
     let deadline = batch.deadline;
-    holdfast_consensus::traced(batch.trace.to_header(), async move {
+    holdfast_consensus::with_trace_parent(batch.trace.to_header(), async move {
         let _permit = shard.admit(WorkKind::Read, calls * OVERHEAD_BYTES).ok()?;
         if planted!("batch-skips-its-barrier") {
             return Some(Ok(()));

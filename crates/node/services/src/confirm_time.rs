@@ -8,7 +8,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::steady_time::STEP_MS_MAX;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_duties::log_clock;
 use holdfast_node_shard::reads::read_barrier;
 use holdfast_node_write::proposal;
@@ -18,7 +18,7 @@ use holdfast_wire::v1;
 
 use super::Service;
 
-impl OnLeader<Service> for v1::ConfirmTimeRequest {
+impl ExecuteOnLeader<Service> for v1::ConfirmTimeRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -11,7 +11,7 @@ use holdfast_node_base::random::random;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_storage::engine::EngineError;
@@ -26,7 +26,7 @@ use holdfast_wire::v1;
 use super::Service;
 use crate::leader_reads::Read;
 
-impl OnLeader<Service> for v1::RecordConsentRequest {
+impl ExecuteOnLeader<Service> for v1::RecordConsentRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -13,7 +13,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, rules};
@@ -43,7 +43,7 @@ fn to_message(id: String, consumer: Consumer) -> v1::Consumer {
     }
 }
 
-impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
+impl ExecuteOnLeader<Service> for v1::AcknowledgeChangesRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -171,7 +171,7 @@ impl Read for v1::ListConsumersRequest {
     }
 }
 
-impl OnLeader<Service> for v1::DeleteConsumerRequest {
+impl ExecuteOnLeader<Service> for v1::DeleteConsumerRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -9,7 +9,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_calls::{Calls, audit};
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::Done;
@@ -117,7 +117,7 @@ fn kept_session_feature(session: Option<&v1::KeptSession>) -> Option<Feature> {
 macro_rules! credential_mutations {
     ($($request:ident => $convert:path, $feature:expr;)*) => {
         $(
-            impl OnLeader<Service> for v1::$request {
+            impl ExecuteOnLeader<Service> for v1::$request {
                 fn feature(&self) -> Option<Feature> {
                     let feature: fn(&Self) -> Option<Feature> = $feature;
                     feature(self)
@@ -154,7 +154,7 @@ credential_mutations! {
         |new| kept_session_feature(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
 }
 
-impl OnLeader<Service> for v1::RevokeCredentialRequest {
+impl ExecuteOnLeader<Service> for v1::RevokeCredentialRequest {
     fn feature(&self) -> Option<Feature> {
         let of_etag = (!self.account_etag.is_empty()).then_some(Feature::Undo);
         kept_session_feature(self.kept_session.as_ref()).max(of_etag)
@@ -174,7 +174,7 @@ impl OnLeader<Service> for v1::RevokeCredentialRequest {
     }
 }
 
-impl OnLeader<Service> for v1::RecordLoginRequest {
+impl ExecuteOnLeader<Service> for v1::RecordLoginRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -187,7 +187,7 @@ impl OnLeader<Service> for v1::RecordLoginRequest {
     }
 }
 
-impl OnLeader<Service> for v1::CompleteLoginRequest {
+impl ExecuteOnLeader<Service> for v1::CompleteLoginRequest {
     fn feature(&self) -> Option<Feature> {
         let has_stamp = self
             .session

@@ -56,7 +56,7 @@ impl ForwardService for Service {
             &call,
         ));
         let work = running.timeline.clone().scope(work);
-        let ended = holdfast_consensus::traced(call.trace.to_header(), work)
+        let ended = holdfast_consensus::with_trace_parent(call.trace.to_header(), work)
             .instrument(span)
             .await;
         let ended = self.node.unless_failed(ended).map_err(Failure::into_peer_status);

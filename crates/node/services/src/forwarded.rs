@@ -13,7 +13,7 @@ use holdfast_node_base::admission::{Permit, WorkKind};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::forwardable::Forwardable;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_calls::{Calls, access, for_each_step};
 use holdfast_types::RealmId;
 use holdfast_wire::status::{Problem, Reason};
@@ -44,7 +44,7 @@ struct Handler {
 }
 
 impl Handler {
-    fn of_mutation<Layer, M: OnLeader<Layer>>() -> Self {
+    fn of_mutation<Layer, M: ExecuteOnLeader<Layer>>() -> Self {
         Handler {
             callers: M::CALLERS,
             work: M::WORK,

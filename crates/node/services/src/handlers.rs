@@ -1,4 +1,4 @@
-//! The handlers of the methods whose request is [`OnLeader`], a [`Read`] or a [`PointRead`].
+//! The handlers of the methods whose request is [`ExecuteOnLeader`], a [`Read`] or a [`PointRead`].
 
 use std::sync::Arc;
 
@@ -6,9 +6,9 @@ use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::Rpc;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::access::disclosure::{Discloses, DisclosurePolicy};
+use holdfast_node_calls::access::disclosure::{DisclosesAccounts, DisclosurePolicy};
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::{self, OnLeader};
+use holdfast_node_calls::router::{self, ExecuteOnLeader};
 use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_types::Rejection;
 use tonic::Request;
@@ -38,7 +38,7 @@ pub(super) use handlers;
 
 impl Service {
     /// Runs a mutating call, which the leader executes.
-    pub(super) fn mutate<Layer, M: OnLeader<Layer> + Discloses + Rpc, Checked: 'static>(
+    pub(super) fn mutate<Layer, M: ExecuteOnLeader<Layer> + DisclosesAccounts + Rpc, Checked: 'static>(
         &self,
         request: Request<M>,
         check: fn(M) -> Result<Checked, Rejection>,
@@ -71,12 +71,12 @@ impl Service {
     }
 
     /// Runs a read. If this node lags behind the leader, the leader may answer it.
-    pub(super) fn read<M: Read + Discloses + Rpc>(&self, request: Request<M>) -> CallFuture<'_, M::Response> {
+    pub(super) fn read<M: Read + DisclosesAccounts + Rpc>(&self, request: Request<M>) -> CallFuture<'_, M::Response> {
         self.read_encoded(request, Encoded::decoded)
     }
 
     /// Like [`Service::read`], for a handler that can send encoded accounts.
-    pub(super) fn read_encoded<M: Read + Discloses + Rpc, T: Send + 'static>(
+    pub(super) fn read_encoded<M: Read + DisclosesAccounts + Rpc, T: Send + 'static>(
         &self,
         request: Request<M>,
         form: fn(Encoded<M::Response>) -> T,
@@ -123,7 +123,7 @@ impl Service {
 }
 
 /// Redacts the response of a read for its caller, and counts and audits the accounts in it.
-pub(super) fn disclose<M: Discloses + Rpc>(
+pub(super) fn disclose<M: DisclosesAccounts + Rpc>(
     calls: &Calls,
     call: &Call,
     message: &M,
@@ -137,7 +137,7 @@ pub(super) fn disclose<M: Discloses + Rpc>(
         .map(ReadyResponse::from)
 }
 
-fn apply_disclosure<M: Discloses + Rpc>(
+fn apply_disclosure<M: DisclosesAccounts + Rpc>(
     calls: &Calls,
     call: &Call,
     with_policy: Option<(DisclosurePolicy, &M)>,

@@ -8,7 +8,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::engine::EngineError;
@@ -37,7 +37,7 @@ impl Read for v1::CheckIdentifierRequest {
         let read = messages::check_identifier(self)?;
         let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
         let (realm, typed) = (fresh.realm(), &read.identifier);
-        let named = accounts::normalize::recognize(typed, &realm.config)
+        let named = accounts::normalize::canonicalize_for_lookup(typed, &realm.config)
             .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
         let safe_time = calls.shard.safe_time(&*fresh.view)?;
         let found = fresh.read(|rows| accounts::availability(rows, typed, &named, realm, safe_time));
@@ -48,7 +48,7 @@ impl Read for v1::CheckIdentifierRequest {
     }
 }
 
-impl OnLeader<Service> for v1::ReleaseIdentifierRequest {
+impl ExecuteOnLeader<Service> for v1::ReleaseIdentifierRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -63,7 +63,7 @@ impl OnLeader<Service> for v1::ReleaseIdentifierRequest {
     }
 }
 
-impl OnLeader<Service> for v1::RedeemVerificationCodeRequest {
+impl ExecuteOnLeader<Service> for v1::RedeemVerificationCodeRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -89,7 +89,7 @@ fn code_seed_of(operation: &Operation) -> Option<Secret<RequestId>> {
     }
 }
 
-impl OnLeader<Service> for v1::CreateVerificationCodeRequest {
+impl ExecuteOnLeader<Service> for v1::CreateVerificationCodeRequest {
     async fn run(
         self,
         calls: &Calls,

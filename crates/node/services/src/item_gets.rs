@@ -1,6 +1,6 @@
 //! GetItem and LookupItem. LookupItem is how sessions are checked.
 
-use holdfast_accounts::{self as accounts, Keyed, View as _};
+use holdfast_accounts::{self as accounts, ItemKeyLookup, View as _};
 use holdfast_api::encoded::Encoded;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::collections::{self, CollectionAccess};
@@ -87,7 +87,7 @@ impl PointRead for v1::LookupItemRequest {
 impl Query for LookupItem {
     type Response = v1::LookupItemResponse;
     /// The item, and its account if the request has a mask.
-    type Rows = (Keyed, Option<Box<Account>>);
+    type Rows = (ItemKeyLookup, Option<Box<Account>>);
     const UNCACHED_ROW_HINT: RowExpectation = RowExpectation::Absent;
 
     fn scope(&self) -> (RealmId, Freshness) {
@@ -130,7 +130,7 @@ impl Query for LookupItem {
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError> {
         let keyed = accounts::look_up_item(rows, rows.realm(), &self.place, clock)?;
         let account = match (&keyed, &self.mask) {
-            (Keyed::Item(id, ..), Some(_)) => rows.account(id)?.map(|row| Box::new(row.value)),
+            (ItemKeyLookup::Item(id, ..), Some(_)) => rows.account(id)?.map(|row| Box::new(row.value)),
             _ => None,
         };
         Ok((keyed, account))
@@ -143,9 +143,9 @@ impl Query for LookupItem {
         warm: CacheFootprint<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let (id, account_state, item) = match keyed {
-            Keyed::Item(id, account_state, item) => (id, account_state, item),
-            Keyed::Nothing => return Err(Problem::of_item(ItemObstacle::Absent).into()),
-            Keyed::Moving => return Err(Rejection::ItemsMoving.into()),
+            ItemKeyLookup::Item(id, account_state, item) => (id, account_state, item),
+            ItemKeyLookup::Nothing => return Err(Problem::of_item(ItemObstacle::Absent).into()),
+            ItemKeyLookup::Moving => return Err(Rejection::ItemsMoving.into()),
         };
         let (name, end) = (
             messages::item_name(&self.realm, &id, &self.place),

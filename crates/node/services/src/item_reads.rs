@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_accounts::{self as accounts, Found, ItemKey, Keyed, View as _, kind};
+use holdfast_accounts::{self as accounts, Found, ItemKey, ItemKeyLookup, View as _, kind};
 use holdfast_api::methods;
 use holdfast_markers::planted;
 use holdfast_node_base::failure::Failure;
@@ -109,9 +109,9 @@ pub(super) fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found
     }
     Ok(
         match accounts::look_up_item(rows, rows.realm(), &key.place, clock)? {
-            Keyed::Item(account, _, item) => Found::In(account, Some(item)),
-            Keyed::Nothing => Found::In(key.account.clone(), None),
-            Keyed::Moving => Found::Moving,
+            ItemKeyLookup::Item(account, _, item) => Found::In(account, Some(item)),
+            ItemKeyLookup::Nothing => Found::In(key.account.clone(), None),
+            ItemKeyLookup::Moving => Found::Moving,
         },
     )
 }
@@ -147,7 +147,7 @@ impl Read for v1::BatchGetItemsRequest {
             let fresh = fresh_rows(&calls.shard, &realm_of(&get), &get.freshness, call.deadline).await?;
             require_readable(calls, call, &fresh, &get, |at| format!("names[{at}]"))?;
             let (answer, end) = read_batch(&fresh, &get, &self.names).await?;
-            if fresh.may_serve(end).await? {
+            if fresh.may_serve_expiring_items(end).await? {
                 return Ok(answer);
             }
         }
@@ -245,7 +245,7 @@ impl Read for v1::ListItemsRequest {
                 held: None,
             };
             let (answer, end) = page.read_page().await?;
-            if fresh.may_serve(end).await? {
+            if fresh.may_serve_expiring_items(end).await? {
                 if list.collection.as_deref() == Some(HELD_ITEMS) {
                     Box::pin(audit_held_reads(calls, call, &list, &answer.items)).await;
                 }

@@ -11,7 +11,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{execute, execute_all, requests_of};
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_write::Done;
 use holdfast_types::{Feature, Item, RealmId};
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -70,7 +70,7 @@ impl ResponseShape {
 macro_rules! item_mutations {
     ($($request:ident => $convert:ident, $respond:expr $(, needs $feature:expr)?;)*) => {
         $(
-            impl OnLeader<Service> for v1::$request {
+            impl ExecuteOnLeader<Service> for v1::$request {
                 $(fn feature(&self) -> Option<Feature> {
                     let feature: fn(&Self) -> Option<Feature> = $feature;
                     feature(self)
@@ -242,7 +242,7 @@ fn transact_response(
     response
 }
 
-impl OnLeader<Service> for v1::BatchTransactRequest {
+impl ExecuteOnLeader<Service> for v1::BatchTransactRequest {
     fn feature(&self) -> Option<Feature> {
         self.transactions.iter().filter_map(required_feature).max()
     }

@@ -21,7 +21,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::forwardable::{ErasedRequest, RequestAndResponse, Forwardable};
 use holdfast_node_calls::router;
 use holdfast_node_shard::Shard;
-use holdfast_wire::status::settles;
+use holdfast_wire::status::reason_is_final_for_request_id;
 
 /// How long a read waits for this node to catch up before the leader is asked. It is much longer
 /// than a healthy node takes, so that under load the leader does not get the reads of all nodes.
@@ -52,7 +52,7 @@ pub(crate) async fn wait_unless_lagging<T>(shard: &Shard, wait: impl Future<Outp
     tokio::select! {
         biased;
         result = catch_up.observe(wait) => Some(result),
-        () = catch_up.takes(HEDGE_DELAY), if !shard.leadership().is_me => None,
+        () = catch_up.wait_until_read_stalled(HEDGE_DELAY), if !shard.leadership().is_me => None,
     }
 }
 
@@ -102,7 +102,7 @@ async fn race_with_leader(
     tokio::select! {
         biased;
         answer = &mut here => return answer,
-        () = catch_up.takes(delay) => {}
+        () = catch_up.wait_until_read_stalled(delay) => {}
     }
     tokio::select! {
         biased;
@@ -125,7 +125,7 @@ async fn ask_leader(
     reached!("reads.leader-asked");
     let answer = router::send_to_leader(shard, leader, exchange, call).ok()?;
     match answer.await {
-        Err(failure) if !settles(failure.reason()) => None,
+        Err(failure) if !reason_is_final_for_request_id(failure.reason()) => None,
         answer => {
             handle!(counter READS_FORWARDED_TOTAL).increment(1);
             Some(answer)

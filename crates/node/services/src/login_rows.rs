@@ -36,9 +36,9 @@ impl View for LoginRows<'_> {
         // that one disk fetch gets them all.
         if account.is_none() {
             if self.with_credentials {
-                self.rows.mention(&RowKey::Credentials(id.clone()))?;
+                self.rows.prefetch_row(&RowKey::Credentials(id.clone()))?;
             }
-            self.rows.mention(&RowKey::Activity(id.clone()))?;
+            self.rows.prefetch_row(&RowKey::Activity(id.clone()))?;
         }
         Ok(account)
     }

@@ -6,7 +6,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::engine::View;
@@ -19,7 +19,7 @@ use holdfast_wire::v1;
 use super::Service;
 use super::realm::realm_with_etag;
 
-impl OnLeader<Service> for v1::SetMirrorRequest {
+impl ExecuteOnLeader<Service> for v1::SetMirrorRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -8,7 +8,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_duties::item_cleanup;
 use holdfast_node_write::Done;
 use holdfast_types::{AccountId, Feature, Secret};
@@ -54,7 +54,7 @@ fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::WriteR
 macro_rules! account_mutations {
     ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
         $(
-            impl OnLeader<Service> for v1::$request {
+            impl ExecuteOnLeader<Service> for v1::$request {
                 $(fn feature(&self) -> Option<Feature> {
                     (!self.$etag.is_empty()).then_some(Feature::Undo)
                 })?

@@ -138,7 +138,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
 
     async fn read(&mut self, on: &ReadContext<'_>, queries: Vec<(usize, M::Query)>) {
         let (mut misses, mut readings) = (Vec::new(), Vec::new());
-        let mut overdue = on.fresh.overdue();
+        let mut overdue = on.fresh.expiry_wait_threshold();
         for (at, query) in queries {
             let found = match on.begin(&query) {
                 Ok(FirstAttempt::Found(found)) => Ok(found),
@@ -159,7 +159,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
             };
             if self.finish_read(on, at, found, overdue) {
                 tokio::task::yield_now().await;
-                overdue = on.fresh.overdue();
+                overdue = on.fresh.expiry_wait_threshold();
             }
         }
         // Small reads need no memory reservation, so that large responses cannot block them.
@@ -190,12 +190,12 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         let read = |nth: usize, view| on.read(&misses[nth].query, view);
         let fetched = on.fresh.fetch(&mut readings, kept, read).await;
         let fetched = self.call_group.check_roles().await.and(fetched);
-        let mut overdue = on.fresh.overdue();
+        let mut overdue = on.fresh.expiry_wait_threshold();
         for (miss, reading) in misses.into_iter().zip(readings) {
             let found = fetched.clone().and_then(|()| on.finish(&miss.query, reading));
             if self.finish_read(on, miss.at, found, overdue) {
                 tokio::task::yield_now().await;
-                overdue = on.fresh.overdue();
+                overdue = on.fresh.expiry_wait_threshold();
             }
         }
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::Expired;
+use holdfast_accounts::ExpiredByRetention;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_duties::privacy::{self, retaining};
 use holdfast_node_shard::reads::read_barrier;
 use holdfast_node_shard::rows::fresh_rows;
@@ -156,7 +156,7 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
     })
 }
 
-impl OnLeader<Service> for v1::ForgetRequest {
+impl ExecuteOnLeader<Service> for v1::ForgetRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -176,7 +176,7 @@ impl OnLeader<Service> for v1::ForgetRequest {
     }
 }
 
-impl OnLeader<Service> for v1::RotateKeysRequest {
+impl ExecuteOnLeader<Service> for v1::RotateKeysRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -204,7 +204,7 @@ impl OnLeader<Service> for v1::RotateKeysRequest {
     }
 }
 
-impl OnLeader<Service> for v1::GiveUpSecretsRequest {
+impl ExecuteOnLeader<Service> for v1::GiveUpSecretsRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -228,7 +228,7 @@ impl Read for v1::ListRetentionEffectsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let list = messages::list_retention_effects(self)?;
         let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
-        let (rows, realm) = (fresh.rows_in(fresh.view.clone()), fresh.realm());
+        let (rows, realm) = (fresh.realm_rows_in(fresh.view.clone()), fresh.realm());
         let rules = list.rules.as_ref().unwrap_or(&realm.config.retention);
         let found = retaining::find(
             &rows,
@@ -241,12 +241,12 @@ impl Read for v1::ListRetentionEffectsRequest {
         let effects = found.expired.into_iter().map(|(account, expired)| {
             let name = account_name(&realm.id, &account);
             match expired {
-                Expired::Account(active) => v1::RetentionEffect {
+                ExpiredByRetention::Account(active) => v1::RetentionEffect {
                     name,
                     inactive_since_time: Some(time::timestamp(active)),
                     ..Default::default()
                 },
-                Expired::Attributes(expired_attributes) => v1::RetentionEffect {
+                ExpiredByRetention::Attributes(expired_attributes) => v1::RetentionEffect {
                     name,
                     expired_attributes,
                     ..Default::default()

@@ -8,7 +8,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::reads::{fresh_view, read_barrier};
 use holdfast_node_shard::{Shard, realms, rules};
 use holdfast_node_write::change::{WriteDecision, ReadFreshness};
@@ -83,7 +83,7 @@ pub(super) fn realm_with_usage(shard: &Shard, view: &dyn View, realm: &Realm) ->
     Ok(message)
 }
 
-impl OnLeader<Service> for v1::UpdateRealmRequest {
+impl ExecuteOnLeader<Service> for v1::UpdateRealmRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -158,7 +158,7 @@ fn evaluate_realm_update(
 ) -> Result<WriteDecision<Realm>, Failure> {
     let found = realm_with_etag(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
-    let (stamp, safe_time) = (shard.state_in(&**view)?.stamp, shard.safe_time(&**view)?);
+    let (stamp, safe_time) = (shard.machine_state_in(&**view)?.stamp, shard.safe_time(&**view)?);
     for (name, collection) in &mut config.collections {
         let before = found.value.config.collections.get(name);
         if let Some(before) = before {

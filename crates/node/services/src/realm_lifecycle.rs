@@ -6,10 +6,10 @@ use std::sync::Arc;
 use holdfast_accounts::{Versioned, check_config};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_base::random::no_randomness;
+use holdfast_node_base::random::random_source_failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms, rules};
 use holdfast_node_write::change::{WriteDecision, ReadFreshness};
@@ -68,7 +68,7 @@ impl Read for v1::ListRealmsRequest {
 macro_rules! realm_mutations {
     ($($request:ident => $convert:ident, $decide:ident, $verb:literal;)*) => {
         $(
-            impl OnLeader<Service> for v1::$request {
+            impl ExecuteOnLeader<Service> for v1::$request {
                 async fn run(self, calls: &Calls, call: &Call, _: Option<Arc<Permit>>) -> Result<Self::Response, Failure> {
                     let (realm, index) = change_realm(calls, call, realm_life::$convert(self)?, $decide, $verb).await?;
                     Ok(Self::Response {
@@ -143,7 +143,7 @@ fn evaluate_realm_creation(
             .fact("actual", all.len() + 1)
             .into());
     }
-    let mut realm = schema::bootstrap::fresh_realm(request.realm.clone()).map_err(no_randomness)?;
+    let mut realm = schema::bootstrap::realm_with_new_keys(request.realm.clone()).map_err(random_source_failure)?;
     let (rules_of, rules) = &request.details;
     if let Some(model) = rules_of {
         realm.config = realms::by_name(shard, view, model)?.value.config.clone();
@@ -215,7 +215,7 @@ fn set_deletion(
     deletion: Option<Deletion>,
 ) -> Result<RealmUpdate, Failure> {
     let (after, mut mutation) = schema::realm::with_deletion(realm, deletion);
-    if shard.state_in(view)?.has(Feature::RequestsInLedger) {
+    if shard.machine_state_in(view)?.has(Feature::RequestsInLedger) {
         let entry = schema::ledger::append(
             view,
             [(Some(&after), &Erasure::of_deletion(None, deletion, false))],

@@ -78,7 +78,7 @@ impl Read for v1::GetErasureReceiptRequest {
             ("receipt", "holdfast erasure 1".into()),
             ("cluster", shard.node.cluster_id().to_string()),
         ];
-        let now = shard.state_in(&*fresh.view)?.stamp.millis();
+        let now = shard.machine_state_in(&*fresh.view)?.stamp.millis();
         let times = [
             ("purged at", time_text(subject.purge_time)),
             ("ledger entry", entry.number.to_string()),

@@ -7,7 +7,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_members::overviews;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_transport::Tls;
@@ -24,7 +24,7 @@ use holdfast_wire::v1;
 use super::Service;
 use super::roles::{check_token_name, is_authenticated};
 
-impl OnLeader<Service> for v1::RevokeCertificateRequest {
+impl ExecuteOnLeader<Service> for v1::RevokeCertificateRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -50,7 +50,7 @@ impl OnLeader<Service> for v1::RevokeCertificateRequest {
 }
 
 /// StopCaller needs no admission permit, because the caller to be stopped may hold all permits.
-impl OnLeader<Service> for v1::StopCallerRequest {
+impl ExecuteOnLeader<Service> for v1::StopCallerRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -7,7 +7,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::node::Node;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::realms;
@@ -16,7 +16,7 @@ use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_node_write::features;
 use holdfast_storage::schema;
 use holdfast_types::{
-    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, FieldViolation, PATTERN,
+    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, FieldViolation, CALLER_PATTERN_PREFIX,
     Role, TOKEN_CALLER, is_verified_name,
 };
 use holdfast_wire::convert::{access as messages, audit, time};
@@ -98,7 +98,7 @@ pub(super) fn is_authenticated(node: &Node, caller: &Caller) -> bool {
     transport::authenticates_callers(node.tls.as_ref()) && is_verified_name(caller.as_str())
 }
 
-impl OnLeader<Service> for v1::UpdateAccessRequest {
+impl ExecuteOnLeader<Service> for v1::UpdateAccessRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -158,7 +158,7 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
 /// silently have no effect. A rule that grants roles may name a token issuer that is not configured
 /// yet.
 pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
-    let of_token = name.trim_start_matches(PATTERN).strip_prefix(TOKEN_CALLER);
+    let of_token = name.trim_start_matches(CALLER_PATTERN_PREFIX).strip_prefix(TOKEN_CALLER);
     let Some(named) = of_token.and_then(|name| name.split(':').next()) else {
         return Ok(());
     };

@@ -8,18 +8,18 @@ use holdfast_accounts::{self as accounts, Found, ItemAction, ItemKey, Operation,
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_base::random::no_randomness;
+use holdfast_node_base::random::random_source_failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{Feature, Realm, SessionReach};
+use holdfast_types::{Feature, Realm, SessionStampScope};
 use holdfast_wire::convert::mutations::{AccountChoice, WriteRequest};
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::convert::{lifecycle, realm_life, transactions};
@@ -32,7 +32,7 @@ use super::Service;
 /// changing.
 const SESSION_SCANS_MAX: u32 = 16;
 
-impl OnLeader<Service> for v1::EndSessionRequest {
+impl ExecuteOnLeader<Service> for v1::EndSessionRequest {
     fn feature(&self) -> Option<Feature> {
         Some(Feature::WholeSessions)
     }
@@ -110,7 +110,7 @@ async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) ->
     Err(Problem::deadline(OutcomeView::NotApplied).into())
 }
 
-impl OnLeader<Service> for v1::EndSessionsRequest {
+impl ExecuteOnLeader<Service> for v1::EndSessionsRequest {
     fn feature(&self) -> Option<Feature> {
         Some(
             self.kept_session
@@ -129,7 +129,7 @@ impl OnLeader<Service> for v1::EndSessionsRequest {
         let view = calls.shard.group.view_at();
         let (view, _) = view.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
         let realm = realms::by_number(&calls.shard, &view, done.realm)?;
-        let reach = SessionReach::of_account(&realm.value.config);
+        let reach = SessionStampScope::of_account(&realm.value.config);
         Ok(v1::EndSessionsResponse {
             reach: Some(lifecycle::session_reach_to_message(reach)),
             revision: done.revision,
@@ -138,7 +138,7 @@ impl OnLeader<Service> for v1::EndSessionsRequest {
     }
 }
 
-impl OnLeader<Service> for v1::EndRealmSessionsRequest {
+impl ExecuteOnLeader<Service> for v1::EndRealmSessionsRequest {
     fn feature(&self) -> Option<Feature> {
         Some(Feature::Sessions)
     }
@@ -156,8 +156,8 @@ impl OnLeader<Service> for v1::EndRealmSessionsRequest {
         let changed = calls.writer.change("the realm's sessions", basis, |view| {
             let realm = realms::by_name(&calls.shard, view, &request.realm)?;
             let mutation =
-                schema::realm::end_sessions(&realm, realm.value.code_generation).map_err(no_randomness)?;
-            let ended = (realm.value.number, SessionReach::of_realm(&realm.value.config));
+                schema::realm::end_sessions(&realm, realm.value.code_generation).map_err(random_source_failure)?;
+            let ended = (realm.value.number, SessionStampScope::of_realm(&realm.value.config));
             Ok(WriteDecision::write(mutation, ended).requiring_feature(Feature::Sessions, call.deadline))
         });
         let (changed, actor) = (changed.await?, &request.actor);

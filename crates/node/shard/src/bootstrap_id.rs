@@ -6,7 +6,7 @@
 //! empty, and would let anyone register identifiers that are already taken.
 
 use holdfast_backup::{BackupError, Place};
-use holdfast_consensus::{BootstrapId, TwoClusters};
+use holdfast_consensus::{BootstrapId, ClusterIdConflict};
 use holdfast_node_base::failure::Failure;
 use holdfast_storage::schema::ledger;
 use holdfast_types::{Millis, NodeId};
@@ -75,7 +75,7 @@ impl Shard {
             .iter()
             .find_map(|other| self.group.note_other_cluster(None, *other))
         {
-            Some(TwoClusters { own, other, .. }) => {
+            Some(ClusterIdConflict { own, other, .. }) => {
                 let place = place.shown().to_owned();
                 Err(BackupError::OtherBootstrap { place, own, other })
             }
@@ -110,8 +110,8 @@ impl Shard {
 
     /// The two clusters that were bootstrapped with the same ID, if this node belongs to the later
     /// cluster and no operator has chosen to keep it.
-    pub fn later_bootstrap(&self) -> Option<TwoClusters> {
-        let two = self.group.earlier_cluster()?;
+    pub fn later_bootstrap(&self) -> Option<ClusterIdConflict> {
+        let two = self.group.conflict_with_older_cluster()?;
         (self.node.config.bootstrap_to_keep() != Some(two.own.name)).then_some(two)
     }
 }

@@ -19,7 +19,7 @@ const LOG_CLOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl FreshRows<'_> {
     /// The time against which the expiry of items is checked. A response must also pass
-    /// [`Self::may_serve`].
+    /// [`Self::may_serve_expiring_items`].
     pub fn expiry_clock(&self) -> Result<Millis, Failure> {
         let log_clock = self.log_clock()?;
         Ok(if self.is_stale {
@@ -31,14 +31,14 @@ impl FreshRows<'_> {
 
     /// A response with an item that expires at or before this time must wait for the log clock.
     /// `None`: the read is stale, and never waits.
-    pub fn overdue(&self) -> Option<Millis> {
+    pub fn expiry_wait_threshold(&self) -> Option<Millis> {
         (!self.is_stale).then(|| self.expiry_cutoff())
     }
 
     /// Whether a response whose earliest expiry is `end` may be sent. If not, this has waited for
     /// the log clock, and the caller must read again, because the item may have been renewed.
-    pub async fn may_serve(&self, end: Option<Millis>) -> Result<bool, Failure> {
-        let Some(end) = end.filter(|end| Some(*end) <= self.overdue()) else {
+    pub async fn may_serve_expiring_items(&self, end: Option<Millis>) -> Result<bool, Failure> {
+        let Some(end) = end.filter(|end| Some(*end) <= self.expiry_wait_threshold()) else {
             return Ok(true);
         };
         reached!("reads.log-clock-waited-for");

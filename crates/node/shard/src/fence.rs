@@ -22,16 +22,16 @@ pub struct FenceStatus {
 impl Shard {
     /// The restored cluster that has replaced this one, according to the backup location or to this
     /// view.
-    pub fn successor_in(&self, view: &dyn View) -> Result<Option<String>, Failure> {
+    pub fn successor_cluster_in(&self, view: &dyn View) -> Result<Option<String>, Failure> {
         let stages = ledger::stages(view).map_err(|error| self.stop_on_unreadable_row(&error))?;
         let stored = Some(stages.value.replaced_by).filter(|id| !id.is_empty());
         Ok(stored.or_else(|| self.fence.lock().successor.clone()))
     }
 
-    /// The ID of the restored cluster that has replaced this one, as [`Self::successor_in`] finds
-    /// it on the applied rows. If a row cannot be read, the node stops.
+    /// The ID of the restored cluster that has replaced this one, as [`Self::successor_cluster_in`]
+    /// finds it on the applied rows. If a row cannot be read, the node stops.
     pub fn successor(&self) -> Option<String> {
-        self.successor_in(&*self.group.view()).ok().flatten()
+        self.successor_cluster_in(&*self.group.view()).ok().flatten()
     }
 }
 

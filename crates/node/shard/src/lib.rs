@@ -94,7 +94,7 @@ impl Shard {
     }
 
     /// The state machine's metadata in this view, such as the log clock and the feature level.
-    pub fn state_in(&self, view: &dyn View) -> Result<State, Failure> {
+    pub fn machine_state_in(&self, view: &dyn View) -> Result<State, Failure> {
         let stored = view.get(Family::Meta, &layout::state_key(SHARD));
         match stored.map_err(|error| self.stop_on_unreadable_row(&error))? {
             Some(stored) => State::decode(&stored).map_err(|error| self.stop_on_unreadable_row(&error)),
@@ -116,7 +116,7 @@ impl Shard {
     /// Whether the last membership that this node knows includes it. A new node knows no membership
     /// until the leader adds it.
     pub fn is_member(&self) -> bool {
-        self.group.with_member(self.node.id(), |_| ()).is_some()
+        self.group.with_member_addresses(self.node.id(), |_| ()).is_some()
     }
 
     /// Admits a public call if the node is serving and has capacity for it.
@@ -158,7 +158,7 @@ impl Shard {
 
     /// The rows of a realm in a view, with the keys to decrypt its secrets.
     pub fn rows(&self, view: Arc<dyn View>, realm: Arc<Versioned<Realm>>) -> RowView {
-        RowView::new(view, realm).opening(&self.keys.ring)
+        RowView::new(view, realm).with_decryption_keys(&self.keys.ring)
     }
 
     /// Runs `f` on the applied state, without a read barrier. An unreadable row stops the node.
@@ -219,14 +219,14 @@ impl Shard {
     pub fn leader_client_address(&self) -> Option<String> {
         let leader = self.leadership().leader?;
         self.group
-            .with_member(leader, |addresses| addresses.client.clone())
+            .with_member_addresses(leader, |addresses| addresses.client.clone())
     }
 
     /// The leader's admin address, if a leader is known.
     pub fn leader_admin_address(&self) -> Option<String> {
         let leader = self.leadership().leader?;
         self.group
-            .with_member(leader, |addresses| addresses.admin.clone())
+            .with_member_addresses(leader, |addresses| addresses.admin.clone())
     }
 
     /// The failure of a node that is not the leader. It names the leader if one is known.

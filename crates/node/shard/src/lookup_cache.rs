@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use holdfast_markers::{planted, reached, unlucky};
-use holdfast_storage::engine::Footprint;
+use holdfast_storage::engine::ReadFootprint;
 use holdfast_types::{Feature, ItemPlace, Millis, RealmNumber, Stamp};
 use holdfast_wire::v1::LookupItemResponse;
 use prost::{Message, encoding};
@@ -55,7 +55,7 @@ struct CacheEntry {
     /// finalized.
     lacks_id: bool,
     end: Option<Millis>,
-    rows: Footprint,
+    rows: ReadFootprint,
     realm: Stamp,
     bytes: usize,
 }
@@ -121,7 +121,7 @@ impl LookupCache {
         place: &ItemPlace,
         answer: &LookupItemResponse,
         end: Option<Millis>,
-        rows: Footprint,
+        rows: ReadFootprint,
     ) {
         let bytes = answer.encoded_len();
         if bytes > RESPONSE_BYTES_MAX {

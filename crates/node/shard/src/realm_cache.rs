@@ -43,7 +43,7 @@ impl RealmCache {
             }
             last => last.map(|last| last.realm.clone()),
         };
-        let found = schema::realm::read_again(&**view, number, known.as_ref())?;
+        let found = schema::realm::read_if_changed(&**view, number, known.as_ref())?;
         if let (Some(gone), None) = (&known, &found) {
             self.evict(&gone.value);
         }

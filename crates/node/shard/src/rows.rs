@@ -15,7 +15,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Reading, RowExpectation};
 use holdfast_storage::schema::RowView;
-use holdfast_storage::schema::account::Detail;
+use holdfast_storage::schema::account::AccountDecodeLevel;
 use holdfast_types::{Account, Feature, Item, ItemPlace, Millis, Realm, RealmId, SessionStamp, Stamp};
 use holdfast_wire::convert::items;
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -42,7 +42,7 @@ pub struct FreshRows<'s> {
     /// The index of the last log entry that the rows reflect.
     pub index: u64,
     /// How much of each account is decoded.
-    detail: Detail,
+    detail: AccountDecodeLevel,
     /// An upper bound on the row data that the call has retained, in bytes.
     kept: AtomicUsize,
     draft: Mutex<ResponseReservation>,
@@ -63,16 +63,16 @@ pub async fn fresh_rows<'s>(
         realm: realms::by_name(shard, &view, realm)?,
         view,
         index,
-        detail: Detail::Whole,
+        detail: AccountDecodeLevel::Whole,
         kept: AtomicUsize::new(0),
         draft: Mutex::default(),
     })
 }
 
-fn detail_for_mask(mask: Option<&ReadMask>) -> Detail {
+fn detail_for_mask(mask: Option<&ReadMask>) -> AccountDecodeLevel {
     match mask.is_some_and(ReadMask::selects_attributes) {
-        true => Detail::Whole,
-        false => Detail::WithoutAttributes,
+        true => AccountDecodeLevel::Whole,
+        false => AccountDecodeLevel::WithoutAttributes,
     }
 }
 
@@ -101,12 +101,12 @@ impl FreshRows<'_> {
 
     /// The log clock of these rows.
     pub fn log_clock(&self) -> Result<Millis, Failure> {
-        Ok(self.shard.state_in(&*self.view)?.stamp.millis())
+        Ok(self.shard.machine_state_in(&*self.view)?.stamp.millis())
     }
 
     /// The session stamp of an account. Empty while the cluster's feature level lacks sessions.
     pub fn session_stamp(&self, account: &Account) -> Result<String, Failure> {
-        Ok(match self.shard.state_in(&*self.view)?.has(Feature::Sessions) {
+        Ok(match self.shard.machine_state_in(&*self.view)?.has(Feature::Sessions) {
             true => SessionStamp::of(self.realm(), account).to_string(),
             false => String::new(),
         })
@@ -133,11 +133,12 @@ impl FreshRows<'_> {
     }
 
     /// The rows of this realm in a view.
-    pub fn rows_in(&self, view: Arc<dyn View>) -> RowView {
+    pub fn realm_rows_in(&self, view: Arc<dyn View>) -> RowView {
         self.shard.rows(view, self.realm.clone()).with_detail(self.detail)
     }
 
-    /// Like [`Self::rows_in`], for a response with this read mask. See [`Self::with_read_mask`].
+    /// Like [`Self::realm_rows_in`], for a response with this read mask. See
+    /// [`Self::with_read_mask`].
     pub fn rows_for(&self, view: Arc<dyn View>, mask: Option<&ReadMask>) -> RowView {
         self.shard
             .rows(view, self.realm.clone())
@@ -190,7 +191,7 @@ impl FreshRows<'_> {
         readings: &mut [Reading<T>],
         read: impl Fn(usize, &RowView) -> T,
     ) -> Result<(), Failure> {
-        let read = |at, view| read(at, &self.rows_in(view));
+        let read = |at, view| read(at, &self.realm_rows_in(view));
         for (at, reading) in readings.iter_mut().enumerate() {
             reading.compute(&self.view, |rows| read(at, rows));
         }
@@ -209,7 +210,7 @@ impl FreshRows<'_> {
         bytes: usize,
         read: impl Fn(usize, Arc<dyn View>) -> T,
     ) -> Result<(), Failure> {
-        let missing = readings.iter().filter(|reading| reading.has_guesses()).count();
+        let missing = readings.iter().filter(|reading| reading.has_unfetched_rows()).count();
         if missing > 0 {
             self.reserve_response_memory(bytes)?;
             let completed = async {

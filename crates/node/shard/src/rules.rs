@@ -34,7 +34,7 @@ impl AccessCache {
             }
             last => last.as_ref().and_then(|last| last.rules.clone()),
         };
-        let rules = schema::access::read_again(&**view, known.as_ref())?;
+        let rules = schema::access::read_if_changed(&**view, known.as_ref())?;
         *self.0.lock() = Some(CachedRules {
             rules: rules.clone(),
             view: Arc::downgrade(view),

@@ -76,7 +76,7 @@ impl Shard {
 
     /// The log clock of a view minus its unconfirmed jumps. Irreversible actions use this time.
     pub fn safe_time(&self, view: &dyn View) -> Result<Millis, Failure> {
-        let log = self.state_in(view)?.stamp;
+        let log = self.machine_state_in(view)?.stamp;
         let (_, doubt) = self.time_estimate(log, self.unconfirmed_ms(view)?);
         Ok(log.millis().minus(doubt.unconfirmed_ms))
     }

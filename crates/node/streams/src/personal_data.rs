@@ -68,7 +68,7 @@ pub async fn start(
         let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
         // A stream cannot be restarted if it meets an item that is about to expire. So check the
         // view's freshness as if one expired right after it.
-        if fresh.may_serve(Some(fresh.log_clock()?.plus(1))).await? {
+        if fresh.may_serve_expiring_items(Some(fresh.log_clock()?.plus(1))).await? {
             break fresh;
         }
     };
@@ -89,7 +89,7 @@ pub async fn start(
     }
     let mut export = Export {
         with_session_values,
-        rows: fresh.rows_in(fresh.view.clone()),
+        rows: fresh.realm_rows_in(fresh.view.clone()),
         ring: shard.keys.ring.clone(),
         index: fresh.index,
         log_clock: fresh.log_clock()?,

@@ -42,7 +42,7 @@ impl SecretReader {
     }
 
     pub(super) fn of(&self, view: &Arc<dyn View>, id: &AccountId) -> Result<v1::AccountSecrets, EngineError> {
-        let rows = RowView::new(view.clone(), self.realm.clone()).opening(&self.ring);
+        let rows = RowView::new(view.clone(), self.realm.clone()).with_decryption_keys(&self.ring);
         let (credentials, activity) = read_credentials(&rows, id)?;
         let consents = rows.get::<kind::Consents>(id)?.map(|row| row.value);
         Ok(secrets::to_message(

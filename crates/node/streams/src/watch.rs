@@ -39,7 +39,7 @@ use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{SHARD, Shard, realms};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::ChangeLog;
-use holdfast_types::{Delivered, StreamPosition};
+use holdfast_types::{SnapshotDelivery, StreamPosition};
 use holdfast_wire::convert::changes::WatchAccounts;
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
@@ -136,7 +136,7 @@ async fn send_changes(
     loop {
         let index = feed.position.index;
         let Some((returned, caught_up)) = read_next_changes(streams, feed, &mut pace).await? else {
-            return Ok(StreamPosition::ending(index, Delivered::Through(None)));
+            return Ok(StreamPosition::ending(index, SnapshotDelivery::Through(None)));
         };
         feed = returned;
         let has_all = caught_up && (std::mem::take(&mut was_behind) || !feed.changes.is_empty());

@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
-use tonic::write_coalescing::Gathered;
+use tonic::write_coalescing::WriteCoalescingIo;
 
 use super::buffers::{ConnectionBuffers, Pool};
 
@@ -121,7 +121,7 @@ impl Connections {
 /// A connection that counts towards its port's limit. It is closed if it is idle for too long, or
 /// if its port needs the memory that it holds.
 pub(super) struct Connection {
-    stream: Gathered<TcpStream>,
+    stream: WriteCoalescingIo<TcpStream>,
     pub(super) port: &'static str,
     silence: Duration,
     /// The idle deadline: the connection is closed then unless data arrives. The timer may be set
@@ -137,7 +137,7 @@ impl Connection {
     fn new(stream: TcpStream, slot: OwnedSemaphorePermit, of: &Connections) -> Self {
         let due = Instant::now() + of.timeouts.first;
         Connection {
-            stream: Gathered::new(stream),
+            stream: WriteCoalescingIo::new(stream),
             port: of.port,
             silence: of.timeouts.silence,
             due,

@@ -26,7 +26,7 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
 use tower_layer::Layer;
 
-pub use self::holder::Charge;
+pub use self::holder::MemoryCharge;
 use self::holder::{MemoryHolder, Size};
 pub(super) use self::pool::{ConnectionBuffers, Pool};
 use self::request_body::RequestBody;
@@ -105,20 +105,20 @@ fn buffers_of(extensions: &Extensions) -> &Arc<ConnectionBuffers> {
 /// The responses that a stream produces ahead of its caller. They are charged to the pool when they
 /// are produced, and are dropped with the stream if it is evicted.
 #[derive(Clone)]
-pub struct Backlog(Arc<MemoryHolder>);
+pub struct ResponseBacklog(Arc<MemoryHolder>);
 
-impl Backlog {
+impl ResponseBacklog {
     /// Creates the backlog for the call with these extensions.
     pub fn of(extensions: &Extensions) -> Self {
-        Backlog(MemoryHolder::new(buffers_of(extensions)))
+        ResponseBacklog(MemoryHolder::new(buffers_of(extensions)))
     }
 
     /// Charges a response to the memory pool until the returned guard is dropped. `None`: the pool
     /// is full. A small response may use the pool's reserve, however large the others in the stream
     /// are.
-    pub fn try_charge(&self, bytes: usize, is_small: bool) -> Option<Charge> {
+    pub fn try_charge(&self, bytes: usize, is_small: bool) -> Option<MemoryCharge> {
         let size = if is_small { Size::Small } else { Size::Large };
-        let mut charge = Charge::new(&self.0);
+        let mut charge = MemoryCharge::new(&self.0);
         if charge.grow_to(bytes, size) {
             return Some(charge);
         }

@@ -54,19 +54,19 @@ use holdfast_types::{Millis, SerialNumber};
 use tonic::{Extensions, Status};
 
 #[cfg(not(madsim))]
-pub use buffers::{Backlog, Charge};
+pub use buffers::{ResponseBacklog, MemoryCharge};
 #[cfg(not(madsim))]
 pub use health::Health;
 #[cfg(not(madsim))]
 pub use real::{
     Listener, authenticates_callers, caller_address, caller_certificate, connect, install_recorder,
-    only_peers, peer_server, public_server, serve_clients, serve_grpc, serve_http,
+    require_peer_certificate, peer_server, public_server, serve_clients, serve_grpc, serve_http,
     with_health_and_reflection, with_max_connection_age,
 };
 #[cfg(madsim)]
 pub use simulated::{
-    Backlog, Charge, Health, Listener, SpanExporter, Tls, authenticates_callers, caller_address,
-    caller_certificate, connect, install_recorder, only_peers, peer_server, public_server, serve_clients,
+    ResponseBacklog, MemoryCharge, Health, Listener, SpanExporter, Tls, authenticates_callers, caller_address,
+    caller_certificate, connect, install_recorder, require_peer_certificate, peer_server, public_server, serve_clients,
     serve_grpc, serve_http, with_health_and_reflection, with_max_connection_age,
 };
 #[cfg(not(madsim))]
@@ -149,7 +149,7 @@ impl Expiry {
 
 /// The result of reloading the certificate files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reload {
+pub enum CertificateReload {
     /// The certificates in use are those in the files.
     Unchanged,
     /// The files have just changed, and may still be changing. The next reload decides.

@@ -313,7 +313,7 @@ pub fn caller_certificate(extensions: &Extensions) -> Option<Arc<PeerCertificate
 
 /// Allows only callers with a node's certificate to call `service`. Without TLS, the network itself
 /// is trusted.
-pub fn only_peers<S>(service: S, tls: Option<&Tls>) -> InterceptedService<S, PeerCheck> {
+pub fn require_peer_certificate<S>(service: S, tls: Option<&Tls>) -> InterceptedService<S, PeerCheck> {
     InterceptedService::new(
         service,
         PeerCheck {

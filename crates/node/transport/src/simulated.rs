@@ -18,7 +18,7 @@ use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Extensions, Response};
 
-use super::{ClientIdentity, Expiry, PeerCertificate, Probe, Reload, Token, TransportError};
+use super::{ClientIdentity, Expiry, PeerCertificate, Probe, CertificateReload, Token, TransportError};
 
 /// How often a silent connection is sent a ping, and how long the answer may take, as in
 /// production.
@@ -49,20 +49,20 @@ impl Listener {
 
 /// Simulated connections have no memory pool, so every response fits.
 #[derive(Clone)]
-pub struct Backlog;
+pub struct ResponseBacklog;
 
 /// A memory charge that costs nothing.
-pub struct Charge;
+pub struct MemoryCharge;
 
-impl Backlog {
+impl ResponseBacklog {
     /// Returns a backlog that charges nothing.
     pub fn of(_extensions: &Extensions) -> Self {
-        Backlog
+        ResponseBacklog
     }
 
     /// Always succeeds.
-    pub fn try_charge(&self, _bytes: usize, _is_small: bool) -> Option<Charge> {
-        Some(Charge)
+    pub fn try_charge(&self, _bytes: usize, _is_small: bool) -> Option<MemoryCharge> {
+        Some(MemoryCharge)
     }
 
     /// Returns the response unchanged.
@@ -88,8 +88,8 @@ impl Tls {
     }
 
     /// Always `Unchanged`: there are no certificate files to reload.
-    pub async fn reload(&self, _at_once: bool) -> Reload {
-        Reload::Unchanged
+    pub async fn reload(&self, _at_once: bool) -> CertificateReload {
+        CertificateReload::Unchanged
     }
 
     /// Always `None`: there are no certificate files that could fail to load.
@@ -166,7 +166,7 @@ impl Tls {
     }
 
     /// Does nothing: client certificates are not tracked.
-    pub fn note_use(&self, _name: &str, _certificate: &PeerCertificate, _now: Millis) {}
+    pub fn record_client_certificate_use(&self, _name: &str, _certificate: &PeerCertificate, _now: Millis) {}
 
     /// Always empty: client certificates are not tracked.
     pub fn expiring_clients(&self, _now: Millis) -> Vec<String> {
@@ -285,7 +285,7 @@ pub fn caller_certificate(_extensions: &Extensions) -> Option<Arc<PeerCertificat
 }
 
 /// Returns the service unchanged: the simulated network is trusted.
-pub fn only_peers<S>(service: S, _tls: Option<&Tls>) -> S {
+pub fn require_peer_certificate<S>(service: S, _tls: Option<&Tls>) -> S {
     service
 }
 

@@ -33,7 +33,7 @@ use super::client_name::client_name;
 use super::ready_connection::ClientInfo;
 use super::tokens::Tokens;
 use super::verifiers::{ClientVerifier, PeerServerVerifier, RevokedSerials, expiry, parse_cert, validity_of};
-use super::{ClientIdentity, Expiry, PeerCertificate, Reload, Token, TransportError};
+use super::{ClientIdentity, Expiry, PeerCertificate, CertificateReload, Token, TransportError};
 
 /// The certificates of this node. Clones share the same state.
 #[derive(Clone)]
@@ -280,15 +280,15 @@ impl Tls {
     /// Reloads the files, and uses them for new connections if they have changed. Files may be
     /// replaced one after the other. So they are used only after two consecutive reads agree, or
     /// `at_once` if an operator asks for it.
-    pub async fn reload(&self, at_once: bool) -> Reload {
+    pub async fn reload(&self, at_once: bool) -> CertificateReload {
         let tls = self.clone();
         // Runs on a thread for blocking work, because a network file system may hang.
         let result = tokio::task::spawn_blocking(move || tls.reload_if_changed(at_once))
             .await
-            .unwrap_or_else(|error| Reload::Refused(error.to_string()));
-        if result != Reload::Changing {
+            .unwrap_or_else(|error| CertificateReload::Refused(error.to_string()));
+        if result != CertificateReload::Changing {
             let refused = match &result {
-                Reload::Refused(why) => Some(why.clone()),
+                CertificateReload::Refused(why) => Some(why.clone()),
                 _ => None,
             };
             *self.0.refused.lock() = refused;
@@ -296,25 +296,25 @@ impl Tls {
         result
     }
 
-    fn reload_if_changed(&self, at_once: bool) -> Reload {
+    fn reload_if_changed(&self, at_once: bool) -> CertificateReload {
         let in_use = self.current_certificates();
         let found = PemFiles::read(&self.0.section);
         let mut seen = self.0.seen.lock();
         if found.as_ref().is_ok_and(|files| *files == in_use.files) {
             *seen = None;
-            return Reload::Unchanged;
+            return CertificateReload::Unchanged;
         }
         if !at_once && seen.as_ref() != Some(&found) {
             *seen = Some(found);
-            return Reload::Changing;
+            return CertificateReload::Changing;
         }
         match found.and_then(|files| self.load_replacement(files, &in_use)) {
             Ok(loaded) => {
                 *seen = None;
                 *self.0.in_use.write() = Arc::new(loaded);
-                Reload::Taken
+                CertificateReload::Taken
             }
-            Err(why) => Reload::Refused(why),
+            Err(why) => CertificateReload::Refused(why),
         }
     }
 
@@ -374,7 +374,7 @@ impl Tls {
     }
 
     /// Records that the client with this name has called with a valid certificate.
-    pub fn note_use(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
+    pub fn record_client_certificate_use(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
         self.0.expiring.record_use(name, certificate, now);
     }
 

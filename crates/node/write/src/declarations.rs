@@ -18,7 +18,7 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema::item::{self, Census};
+use holdfast_storage::schema::item::{self, CollectionsInUse};
 use holdfast_storage::schema::usage;
 use holdfast_types::{AccountId, Realm, RealmConfig, RealmNumber, Rejection};
 use holdfast_wire::convert::realms::collection_violation;
@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 
 use super::{Writer, proposal};
 
-type InventoryScan = Shared<BoxFuture<'static, Result<Census, Failure>>>;
+type InventoryScan = Shared<BoxFuture<'static, Result<CollectionsInUse, Failure>>>;
 
 /// The scans of a realm's stored items whose results no call has used yet, each with the revision
 /// of its realm.
@@ -125,18 +125,18 @@ fn start_or_join_scan(writer: &Writer, view: Arc<dyn View>, realm: &Realm) -> In
     scan
 }
 
-async fn scan_inventories(shard: Arc<Shard>, view: Arc<dyn View>, realm: Realm) -> Result<Census, Failure> {
+async fn scan_inventories(shard: Arc<Shard>, view: Arc<dyn View>, realm: Realm) -> Result<CollectionsInUse, Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     if usage::of_realm(&*view, realm.number)
         .map_err(unreadable)?
         .is_some_and(|usage| usage.items == 0)
     {
-        return Ok(Census::default());
+        return Ok(CollectionsInUse::default());
     }
-    let (mut state, mut after) = ((view, Box::new(realm), Census::default()), None);
+    let (mut state, mut after) = ((view, Box::new(realm), CollectionsInUse::default()), None);
     loop {
-        let step = move |(view, realm, census): &mut (Arc<dyn View>, Box<Realm>, Census)| {
-            item::census_step(&**view, realm, after, census)
+        let step = move |(view, realm, census): &mut (Arc<dyn View>, Box<Realm>, CollectionsInUse)| {
+            item::scan_collections_in_use(&**view, realm, after, census)
         };
         let stepped;
         (state, stepped) = shard.node.budget.run(Priority::Lowest, state, step).await;

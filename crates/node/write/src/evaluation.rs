@@ -5,7 +5,7 @@ use holdfast_storage::engine::EngineError;
 use std::collections::BTreeSet;
 
 use holdfast_accounts::{
-    self as accounts, EvaluateError, Evaluation, ItemStepResults, Outcome, Plan, Request, Right, View as _,
+    self as accounts, EvaluateError, Evaluation, ItemStepResults, Outcome, Plan, Request, RequiredRight, View as _,
 };
 use holdfast_markers::planted;
 use holdfast_node_base::clock::EXPIRY_LATE_MS_MAX;
@@ -94,7 +94,7 @@ pub(crate) fn require_rights(
     shard: &Shard,
     request: &Request,
     realm: &Realm,
-    rights: &BTreeSet<Right>,
+    rights: &BTreeSet<RequiredRight>,
 ) -> Result<(), Failure> {
     let caller = &request.caller;
     // Check access again, because the realm's collection rules may have changed since the call was
@@ -103,14 +103,14 @@ pub(crate) fn require_rights(
         collections::require_for_steps(shard, caller, realm, transaction)?;
     }
     rights.iter().try_for_each(|right| match right {
-        Right::LetIn => rules::require(shard, caller, Some(&realm.id), &[Role::Login]),
-        Right::Hold => rules::require(shard, caller, Some(&realm.id), &[]),
-        Right::Exceed { what, limit, actual } => rules::require(shard, caller, Some(&realm.id), &[]).map_err(|_| {
+        RequiredRight::LetIn => rules::require(shard, caller, Some(&realm.id), &[Role::Login]),
+        RequiredRight::Hold => rules::require(shard, caller, Some(&realm.id), &[]),
+        RequiredRight::Exceed { what, limit, actual } => rules::require(shard, caller, Some(&realm.id), &[]).map_err(|_| {
             let why = format!("{what} would be {actual}, but the collection allows {limit}; only an operator can restore more");
             let problem = Problem::new(Reason::LimitExceeded, why.clone()).violation("name", why);
             problem.fact("what", what).fact("limit", limit).fact("actual", actual).into()
         }),
-        Right::MergeItems(name) => collections::require_to_merge(shard, caller, realm, name),
+        RequiredRight::MergeItems(name) => collections::require_to_merge(shard, caller, realm, name),
     })
 }
 

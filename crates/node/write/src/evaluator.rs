@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_accounts::{ItemKey, Operation, Request, RequestKey, Right, RowKey, Versioned, View as _, kind};
+use holdfast_accounts::{ItemKey, Operation, Request, RequestKey, RequiredRight, RowKey, Versioned, View as _, kind};
 use holdfast_machine::{Mutation, State};
 use holdfast_markers::{reached, unlucky};
 use holdfast_node_base::budget::yield_cpu;
@@ -21,7 +21,7 @@ use holdfast_storage::proposed::{ProposedView, Written};
 use holdfast_storage::reading::{self, Reading, RowExpectation};
 use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
 use holdfast_types::{
-    AccountId, ClockUncertainty, Erasure, Family, ItemPlace, Millis, Payer, Realm, RealmNumber, Usage,
+    AccountId, ClockUncertainty, Erasure, Family, ItemPlace, Millis, UsageOwner, Realm, RealmNumber, Usage,
 };
 use holdfast_wire::status::Reason;
 
@@ -60,10 +60,10 @@ pub(crate) struct EvaluationResult {
 /// The rows that a request would write, and its answer once they are applied.
 pub(super) struct PlannedWrite {
     pub(super) mutation: Mutation,
-    pub(super) rights: BTreeSet<Right>,
+    pub(super) rights: BTreeSet<RequiredRight>,
     pub(super) answer: Answer,
     pub(super) realm: Arc<Versioned<Realm>>,
-    pub(super) growth: BTreeMap<Payer, Usage>,
+    pub(super) growth: BTreeMap<UsageOwner, Usage>,
     pub(super) protective_bytes: i64,
     pub(super) erasures: Vec<Erasure>,
     /// This write must be evaluated again once the log clock (the newest entry's time) reaches this
@@ -152,7 +152,7 @@ impl Evaluator {
             doubt: ClockUncertainty::default(),
             recorded_doubt_ms: shard.unconfirmed_ms(&*applied)?,
             has_moved_clock: false,
-            state: tip.map_or_else(|| shard.state_in(&*applied), Ok)?,
+            state: tip.map_or_else(|| shard.machine_state_in(&*applied), Ok)?,
             view: Arc::new(ProposedView::new(applied.clone(), in_progress)),
             applied,
         };
@@ -226,8 +226,8 @@ impl Evaluator {
         // Read errors are ignored here, because the later evaluation reports them.
         reading.read(&self.applied, |rows| {
             let rows = self.shard.rows(rows, realm);
-            names.iter().all(|name| rows.mention(name).is_ok())
-        }) && reading.has_guesses()
+            names.iter().all(|name| rows.prefetch_row(name).is_ok())
+        }) && reading.has_unfetched_rows()
     }
 
     fn rows_for(&self, request: &Request, realm: Arc<Versioned<Realm>>, view: Arc<dyn View>) -> RowView {
@@ -243,7 +243,7 @@ impl Evaluator {
 
     /// Fetches the uncached rows from disk. Returns whether there were any.
     pub(super) async fn fetch(&self, readings: &mut [Reading<EvaluationResult>]) -> Result<bool, Failure> {
-        let has_guesses = readings.iter().any(Reading::has_guesses);
+        let has_guesses = readings.iter().any(Reading::has_unfetched_rows);
         let fetched = reading::fetch(&*self.applied, readings).await;
         fetched.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
         Ok(has_guesses)
@@ -298,7 +298,7 @@ impl Evaluator {
                 realms::require_in_use(&realm.value)?;
             }
             let rows = self.rows_for(request, realm.clone(), rows);
-            let rows = rows.sharing(inhabited.unwrap_or_default());
+            let rows = rows.with_has_had_accounts_flag(inhabited.unwrap_or_default());
             let decided = self.plan_write(request, &rows, realm);
             decided.map_err(|error| self.shard.stop_on_unreadable_row(&error))
         };

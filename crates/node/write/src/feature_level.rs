@@ -87,7 +87,7 @@ pub async fn ensure_feature(writer: &Writer, feature: Feature, deadline: Deadlin
 /// Whether the cluster has this feature, or gets it on first use. Until an upgrade is finalized,
 /// the cluster gets no level that the previous release lacks.
 pub fn is_available(shard: &Shard, feature: Feature) -> bool {
-    shard.has(feature) || initial_level(shard).is_ok_and(|created| feature.is_in(created))
+    shard.has(feature) || initial_level(shard).is_ok_and(|created| feature.is_available_at(created))
 }
 
 /// Fails unless the feature [`is_available`]. It fails only after a read barrier, because this node
@@ -108,7 +108,7 @@ fn require_initial_feature(shard: &Shard, feature: Feature) -> Result<(), Failur
     if !realms::is_bootstrapped(shard, &*shard.group.view())? {
         return Err(realms::not_bootstrapped());
     }
-    let is_final = feature.is_in(initial_level(shard)?);
+    let is_final = feature.is_available_at(initial_level(shard)?);
     is_final.then_some(()).ok_or_else(upgrade_not_final_error)
 }
 

@@ -2,7 +2,7 @@
 
 use holdfast_accounts::{
     IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemCondition, ItemStep, Lifecycle,
-    NewAccount, NewRestriction, Operation, Transaction, Use,
+    NewAccount, NewRestriction, Operation, Transaction, ConsumedLoginProof,
 };
 use holdfast_types::{
     AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig, SessionRules,
@@ -97,15 +97,15 @@ fn credential_feature(value: &CredentialValue) -> Feature {
     }
 }
 
-fn credential_use_feature(what: Use) -> Feature {
+fn credential_use_feature(what: ConsumedLoginProof) -> Feature {
     match what {
-        Use::Passkey {
+        ConsumedLoginProof::Passkey {
             backup_state,
             user_verified,
             ..
         } if backup_state.is_some() || user_verified => Feature::WholePasskeys,
-        Use::Totp { .. } => Feature::UsedSecrets,
-        Use::Passkey { .. } | Use::Password | Use::RecoveryCode { .. } => Feature::Logins,
+        ConsumedLoginProof::Totp { .. } => Feature::UsedSecrets,
+        ConsumedLoginProof::Passkey { .. } | ConsumedLoginProof::Password | ConsumedLoginProof::RecoveryCode { .. } => Feature::Logins,
     }
 }
 

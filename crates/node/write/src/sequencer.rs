@@ -9,8 +9,8 @@
 //! ```
 //!
 //! - An entry names the state that it was evaluated on, by the digest that this state will have
-//!   ([`Sequenced`](holdfast_machine::Sequenced)). If an earlier entry has no effect, this one has
-//!   none either, and all its requests are evaluated again.
+//!   ([`SequencedWrites`](holdfast_machine::SequencedWrites)). If an earlier entry has no effect,
+//!   this one has none either, and all its requests are evaluated again.
 //! - The entries in flight form a *chain*, which belongs to one term. Nothing of a chain is used
 //!   after its term, after one of its entries has failed, or after this leader has lost its quorum.
 //! - A request is answered when its entry is applied. This includes answers that write nothing (the

@@ -14,7 +14,7 @@ use holdfast_node_base::metric_definitions::SHARE_REFUSED_TOTAL;
 use holdfast_node_shard::Shard;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::usage;
-use holdfast_types::{Payer, Realm, Usage};
+use holdfast_types::{UsageOwner, Realm, Usage};
 use holdfast_wire::status::{Problem, Reason};
 
 /// Adds the writes that update the usage counters, or refuses a request that exceeds a quota.
@@ -22,19 +22,19 @@ pub(super) fn charge_usage(
     shard: &Shard,
     view: &dyn View,
     (request, realm): (&Request, &Realm),
-    (growth, protective_bytes): (&BTreeMap<Payer, Usage>, i64),
+    (growth, protective_bytes): (&BTreeMap<UsageOwner, Usage>, i64),
     writes: &mut Vec<Write>,
 ) -> Result<(), Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     for (payer, by) in growth {
-        let sum = usage::grown(view, realm.number, payer).map_err(unreadable)? + *by;
+        let sum = usage::usage_since_tracking_began(view, realm.number, payer).map_err(unreadable)? + *by;
         let (share, limit, exempt) = match payer {
-            Payer::Realm => (
+            UsageOwner::Realm => (
                 "realm",
                 realm.config.share.stored_bytes_max,
                 protective_bytes.max(0),
             ),
-            Payer::Caller(name) => ("caller", realm.config.share_of(name).stored_bytes_max, 0),
+            UsageOwner::Caller(name) => ("caller", realm.config.limits_of_caller(name).stored_bytes_max, 0),
         };
         if by.bytes() > exempt && request.operation.adds_data() {
             if by.items > 0 {
@@ -42,8 +42,8 @@ pub(super) fn charge_usage(
             }
             if limit > 0 {
                 let base = match payer {
-                    Payer::Realm => usage::base(view, realm.number).map_err(unreadable)?,
-                    Payer::Caller(_) => None,
+                    UsageOwner::Realm => usage::base(view, realm.number).map_err(unreadable)?,
+                    UsageOwner::Caller(_) => None,
                 };
                 require_quota(share, limit, base.unwrap_or_default() + sum)?;
             }

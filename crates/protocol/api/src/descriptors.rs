@@ -8,7 +8,7 @@ use prost_reflect::DescriptorPool;
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.bin"));
 
 /// The types of the API and of error details.
-pub static TYPES: LazyLock<DescriptorPool> = LazyLock::new(|| {
+pub static API_DESCRIPTOR_POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     let compiled = "the descriptors were compiled with this program";
     let mut types = DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect(compiled);
     types

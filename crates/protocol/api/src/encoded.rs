@@ -5,7 +5,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 
-pub use crate::server::{Served, account_service_server};
+pub use crate::server::{HandlerResponse, account_service_server};
 
 /// The protobuf field number of the accounts in these responses.
 const ACCOUNTS_FIELD: u32 = 1;
@@ -36,7 +36,7 @@ impl<R: Message + Default> Encoded<R> {
     }
 
     /// The response for [`account_service_server`].
-    pub fn served(self) -> Served<R> {
+    pub fn served(self) -> HandlerResponse<R> {
         crate::server::served(self)
     }
 }

@@ -133,7 +133,7 @@ pub fn reason_name(reason: Reason) -> &'static str {
 /// failure follows from a state that a quorum has confirmed, after the id's record was looked up.
 /// All other reasons apply to one call only. For example, an expired id decides nothing: its record
 /// may have been deleted, although an earlier call took effect.
-pub fn settles(reason: Reason) -> bool {
+pub fn reason_is_final_for_request_id(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::InvalidField

@@ -13,7 +13,7 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 
-use crate::descriptors::TYPES;
+use crate::descriptors::API_DESCRIPTOR_POOL;
 
 /// The maximum total number of items in a request's top-level lists and maps. No method accepts
 /// more than 1,024 in one of them.
@@ -68,7 +68,7 @@ fn check_counts<M: Name>(bytes: &[u8]) -> Result<(), DecodeFailure> {
     if bytes.len() <= TOP_LEVEL_ITEMS_MAX * ITEM_BYTES_MIN {
         return Ok(());
     }
-    let request = TYPES.get_message_by_name(&M::full_name());
+    let request = API_DESCRIPTOR_POOL.get_message_by_name(&M::full_name());
     let request = request.expect("the requests of public methods are in the public descriptors");
     ItemCounts::default().add(&request, bytes, false)
 }
@@ -268,7 +268,7 @@ mod tests {
                 }
             }
         }
-        for service in TYPES.services() {
+        for service in API_DESCRIPTOR_POOL.services() {
             service
                 .methods()
                 .for_each(|method| assert_not_recursive(&method.input(), &[]));

@@ -77,7 +77,7 @@ impl Method {
 
     /// Whether the method's calls should finish quickly. A stream lasts as long as its caller
     /// wants, and a membership change as long as the data takes to copy.
-    pub fn is_quick(&self) -> bool {
+    pub fn is_short_lived(&self) -> bool {
         matches!(self.permit, Permit::Read | Permit::Write)
     }
 }

@@ -3,7 +3,8 @@
 pub use self::generated::account_service_server;
 use crate::encoded::Encoded;
 
-/// AccountService's server, with [`Served`] responses for its gets. build/main.rs makes it.
+/// AccountService's server, with [`HandlerResponse`] responses for its gets. build/main.rs makes
+/// it.
 #[allow(
     missing_docs,
     clippy::all,
@@ -18,8 +19,8 @@ mod generated {
 }
 
 /// What a handler of [`account_service_server`] returns.
-pub type Served<R> = Encoded<R>;
+pub type HandlerResponse<R> = Encoded<R>;
 
-pub(crate) fn served<R>(response: Encoded<R>) -> Served<R> {
+pub(crate) fn served<R>(response: Encoded<R>) -> HandlerResponse<R> {
     response
 }

@@ -6,8 +6,8 @@ use crate::encoded::Encoded;
 pub use crate::v1::account_service_server;
 
 /// The response type of a handler. The simulated network needs the same type as the client.
-pub type Served<R> = R;
+pub type HandlerResponse<R> = R;
 
-pub(crate) fn served<R: Message + Default>(response: Encoded<R>) -> Served<R> {
+pub(crate) fn served<R: Message + Default>(response: Encoded<R>) -> HandlerResponse<R> {
     response.decoded()
 }

@@ -11,7 +11,7 @@ use madsim_tonic::codegen::{Service, StdError};
 use madsim_tonic::transport::{Channel, Endpoint};
 use tokio::net::TcpStream;
 
-use crate::write_coalescing::Gathered;
+use crate::write_coalescing::WriteCoalescingIo;
 
 /// A channel that connects when it is first used, and reconnects after its connection breaks.
 /// Requests made at the same time are sent together (see
@@ -29,7 +29,7 @@ pub fn connect_lazy(endpoint: &Endpoint) -> Channel {
 struct Connector(HttpConnector);
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Gathered<TcpStream>>;
+    type Response = TokioIo<WriteCoalescingIo<TcpStream>>;
     type Error = StdError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, StdError>> + Send>>;
 
@@ -39,6 +39,6 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let connecting = self.0.call(uri);
-        Box::pin(async move { Ok(TokioIo::new(Gathered::new(connecting.await?.into_inner()))) })
+        Box::pin(async move { Ok(TokioIo::new(WriteCoalescingIo::new(connecting.await?.into_inner()))) })
     }
 }

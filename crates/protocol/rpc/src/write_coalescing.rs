@@ -6,8 +6,8 @@
 //! together cost more than all other work for these responses.
 //!
 //! So this wrapper buffers writes until the runtime's thread has run all tasks that are ready, or
-//! until [`GATHERED_MAX`] bytes are waiting, and then sends them in one write. This adds no real
-//! delay: the other responses would have waited for the same thread anyway, and an idle thread
+//! until [`COALESCED_BYTES_MAX`] bytes are waiting, and then sends them in one write. This adds no
+//! real delay: the other responses would have waited for the same thread anyway, and an idle thread
 //! sends immediately. Nagle's algorithm has the same goal, but waits for the network, which cannot
 //! know whether more data will follow. The runtime can.
 
@@ -23,13 +23,13 @@ use futures::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum number of buffered bytes.
-pub const GATHERED_MAX: usize = 64 * 1024;
+pub const COALESCED_BYTES_MAX: usize = 64 * 1024;
 
 /// Wraps a connection. A flush does not wait until the data is sent, but ensures that this happens
 /// soon: the connection's task is woken, and its next poll sends the data. That poll also reports
 /// errors.
 #[derive(Debug)]
-pub struct Gathered<Io> {
+pub struct WriteCoalescingIo<Io> {
     io: Io,
     written: BytesMut,
     turn: Arc<FlushSignal>,
@@ -52,10 +52,10 @@ impl Wake for FlushSignal {
     }
 }
 
-impl<Io> Gathered<Io> {
+impl<Io> WriteCoalescingIo<Io> {
     /// Combines writes to `io`.
     pub fn new(io: Io) -> Self {
-        Gathered {
+        WriteCoalescingIo {
             io,
             written: BytesMut::new(),
             turn: Arc::default(),
@@ -85,7 +85,7 @@ impl<Io> Gathered<Io> {
     }
 }
 
-impl<Io: AsyncWrite + Unpin> Gathered<Io> {
+impl<Io: AsyncWrite + Unpin> WriteCoalescingIo<Io> {
     /// Sends the buffered data if the scheduled flush is due.
     fn poll_flush_if_due(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.written.is_empty() {
@@ -116,14 +116,14 @@ impl<Io: AsyncWrite + Unpin> Gathered<Io> {
 
     /// Makes space in the buffer by sending it, if it is full.
     fn poll_capacity(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.written.len() < GATHERED_MAX {
+        if self.written.len() < COALESCED_BYTES_MAX {
             return Poll::Ready(Ok(()));
         }
         self.poll_send(context)
     }
 }
 
-impl<Io: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathered<Io> {
+impl<Io: AsyncRead + AsyncWrite + Unpin> AsyncRead for WriteCoalescingIo<Io> {
     /// Sends buffered data first, because a connection's task that is woken for a flush starts by
     /// reading.
     fn poll_read(
@@ -139,7 +139,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathered<Io> {
     }
 }
 
-impl<Io: AsyncWrite + Unpin> AsyncWrite for Gathered<Io> {
+impl<Io: AsyncWrite + Unpin> AsyncWrite for WriteCoalescingIo<Io> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
     }
@@ -153,7 +153,7 @@ impl<Io: AsyncWrite + Unpin> AsyncWrite for Gathered<Io> {
         ready!(this.poll_capacity(context))?;
         let before = this.written.len();
         for slice in slices {
-            let room = GATHERED_MAX - this.written.len();
+            let room = COALESCED_BYTES_MAX - this.written.len();
             this.written.extend_from_slice(&slice[..room.min(slice.len())]);
         }
         this.schedule_flush(context);
@@ -221,13 +221,13 @@ mod tests {
     fn connection(
         room: usize,
     ) -> (
-        Gathered<WriteCounter>,
+        WriteCoalescingIo<WriteCounter>,
         DuplexStream,
         Arc<std::sync::atomic::AtomicUsize>,
     ) {
         let (near, far) = tokio::io::duplex(room);
         let count = Arc::default();
-        (Gathered::new(WriteCounter(near, Arc::clone(&count))), far, count)
+        (WriteCoalescingIo::new(WriteCounter(near, Arc::clone(&count))), far, count)
     }
 
     #[tokio::test]
@@ -278,7 +278,7 @@ mod tests {
                 Err(_) => break,
             }
         }
-        assert!((GATHERED_MAX..=GATHERED_MAX + 1000).contains(&taken), "{taken}");
+        assert!((COALESCED_BYTES_MAX..=COALESCED_BYTES_MAX + 1000).contains(&taken), "{taken}");
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use std::marker::PhantomData;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use holdfast_api::TYPES;
+use holdfast_api::API_DESCRIPTOR_POOL;
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde::de::DeserializeSeed;
@@ -33,7 +33,7 @@ impl Method {
     /// The method with this HTTP path, such as `/holdfast.v1.AccountService/GetAccount`.
     pub fn at(path: &str) -> Option<Self> {
         let (service, name) = path.strip_prefix('/')?.split_once('/')?;
-        let service = TYPES.get_service_by_name(service)?;
+        let service = API_DESCRIPTOR_POOL.get_service_by_name(service)?;
         let found = service.methods().find(|method| method.name() == name);
         found.map(Method)
     }
@@ -80,7 +80,7 @@ impl Method {
 
 /// The public message that this JSON describes, if it is valid.
 pub fn to_message<M: prost::Name + Default>(json: &Value) -> Option<M> {
-    let message = DynamicMessage::deserialize(TYPES.get_message_by_name(&M::full_name())?, json);
+    let message = DynamicMessage::deserialize(API_DESCRIPTOR_POOL.get_message_by_name(&M::full_name())?, json);
     message.ok()?.transcode_to().ok()
 }
 
@@ -135,7 +135,7 @@ pub fn error(status: &Status) -> Vec<u8> {
 fn detail_to_json(detail: &prost_types::Any) -> Value {
     let name = detail.type_url.rsplit('/').next().unwrap_or_default();
     let mut written = json!({ "type": name, "value": STANDARD_NO_PAD.encode(&detail.value) });
-    let readable = TYPES
+    let readable = API_DESCRIPTOR_POOL
         .get_message_by_name(name)
         .and_then(|known| DynamicMessage::decode(known, detail.value.as_slice()).ok())
         .and_then(|message| serde_json::to_value(&message).ok());

@@ -28,7 +28,7 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 pub use crate::v1::Reason;
 pub use holdfast_api::errors::{
-    DOMAIN, ErrorView, OUTCOME_KEY, OutcomeView, THIS_CALL_KEY, TLS_NEEDED, reason_name, settles,
+    DOMAIN, ErrorView, OUTCOME_KEY, OutcomeView, THIS_CALL_KEY, TLS_NEEDED, reason_name, reason_is_final_for_request_id,
 };
 pub use mirror::differing_paths;
 pub use transport::MESSAGE;
@@ -251,10 +251,10 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
 
     /// Adjusts the outcome so that it covers all calls with this request id, not only this call.
     /// "Not applied" becomes "unknown", because an earlier call with the id may have taken effect,
-    /// unless the reason rules that out (see [`settles`]).
+    /// unless the reason rules that out (see [`reason_is_final_for_request_id`]).
     #[must_use]
     pub fn of_request_id(self) -> Self {
-        if self.outcome == OutcomeView::Unknown || settles(self.reason) {
+        if self.outcome == OutcomeView::Unknown || reason_is_final_for_request_id(self.reason) {
             return self;
         }
         self.outcome(OutcomeView::Unknown)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_accounts::{Operation, Past, RestrictionTerms};
+use holdfast_accounts::{Operation, RestoredAccountHistory, RestrictionTerms};
 use holdfast_types::{Deletion, LegalHold, Millis, Rejection};
 use holdfast_wire::convert::import;
 use holdfast_wire::convert::time::timestamp;
@@ -161,7 +161,7 @@ fn a_restore_reads_what_other_requests_ignore() {
         account.restriction_terms,
         BTreeMap::from([("fraud".into(), terms)])
     );
-    let expected = Past {
+    let expected = RestoredAccountHistory {
         create_time: Some(Millis(1)),
         deletion: Some(Deletion {
             request_time: Millis(8),

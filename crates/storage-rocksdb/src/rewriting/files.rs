@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::rewriting::Obstacle;
+use holdfast_storage::rewriting::CompactionBlocker;
 
 use super::OPERATION;
 use crate::database::SharedDatabase;
@@ -128,14 +128,14 @@ pub(super) fn kept_view_older_than(core: &SharedDatabase, manifest: u64) -> Resu
 pub(super) fn delete_stale_files(
     core: &SharedDatabase,
     first_clean_manifest: u64,
-) -> Result<Option<Obstacle>, EngineError> {
+) -> Result<Option<CompactionBlocker>, EngineError> {
     let layout = &core.layout;
     let set_aside = QuarantinedData::of(layout.root());
     if !file_names(&layout.staged_directory())?.is_empty() || !file_names(&layout.ingest_directory())?.is_empty() {
-        return Ok(Some(Obstacle::StagedTables));
+        return Ok(Some(CompactionBlocker::StagedTables));
     }
     if set_aside.has_rows() {
-        return Ok(Some(Obstacle::DamagedData));
+        return Ok(Some(CompactionBlocker::DamagedData));
     }
     // This makes RocksDB look for obsolete files. Otherwise it would wait for its next flush.
     let looked = core.db.disable_file_deletions();
@@ -155,7 +155,7 @@ pub(super) fn delete_stale_files(
         .iter()
         .flat_map(|(prefix, suffix)| file_numbers(&others, prefix, suffix));
     if obsolete.any(|number| number < first_clean_manifest) {
-        return Ok(Some(Obstacle::ObsoleteFiles));
+        return Ok(Some(CompactionBlocker::ObsoleteFiles));
     }
     // Earlier releases had RocksDB write more messages, and some of those contain keys.
     for name in names.iter().filter(|name| name.starts_with("LOG.old.")) {

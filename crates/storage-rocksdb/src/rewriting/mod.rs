@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use holdfast_storage::engine::{Batch, EngineError};
-use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
+use holdfast_storage::rewriting::{CompactionBlocker, Progress, Rewrite, ErasureCompactor};
 use holdfast_types::Family;
 use parking_lot::Mutex;
 use rocksdb::properties;
@@ -114,7 +114,7 @@ struct RewriteState {
     is_closing: Arc<AtomicBool>,
 }
 
-impl Rewriting for RocksEngine {
+impl ErasureCompactor for RocksEngine {
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
         self.core.failure_state.check()?;
         let began = self.core.db.latest_sequence_number();
@@ -177,7 +177,7 @@ impl Rewrite for RocksRewrite {
             .await
     }
 
-    async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
+    async fn leftover(&self) -> Result<Option<CompactionBlocker>, EngineError> {
         self.with_state(|work, core| files::delete_stale_files(core, work.first_clean_manifest))
             .await
     }
@@ -287,7 +287,7 @@ impl RewriteState {
             // The compaction has failed without reporting why. A dummy write reveals the cause:
             // unless the disk was full, RocksDB now refuses writes with that error.
             write_dummy_tombstone(core)?;
-            return Ok(Some(Progress::Waiting(Obstacle::NoRoom)));
+            return Ok(Some(Progress::Waiting(CompactionBlocker::NoRoom)));
         }
         Ok(None)
     }
@@ -328,7 +328,7 @@ impl RewriteState {
     fn rotate_logs(&mut self, core: &SharedDatabase) -> Result<Progress, EngineError> {
         // During a checkpoint, RocksDB neither recycles nor deletes logs.
         if usage::database_property(core, properties::IS_FILE_DELETIONS_ENABLED) == 0 {
-            return Ok(Progress::Waiting(Obstacle::ObsoleteFiles));
+            return Ok(Progress::Waiting(CompactionBlocker::ObsoleteFiles));
         }
         if let Some(obstacle) = check_disk_space(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
@@ -340,7 +340,7 @@ impl RewriteState {
         self.rounds += 1;
         Ok(match self.rounds {
             ..PADDING_ROUNDS_MAX => self.progress(),
-            _ => Progress::Waiting(Obstacle::ObsoleteFiles),
+            _ => Progress::Waiting(CompactionBlocker::ObsoleteFiles),
         })
     }
 }
@@ -360,18 +360,18 @@ fn force_flush(core: &SharedDatabase) -> Result<(), EngineError> {
 
 /// Why the erasure compaction must wait, if the disk has no room for a flush plus `bytes`. `None`
 /// if there is room.
-fn check_disk_space(core: &SharedDatabase, bytes: u64) -> Result<Option<Obstacle>, EngineError> {
+fn check_disk_space(core: &SharedDatabase, bytes: u64) -> Result<Option<CompactionBlocker>, EngineError> {
     let usage = usage::measure_and_publish(core)?;
     let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();
     let needed = bytes + stored.saturating_sub(usage.disk_bytes) + HEADROOM_BYTES;
     let Some(left) = usage.disk_free_bytes.unwrap_or(u64::MAX).checked_sub(needed) else {
-        return Ok(Some(Obstacle::NoRoom));
+        return Ok(Some(CompactionBlocker::NoRoom));
     };
     // A kept view (a checkpoint that a backup reads) pins every table that compaction replaces.
     // With less than a sixth of the disk free, the view would be released, and the backup would
     // have to start over.
     if bytes > 0 && left < usage.disk_total_bytes.unwrap_or(0) / 5 {
-        return Ok(files::kept_view_older_than(core, u64::MAX)?.map(Obstacle::KeptView));
+        return Ok(files::kept_view_older_than(core, u64::MAX)?.map(CompactionBlocker::KeptView));
     }
     Ok(None)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_storage::engine::{Direction, Engine, Op, Row};
-use holdfast_storage::rewriting::Pass;
+use holdfast_storage::rewriting::ErasureCompactionPass;
 use holdfast_storage_testing::contract::rewriting::run;
 use holdfast_types::SplitMix64;
 use rocksdb::WaitForCompactOptions;
@@ -118,16 +118,16 @@ async fn planted_texts_leave_every_file() {
     let levels: BTreeSet<_> = tables.iter().map(|table| table.level).collect();
     assert!(levels.len() >= 3, "{levels:?}");
 
-    let mut pass = Pass::begin(engine.clone()).unwrap();
+    let mut pass = ErasureCompactionPass::begin(engine.clone()).unwrap();
     let is_over = Arc::new(AtomicBool::new(false));
     let writer = thread::spawn({
         let (engine, is_over) = (engine.clone(), is_over.clone());
         move || write_until(&engine, &is_over)
     });
-    assert_eq!(run(&mut pass).await, Some(Obstacle::OpenView));
+    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::OpenView));
     drop(view);
     let _later = engine.view();
-    assert_eq!(run(&mut pass).await, Some(Obstacle::KeptView("backup".into())));
+    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::KeptView("backup".into())));
     engine.kept_views().release("backup").await.unwrap();
     assert_eq!(run(&mut pass).await, None);
     is_over.store(true, Ordering::SeqCst);
@@ -165,7 +165,7 @@ async fn a_step_rewrites_only_a_part_and_a_second_pass_no_table() {
     let engine = open_with_tiny_levels(directory.path());
     let (_, removal) = write_rows_to_erase(&engine, &mut SplitMix64::new(3));
     engine.write(removal).unwrap();
-    let mut pass = Pass::begin(engine.clone()).unwrap();
+    let mut pass = ErasureCompactionPass::begin(engine.clone()).unwrap();
     let mut shares = BTreeSet::new();
     while let Some(progress) = pass.step().await.unwrap() {
         if let Progress::Rewriting {
@@ -184,7 +184,7 @@ async fn a_step_rewrites_only_a_part_and_a_second_pass_no_table() {
         tables.iter().map(|table| table.number).collect()
     };
     let before = numbers();
-    assert_eq!(run(&mut Pass::begin(engine.clone()).unwrap()).await, None);
+    assert_eq!(run(&mut ErasureCompactionPass::begin(engine.clone()).unwrap()).await, None);
     assert_eq!(numbers(), before);
 }
 
@@ -197,7 +197,7 @@ async fn a_pass_waits_for_a_checkpoint_a_scan_and_damaged_data() {
         write(&engine, Op::Put(Family::Account, "ada".into(), value.into()));
         engine.flush().await.unwrap();
     }
-    let mut pass = Pass::begin(engine.clone()).unwrap();
+    let mut pass = ErasureCompactionPass::begin(engine.clone()).unwrap();
     let view = engine.view();
     let scan = view.scan(Family::Account, Unbounded, Unbounded, Direction::Forward);
     let mut scan = scan.peekable();
@@ -206,7 +206,7 @@ async fn a_pass_waits_for_a_checkpoint_a_scan_and_damaged_data() {
         for _ in 0..50 {
             assert!(pass.step().await.unwrap().is_some());
         }
-        let waiting = Progress::Waiting(Obstacle::ObsoleteFiles);
+        let waiting = Progress::Waiting(CompactionBlocker::ObsoleteFiles);
         assert_eq!(pass.step().await.unwrap(), Some(waiting));
         assert!(!texts_in(directory.path(), &["lovelace"]).unwrap().is_empty());
     };
@@ -218,7 +218,7 @@ async fn a_pass_waits_for_a_checkpoint_a_scan_and_damaged_data() {
 
     let damaged = directory.path().join("damaged/db");
     fs::create_dir_all(&damaged).unwrap();
-    assert_eq!(run(&mut pass).await, Some(Obstacle::DamagedData));
+    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::DamagedData));
     fs::remove_dir(damaged).unwrap();
     assert_eq!(run(&mut pass).await, None);
     assert!(texts_in(directory.path(), &["lovelace"]).unwrap().is_empty());
@@ -236,7 +236,7 @@ async fn a_pass_does_not_end_if_its_compaction_finds_damage() {
     bytes[5] ^= 1;
     fs::write(table, bytes).unwrap();
 
-    let mut pass = Pass::begin(engine).unwrap();
+    let mut pass = ErasureCompactionPass::begin(engine).unwrap();
     pass.step().await.unwrap();
     let step = pass.step().await;
     assert!(matches!(step, Err(EngineError::Damaged { .. })), "{step:?}");

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Op, Row, View};
-use holdfast_storage::rewriting::Pass;
+use holdfast_storage::rewriting::ErasureCompactionPass;
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_storage_testing::contract::staging::ingest_rows;
 use holdfast_types::{Family, SplitMix64};
@@ -244,7 +244,7 @@ fn child_that_makes_passes() {
 async fn run_compactions(engine: Arc<RocksEngine>) -> Result<(), EngineError> {
     loop {
         report_line("begin pass".into());
-        let mut pass = Pass::begin(engine.clone())?;
+        let mut pass = ErasureCompactionPass::begin(engine.clone())?;
         while pass.step().await?.is_some() {}
         report_line("end pass".into());
     }

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{Batch, RowCheckResult, Engine, EngineError, Seq, WriteStallState, Usage, View};
 use holdfast_storage::kept::KeptViews;
-use holdfast_storage::rewriting::Rewriting;
-use holdfast_storage::staging::Staging;
+use holdfast_storage::rewriting::ErasureCompactor;
+use holdfast_storage::staging::TableStaging;
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_storage_rocksdb::search::texts_in;
 use holdfast_storage_testing::contract::{Factory, Subject};
@@ -72,11 +72,11 @@ impl Engine for SyncTracker {
         self.engine.view()
     }
 
-    fn staging(&self) -> &dyn Staging {
+    fn staging(&self) -> &dyn TableStaging {
         self.engine.staging()
     }
 
-    fn rewriting(&self) -> &dyn Rewriting {
+    fn rewriting(&self) -> &dyn ErasureCompactor {
         self.engine.rewriting()
     }
 
@@ -88,7 +88,7 @@ impl Engine for SyncTracker {
         self.engine.checkpoint(directory).await
     }
 
-    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<Checked, EngineError> {
+    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<RowCheckResult, EngineError> {
         self.engine.check_rows(family, from, bytes_max).await
     }
 
@@ -100,7 +100,7 @@ impl Engine for SyncTracker {
         self.engine.usage()
     }
 
-    fn stall(&self) -> Stall {
+    fn stall(&self) -> WriteStallState {
         self.engine.stall()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
-use holdfast_machine::{Expect, Mutation};
+use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{AccessRules, Family, Millis, RealmId, RealmRoles, Role, RowKind, SerialNumber};
 
 use super::{Damaged, SHARD, bytes, message, row};
@@ -19,7 +19,7 @@ const KEY: [u8; 5] = KIND.prefix(SHARD);
 
 /// The access rules, or `None` if no rule was ever set. Returns `known` if the row has not changed
 /// since it was read, and otherwise decodes the row.
-pub fn read_again(
+pub fn read_if_changed(
     view: &dyn View,
     known: Option<&Arc<Versioned<AccessRules>>>,
 ) -> Result<Option<Arc<Versioned<AccessRules>>>, EngineError> {
@@ -28,7 +28,7 @@ pub fn read_again(
 
 /// The mutation that changes the rules from what was read.
 pub fn change(before: Option<&Versioned<AccessRules>>, after: &AccessRules) -> Mutation {
-    let expect = before.map_or(Expect::Absent, |before| Expect::Stamp(before.stamp));
+    let expect = before.map_or(ExpectedRowState::Absent, |before| ExpectedRowState::Stamp(before.stamp));
     row::put_if(KIND, Bytes::from_static(&KEY), expect, encode(after))
 }
 
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn the_row_is_decoded_again_only_if_it_changed() {
         let engine = MemoryStore::default();
-        assert_eq!(read_again(&*engine.view(), None).unwrap(), None);
+        assert_eq!(read_if_changed(&*engine.view(), None).unwrap(), None);
         let store = |stamp, rules: &AccessRules| {
             let mut batch = Batch::default();
             let value = envelope::encode(0, stamp, &encode(rules));
@@ -210,11 +210,11 @@ mod tests {
             engine.write(batch);
         };
         store(Stamp(9), &rules());
-        let first = read_again(&*engine.view(), None).unwrap().unwrap();
-        let again = read_again(&*engine.view(), Some(&first)).unwrap().unwrap();
+        let first = read_if_changed(&*engine.view(), None).unwrap().unwrap();
+        let again = read_if_changed(&*engine.view(), Some(&first)).unwrap().unwrap();
         assert!(Arc::ptr_eq(&first, &again));
         store(Stamp(10), &AccessRules::default());
-        let changed = read_again(&*engine.view(), Some(&first)).unwrap().unwrap();
+        let changed = read_if_changed(&*engine.view(), Some(&first)).unwrap().unwrap();
         assert_eq!(changed.value, AccessRules::default());
     }
 

@@ -133,12 +133,12 @@ pub(super) fn encode_with_creation(account: &Account, creation: Option<proto::Cr
 
 /// Decodes the record of the account with this id.
 pub fn decode(id: AccountId, record: Bytes) -> Result<Account, Damaged> {
-    decode_body(id, message(FAMILY, record)?, Detail::Whole)
+    decode_body(id, message(FAMILY, record)?, AccountDecodeLevel::Whole)
 }
 
 /// How much of an account is decoded. The rest is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Detail {
+pub enum AccountDecodeLevel {
     /// The fields that determine the account's state, without personal data.
     StateOnly,
     /// Everything but the attributes, which are most of a typical account.
@@ -162,11 +162,11 @@ fn without_attributes(mut bytes: Bytes) -> Result<proto::AccountBody, DecodeErro
 }
 
 /// Decodes the body of an account, whose header is decoded already.
-fn decode_body(id: AccountId, header: proto::Account, detail: Detail) -> Result<Account, Damaged> {
+fn decode_body(id: AccountId, header: proto::Account, detail: AccountDecodeLevel) -> Result<Account, Damaged> {
     let body = match detail {
-        Detail::StateOnly => Ok(proto::AccountBody::default()),
-        Detail::WithoutAttributes => without_attributes(header.body),
-        Detail::Whole => proto::AccountBody::decode(header.body),
+        AccountDecodeLevel::StateOnly => Ok(proto::AccountBody::default()),
+        AccountDecodeLevel::WithoutAttributes => without_attributes(header.body),
+        AccountDecodeLevel::Whole => proto::AccountBody::decode(header.body),
     };
     let body = body.map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
     Ok(Account {
@@ -206,7 +206,7 @@ fn decode_body(id: AccountId, header: proto::Account, detail: Detail) -> Result<
 
 /// Decodes the stored row of the account with this id.
 pub(super) fn read(id: AccountId, key: &[u8], value: &Bytes) -> Result<Versioned<Account>, Damaged> {
-    read_body(id, read_header(key, value)?, Detail::Whole)
+    read_body(id, read_header(key, value)?, AccountDecodeLevel::Whole)
 }
 
 /// An account whose header is decoded. Its body is still encoded.
@@ -221,7 +221,7 @@ pub(super) fn read_header(key: &[u8], value: &Bytes) -> Result<Header, Damaged> 
 pub(super) fn read_body(
     id: AccountId,
     header: Header,
-    detail: Detail,
+    detail: AccountDecodeLevel,
 ) -> Result<Versioned<Account>, Damaged> {
     let Versioned { value, stamp } = header;
     let value = decode_body(id, value, detail)?;
@@ -382,8 +382,8 @@ mod tests {
             let header: proto::Account = message(FAMILY, encode(&whole)).unwrap();
             let part = |detail| decode_body(whole.id.clone(), header.clone(), detail).unwrap();
             let expected = Account { attributes: BTreeMap::new(), ..whole.clone() };
-            prop_assert_eq!(part(Detail::WithoutAttributes), expected);
-            prop_assert_eq!(part(Detail::StateOnly).state(), whole.state());
+            prop_assert_eq!(part(AccountDecodeLevel::WithoutAttributes), expected);
+            prop_assert_eq!(part(AccountDecodeLevel::StateOnly).state(), whole.state());
         }
 
         #[test]

@@ -2,7 +2,7 @@
 //! login does not rewrite the account's row.
 
 use bytes::Bytes;
-use holdfast_types::{CredentialId, Family, Idle, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind};
+use holdfast_types::{CredentialId, Family, AutomaticChangeMarker, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind};
 
 use super::{Damaged, bytes, message, to_array};
 use crate::proto;
@@ -51,7 +51,7 @@ pub fn decode(record: Bytes) -> Result<LoginActivity, Damaged> {
         last_success: row.last_success.map(attempt),
         last_failure: row.last_failure.map(attempt),
         failures: row.failures,
-        idle: row.idle.map(|idle| Idle {
+        idle: row.idle.map(|idle| AutomaticChangeMarker {
             since: Millis(idle.since_ms),
             revision: idle.revision,
         }),
@@ -93,7 +93,7 @@ mod tests {
         };
         assert_eq!(hex(&encode(&activity)), "0a050a016d100112050a016d10021803");
         let idle = LoginActivity {
-            idle: Some(Idle {
+            idle: Some(AutomaticChangeMarker {
                 since: Millis(4),
                 revision: 5,
             }),

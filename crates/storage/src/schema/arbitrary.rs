@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_accounts::{
-    ChangeEvent, ChangeKind, Claim, ClaimState, ImportAction, Moved, Outcome, Remains, RequestRecord,
+    ChangeEvent, ChangeKind, Claim, ClaimState, ImportAction, MovedByMerge, Outcome, Remains, RequestRecord,
 };
 use holdfast_types::{
     Account, AccountId, AccountState, Actor, Attribute, AttributeValue, Caller, CanonicalIdentifier,
@@ -373,7 +373,7 @@ pub(super) fn remains() -> impl Strategy<Value = Vec<Remains>> {
     let ids = btree_set(any::<[u8; 16]>().prop_map(CredentialId::from_bytes), 0..3);
     let moved =
         (texts(), texts(), ids, account()).prop_map(|(attributes, restrictions, credentials, account)| {
-            Moved {
+            MovedByMerge {
                 restrictions_as_moved: account.restrictions,
                 attributes,
                 restrictions,

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
-use holdfast_machine::{Expect, Mutation};
+use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Family, Millis, RowKind};
 
 use super::{Damaged, SHARD, bytes, message, row};
@@ -39,7 +39,7 @@ pub fn read(view: &dyn View) -> Result<Option<Versioned<Backup>>, EngineError> {
 }
 
 /// The mutation that records a backup. `expect` is the row's state when it was read.
-pub fn mutation(backup: &Backup, expect: Expect) -> Mutation {
+pub fn mutation(backup: &Backup, expect: ExpectedRowState) -> Mutation {
     row::put_if(KIND, key(), expect, encode(backup))
 }
 

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use holdfast_accounts::normalize::NORMALIZER_VERSION;
-use holdfast_machine::{Expect, Mutation, Write};
+use holdfast_machine::{ExpectedRowState, Mutation, Write};
 use holdfast_types::{
     ClaimKey, Family, Feature, Realm, RealmConfig, RealmId, RealmNumber, RowKind, Stamp, Usage,
 };
@@ -34,9 +34,9 @@ pub const LOADED_INDEX: u64 = 1;
 pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutation, getrandom::Error> {
     let realm = Realm {
         oldest_normalizer,
-        ..fresh_realm(RealmId::default_realm())?
+        ..realm_with_new_keys(RealmId::default_realm())?
     };
-    let mut mutation = realm::mutation(&realm, Expect::Absent);
+    let mut mutation = realm::mutation(&realm, ExpectedRowState::Absent);
     mutation.writes.push(write(feature_level));
     // A realm starts with the current identifier normalizer only if all members run this release.
     // Storage usage is then tracked from the first account on, so its initial value is zero.
@@ -49,7 +49,7 @@ pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutat
 }
 
 /// A realm with new keys and the default rules. It has the number of the default realm.
-pub fn fresh_realm(id: RealmId) -> Result<Realm, getrandom::Error> {
+pub fn realm_with_new_keys(id: RealmId) -> Result<Realm, getrandom::Error> {
     let mut slot_key = [0; 32];
     let mut claim_key = [0; 32];
     getrandom::fill(&mut slot_key)?;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use holdfast_types::{
     AccountId, Credential, CredentialId, CredentialValue, Family, Millis, Passkey, PasskeyDetails,
-    PasswordSet, Realm, RecoveryCode, RowKind, Secret, Totp, TotpAlgorithm,
+    PasswordSetRevision, Realm, RecoveryCode, RowKind, Secret, Totp, TotpAlgorithm,
 };
 
 use super::{Damaged, account, bytes, message, to_array};
@@ -86,7 +86,7 @@ fn from_proto(credential: proto::Credential) -> Result<Credential, Damaged> {
         // Release 0.2.0 did not record this flag. Assume that revision 1 was imported, so that an
         // import can continue. A later revision was replaced, which an import must not undo.
         imported: credential.imported.unwrap_or(credential.revision == 1),
-        password_set: credential.password_set.map(|set| PasswordSet {
+        password_set: credential.password_set.map(|set| PasswordSetRevision {
             revision: set.revision,
             time: Millis(set.time_ms),
         }),

@@ -131,7 +131,7 @@ pub fn decode(record: Bytes) -> Result<DueAction, Damaged> {
 /// Everything due at `now`, in all realms: bucket by bucket from `first`, and by deadline within a
 /// bucket. Later deadlines are skipped, so the cost depends only on what is due and on the number
 /// of buckets with rows.
-pub fn dues_until<'v>(
+pub fn scheduled_actions_due_at<'v>(
     view: &'v dyn View,
     now: Millis,
     first: Bucket,
@@ -259,7 +259,7 @@ mod tests {
         }
         engine.write(batch);
         for now in [0, 150, 299, 1_000] {
-            let mut found: Vec<DueRow> = dues_until(&*engine.view(), Millis(now), Bucket(0))
+            let mut found: Vec<DueRow> = scheduled_actions_due_at(&*engine.view(), Millis(now), Bucket(0))
                 .collect::<Result<_, _>>()
                 .unwrap();
             found.sort_by_key(|row| row.key.deadline);

@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_accounts::{
-    self as accounts, ClaimState, Context, EvaluateError, Evaluation, Lost, Operation, Outcome, Privacy,
+    self as accounts, ClaimState, Context, EvaluateError, Evaluation, UndecryptableData, Operation, Outcome, Privacy,
     Request, Versioned, View as _,
 };
-use holdfast_machine::{Expect, Mutation, State};
+use holdfast_machine::{ExpectedRowState, Mutation, State};
 use holdfast_types::{
-    AccountId, Actor, Caller, Family, LoginNamespace, Payer, Realm, RealmNumber, RowKind, Usage,
+    AccountId, Actor, Caller, Family, LoginNamespace, UsageOwner, Realm, RealmNumber, RowKind, Usage,
 };
 
 use super::cursor::Cursor;
@@ -123,12 +123,12 @@ struct DiscardStep<'s> {
 impl DiscardStep<'_> {
     fn discard_row(&mut self, kind: RowKind, (key, value): &Row) -> Result<(), EngineError> {
         match kind {
-            RowKind::Credentials => self.discard_secret(kind, key, Lost::Credentials)?,
-            RowKind::Consents => self.discard_secret(kind, key, Lost::Consents)?,
+            RowKind::Credentials => self.discard_secret(kind, key, UndecryptableData::Credentials)?,
+            RowKind::Consents => self.discard_secret(kind, key, UndecryptableData::Consents)?,
             RowKind::Inventory => {
                 let inventory = row::open(kind, key, value, item::decode_inventory)?.value;
                 if !inventory.collections.is_empty() || inventory.moving.is_some() {
-                    self.discard_secret(kind, key, Lost::Items)?;
+                    self.discard_secret(kind, key, UndecryptableData::Items)?;
                 }
             }
             RowKind::Claim => self.delete_non_identifier_claim(key, value)?,
@@ -148,8 +148,8 @@ impl DiscardStep<'_> {
     }
 
     /// Runs the account rules to discard the secret row with this key.
-    fn discard_secret(&mut self, kind: RowKind, key: &Bytes, lost: Lost) -> Result<(), EngineError> {
-        let suffix_bytes = if lost == Lost::Credentials {
+    fn discard_secret(&mut self, kind: RowKind, key: &Bytes, lost: UndecryptableData) -> Result<(), EngineError> {
+        let suffix_bytes = if lost == UndecryptableData::Credentials {
             0
         } else {
             kind.suffix().len()
@@ -182,7 +182,7 @@ impl DiscardStep<'_> {
                 return Err(Damaged::new(kind.family(), what).into());
             }
         };
-        if let Some(by) = plan.growth.get(&Payer::Realm) {
+        if let Some(by) = plan.growth.get(&UsageOwner::Realm) {
             let sum = self.growth.entry(owner.realm).or_default();
             *sum = *sum + *by;
         }
@@ -215,7 +215,7 @@ impl DiscardStep<'_> {
             if !listed.any(|listed| listed == *key) {
                 self.mutation
                     .guards
-                    .push(row::guard(KIND, key.clone(), Expect::Stamp(stamp)));
+                    .push(row::guard(KIND, key.clone(), ExpectedRowState::Stamp(stamp)));
                 self.mutation.writes.push(row::delete(KIND, key.clone()));
             }
         }

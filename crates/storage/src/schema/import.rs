@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{ImportMode, Versioned};
-use holdfast_machine::{Expect, Mutation};
+use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Caller, Family, Millis, Realm, RequestId, RowKind};
 
 use super::cursor::Cursor;
@@ -75,7 +75,7 @@ pub fn mutation(
     import: RequestId,
     caller: &Caller,
     progress: &ImportProgress,
-    expect: Expect,
+    expect: ExpectedRowState,
 ) -> Mutation {
     row::put_if(KIND, key(realm, import, caller), expect, encode(progress))
 }
@@ -90,7 +90,7 @@ pub fn forget(view: &dyn View, before: Millis, limit: usize) -> Result<Option<Mu
         let (key, value) = row?;
         let progress = row::open(KIND, &key, &value, decode)?;
         if progress.value.update_time < before {
-            let expect = Expect::Stamp(progress.stamp);
+            let expect = ExpectedRowState::Stamp(progress.stamp);
             mutation.guards.push(row::guard(KIND, key.clone(), expect));
             mutation.writes.push(row::delete(KIND, key));
         }

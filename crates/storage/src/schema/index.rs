@@ -17,7 +17,7 @@ use std::ops::{Bound, Range};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::limits::INDEXED_TEXT_BYTES_MAX;
-use holdfast_accounts::{IndexedValue, Search, Wanted};
+use holdfast_accounts::{IndexedValue, Search, SearchPredicate};
 use holdfast_types::{AccountId, AccountState, Family, RealmNumber, RowKind, SearchField};
 
 use super::cursor::Cursor;
@@ -96,12 +96,12 @@ fn newest_first(ms: i64) -> [u8; 8] {
 }
 
 /// The range of encoded values that a search matches: start (inclusive) and end (exclusive).
-fn value_range(wanted: &Wanted) -> (Vec<u8>, Vec<u8>) {
+fn value_range(wanted: &SearchPredicate) -> (Vec<u8>, Vec<u8>) {
     let text = |text: &str, end: &[u8]| [&[TYPE_TEXT][..], text.as_bytes(), end].concat();
     let time = |ms: i64| [&[TYPE_TIME][..], &newest_first(ms), &[ID_UPPER_BOUND]].concat();
     match wanted {
-        Wanted::All => (vec![TYPE_TEXT], vec![VALUE_UPPER_BOUND]),
-        Wanted::Prefix(prefix) => {
+        SearchPredicate::All => (vec![TYPE_TEXT], vec![VALUE_UPPER_BOUND]),
+        SearchPredicate::Prefix(prefix) => {
             let first = text(prefix, &[]);
             let mut end = first.clone();
             // The last byte belongs to a character or is the type, so it is never 0xff and can be
@@ -111,8 +111,8 @@ fn value_range(wanted: &Wanted) -> (Vec<u8>, Vec<u8>) {
             }
             (first, end)
         }
-        Wanted::Text(whole) => (text(whole, &[TEXT_COMPLETE]), text(whole, &[TEXT_TRUNCATED])),
-        Wanted::Times { from, until } => (
+        SearchPredicate::Text(whole) => (text(whole, &[TEXT_COMPLETE]), text(whole, &[TEXT_TRUNCATED])),
+        SearchPredicate::Times { from, until } => (
             until.map_or_else(|| vec![TYPE_TIME], time),
             from.map_or_else(|| vec![VALUE_UPPER_BOUND], time),
         ),
@@ -310,7 +310,7 @@ mod tests {
         engine
     }
 
-    fn search(view: &dyn View, wanted: Wanted, states: &[AccountState], after: Option<&[u8]>) -> Vec<Found> {
+    fn search(view: &dyn View, wanted: SearchPredicate, states: &[AccountState], after: Option<&[u8]>) -> Vec<Found> {
         let search = Search {
             field: SearchField::Email,
             states: states.iter().copied().collect(),
@@ -335,7 +335,7 @@ mod tests {
             ("5", &[entry(&SearchField::Username, Active, &text("ann"))]),
         ]);
         let view = engine.view();
-        let prefix = |prefix: &str| Wanted::Prefix(prefix.into());
+        let prefix = |prefix: &str| SearchPredicate::Prefix(prefix.into());
         let both = [Active, Suspended];
         let found = search(&*view, prefix("ann"), &both, None);
         assert_eq!(accounts(&found), ["4", "1", "3", "2"]);
@@ -345,11 +345,11 @@ mod tests {
             ["4", "2"]
         );
         assert_eq!(
-            accounts(&search(&*view, Wanted::Text("ann".into()), &both, None)),
+            accounts(&search(&*view, SearchPredicate::Text("ann".into()), &both, None)),
             ["4"]
         );
         assert_eq!(
-            accounts(&search(&*view, Wanted::All, &both, None)),
+            accounts(&search(&*view, SearchPredicate::All, &both, None)),
             ["4", "1", "3", "2"]
         );
         assert_eq!(accounts(&search(&*view, prefix("x"), &both, None)), [""; 0]);
@@ -375,7 +375,7 @@ mod tests {
         ]);
         let view = engine.view();
         let found = |from, until| {
-            let wanted = Wanted::Times { from, until };
+            let wanted = SearchPredicate::Times { from, until };
             let found = search(&*view, wanted, &[AccountState::Active], None);
             accounts(&found).concat()
         };
@@ -404,7 +404,7 @@ mod tests {
         let search = Search {
             field: SearchField::Email,
             states: [AccountState::Active].into(),
-            wanted: Wanted::All,
+            wanted: SearchPredicate::All,
         };
         let found: Vec<_> = find(&*engine.view(), REALM, &search, None).collect();
         assert!(matches!(found[..], [Err(EngineError::Damaged { .. })]));

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{Versioned, indexed_values};
-use holdfast_machine::{Expect, Guard, Write};
+use holdfast_machine::{ExpectedRowState, Guard, Write};
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, AccountState, Family, Realm, RealmNumber, RowKind, SearchIndexes};
 
@@ -75,7 +75,7 @@ pub fn changes(
     let key = key(realm.number, id);
     let expect = stored
         .as_ref()
-        .map_or(Expect::Absent, |row| Expect::Stamp(row.stamp));
+        .map_or(ExpectedRowState::Absent, |row| ExpectedRowState::Stamp(row.stamp));
     let has = stored.map(|row| row.value).unwrap_or_default();
     let wanted = account.map(|account| expected_entries(&realm.config.search, account));
     let wanted = wanted.unwrap_or_default();

@@ -10,7 +10,7 @@
 //! Only the existence of the row matters; its record is empty.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_machine::{Expect, Guard, Write};
+use holdfast_machine::{ExpectedRowState, Guard, Write};
 use holdfast_types::{RealmNumber, RowKind};
 
 use super::{SHARD, row};
@@ -40,7 +40,7 @@ pub fn write(realm: RealmNumber) -> Write {
 
 /// A guard that holds while the realm has had no account.
 pub fn no_account_guard(realm: RealmNumber) -> Guard {
-    row::guard(KIND, key(realm), Expect::Absent)
+    row::guard(KIND, key(realm), ExpectedRowState::Absent)
 }
 
 #[cfg(test)]

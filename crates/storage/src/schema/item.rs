@@ -7,13 +7,13 @@ mod scan;
 use bytes::Bytes;
 use holdfast_accounts::ItemKey;
 use holdfast_types::{
-    AccountId, ExpiryIndex, Family, Inventory, Item, ItemPlace, ItemValue, Millis, Moving, Realm, RowKind,
-    SessionStamp, Stamp, Tally,
+    AccountId, ExpiryIndex, Family, Inventory, Item, ItemPlace, ItemValue, Millis, ItemTransfer, Realm, RowKind,
+    SessionStamp, Stamp, CollectionCounts,
 };
 
 pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{
-    Census, KeyRange, ScannedItem, Scope, census_step, cleanup_step, find_session, inventory, next_move, scan,
+    CollectionsInUse, KeyRange, ScannedItem, Scope, scan_collections_in_use, cleanup_step, find_session, inventory, next_move, scan,
 };
 use super::{Damaged, account, bytes, credential, message, session, to_array};
 use crate::proto;
@@ -100,7 +100,7 @@ pub fn decode(record: Bytes) -> Result<Item, Damaged> {
 /// Encodes the record of an inventory.
 pub fn encode_inventory(inventory: &Inventory) -> Bytes {
     use proto::inventory::Moving as Stored;
-    let tally = |(name, tally): (&String, &Tally)| {
+    let tally = |(name, tally): (&String, &CollectionCounts)| {
         let stored = proto::Tally {
             items: tally.items,
             deleted: tally.deleted,
@@ -120,9 +120,9 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
         collections: inventory.collections.iter().map(tally).collect(),
         is_set_aside: inventory.is_set_aside,
         moving: inventory.moving.as_ref().map(|moving| match moving {
-            Moving::ToSurvivor(id) => Stored::ToSurvivor(id.to_string()),
-            Moving::BackTo(id) => Stored::BackTo(id.to_string()),
-            Moving::ArrivingFrom(id) => Stored::ArrivingFrom(id.to_string()),
+            ItemTransfer::ToSurvivor(id) => Stored::ToSurvivor(id.to_string()),
+            ItemTransfer::BackTo(id) => Stored::BackTo(id.to_string()),
+            ItemTransfer::ArrivingFrom(id) => Stored::ArrivingFrom(id.to_string()),
         }),
         due_ms: inventory.due.map(|time| time.0),
         soonest_ms: inventory.soonest.map(|time| time.0),
@@ -146,7 +146,7 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
     let tally = |(name, stored): (String, proto::Tally)| {
         let stamp = Some(&stored.session_stamp).filter(|stamp| !stamp.is_empty());
         let stamp = stamp.map(|stamp| to_array(FAMILY, "a session stamp", stamp));
-        let tally = Tally {
+        let tally = CollectionCounts {
             items: stored.items,
             deleted: stored.deleted,
             floor: stored.floor,
@@ -165,9 +165,9 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
             .collect::<Result<_, _>>()?,
         is_set_aside: stored.is_set_aside,
         moving: match stored.moving {
-            Some(Stored::ToSurvivor(id)) => Some(Moving::ToSurvivor(account_id(id)?)),
-            Some(Stored::BackTo(id)) => Some(Moving::BackTo(account_id(id)?)),
-            Some(Stored::ArrivingFrom(id)) => Some(Moving::ArrivingFrom(account_id(id)?)),
+            Some(Stored::ToSurvivor(id)) => Some(ItemTransfer::ToSurvivor(account_id(id)?)),
+            Some(Stored::BackTo(id)) => Some(ItemTransfer::BackTo(account_id(id)?)),
+            Some(Stored::ArrivingFrom(id)) => Some(ItemTransfer::ArrivingFrom(account_id(id)?)),
             None => None,
         },
         due: stored.due_ms.map(Millis),
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_an_inventory() {
-        let tally = Tally {
+        let tally = CollectionCounts {
             items: 2,
             deleted: 3,
             floor: 4,
@@ -305,7 +305,7 @@ mod tests {
             revision: 1,
             collections: [("a".to_owned(), tally)].into(),
             is_set_aside: true,
-            moving: Some(Moving::ToSurvivor(AccountId::new("b").unwrap())),
+            moving: Some(ItemTransfer::ToSurvivor(AccountId::new("b").unwrap())),
             due: Some(Millis(5)),
             soonest: Some(Millis(6)),
             visited: Some(ItemPlace::new("a", "k")),

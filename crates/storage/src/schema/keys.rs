@@ -5,7 +5,7 @@
 //! and no row is sealed with an older key once a newer one is in the log. The row's key is the
 //! associated data, so a sealed record cannot be decrypted under another row's key.
 
-use holdfast_keys::{Keyring, ReceiptKey, Wrapped};
+use holdfast_keys::{Keyring, ReceiptKey, WrappedDataKey};
 use holdfast_machine::Write;
 use holdfast_types::{Family, Millis, RowKind};
 
@@ -52,7 +52,7 @@ impl Keys {
 
     /// The initial keys of a cluster that encrypts secrets from the start. `wrapped` has the seed
     /// of `receipt_key` and then the data key, both encrypted under the root key.
-    pub fn first(receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) -> Self {
+    pub fn first(receipt_key: &ReceiptKey, wrapped: Vec<WrappedDataKey>, now: Millis) -> Self {
         let mut keys = Keys {
             verifier_key: receipt_key.verifier_key(),
             resealed: true,
@@ -62,13 +62,13 @@ impl Keys {
         keys
     }
 
-    fn replace_all_keys(&mut self, wrapped: Vec<Wrapped>, now: Millis) {
+    fn replace_all_keys(&mut self, wrapped: Vec<WrappedDataKey>, now: Millis) {
         self.generation += 1;
         if self.current().map(u32::from) == Some(self.id_of_generation()) {
             self.generation += 1;
         }
         let ids = [RECEIPT_KEY.into(), self.id_of_generation()];
-        let stored = |(id, wrapped): (u32, Wrapped)| WrappedKey {
+        let stored = |(id, wrapped): (u32, WrappedDataKey)| WrappedKey {
             id,
             root_key: wrapped.root_key,
             wrapped: wrapped.bytes.into(),
@@ -79,7 +79,7 @@ impl Keys {
 
     /// Replaces keys that are lost, and begins to [discard](super::give_up) the secrets. `wrapped`
     /// has the seed of `receipt_key`, and then a new data key.
-    pub fn give_up(&mut self, receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) {
+    pub fn give_up(&mut self, receipt_key: &ReceiptKey, wrapped: Vec<WrappedDataKey>, now: Millis) {
         self.replace_all_keys(wrapped, now);
         self.replace_verifier_key(receipt_key.verifier_key());
         self.proposed.clear();
@@ -95,8 +95,8 @@ impl WrappedKey {
     }
 
     /// This key in encrypted form, with the name of the root key that can decrypt it.
-    pub fn to_wrapped(&self) -> Wrapped {
-        Wrapped {
+    pub fn to_wrapped(&self) -> WrappedDataKey {
+        WrappedDataKey {
             root_key: self.root_key.clone(),
             bytes: self.wrapped.to_vec(),
         }

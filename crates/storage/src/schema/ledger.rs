@@ -206,7 +206,7 @@ pub fn entry(view: &dyn View, number: u64) -> Result<Option<Entry>, EngineError>
 }
 
 /// The entries after this stamp, in order. Entries with higher numbers have later stamps.
-pub fn later_than(
+pub fn entries_after_stamp(
     view: &dyn View,
     stamp: Stamp,
 ) -> Result<impl Iterator<Item = Result<Entry, EngineError>>, EngineError> {
@@ -223,7 +223,7 @@ pub fn later_than(
 
 /// The entry for the purge of an account. `None`: it is not purged, or the purge is older than the
 /// ledger and has not been added yet.
-pub fn purge_of(
+pub fn account_purge_entry(
     view: &dyn View,
     realm: RealmNumber,
     account: &AccountId,

@@ -7,7 +7,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::Versioned;
-use holdfast_machine::{Expect, Mutation};
+use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Family, Location, NodeId, RowKind};
 
 use super::{Damaged, SHARD, bytes, message, row};
@@ -50,7 +50,7 @@ pub fn read(view: &dyn View, node: NodeId) -> Result<Option<Versioned<Member>>, 
 }
 
 /// The mutation that records a node id. `expect` is the row's state when it was read.
-pub fn mutation(node: NodeId, member: Member, expect: Expect) -> Mutation {
+pub fn mutation(node: NodeId, member: Member, expect: ExpectedRowState) -> Mutation {
     row::put_if(KIND, key(node), expect, encode(member))
 }
 

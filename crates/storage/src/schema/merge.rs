@@ -3,7 +3,7 @@
 //! The key is that of the survivor's credentials, followed by `/m`.
 
 use bytes::Bytes;
-use holdfast_accounts::{Moved, Remains};
+use holdfast_accounts::{MovedByMerge, Remains};
 use holdfast_types::{AccountId, CredentialId, Family, Merge, MergeObstacle, Millis, Realm, RowKind};
 
 use super::{Damaged, account, activity, bytes, credential, lifecycle, message, to_array};
@@ -58,7 +58,7 @@ fn from_proto(remains: proto::Remains) -> Result<Remains, Damaged> {
         account: account::decode(id, remains.account)?,
         credentials: credential::decode(remains.credentials)?,
         activity: activity::decode(remains.activity)?,
-        moved: Moved {
+        moved: MovedByMerge {
             attributes: remains.moved_attributes.into_iter().collect(),
             restrictions: remains.moved_restrictions.into_iter().collect(),
             restrictions_as_moved: remains
@@ -151,7 +151,7 @@ mod tests {
                 failures: 2,
                 ..LoginActivity::default()
             },
-            moved: Moved {
+            moved: MovedByMerge {
                 attributes: ["a".to_owned()].into(),
                 restrictions: ["r".to_owned()].into(),
                 credentials: [CredentialId::from_bytes([1; 16])].into(),

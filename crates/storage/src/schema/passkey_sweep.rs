@@ -11,7 +11,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use holdfast_accounts::{Claim, ClaimState, Versioned, passkey_claims};
 use holdfast_keys::Keyring;
-use holdfast_machine::{Expect, Mutation};
+use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Credential, Family, RowKind};
 
 use super::cursor::Cursor;
@@ -39,8 +39,8 @@ pub fn is_complete(view: &dyn View) -> Result<bool, EngineError> {
 pub fn step(view: &dyn View, keys: &Keyring) -> Result<Option<Mutation>, EngineError> {
     let (from, expect) = match read(view)? {
         Some(sweep) if sweep.value.complete => return Ok(None),
-        Some(sweep) => (Bound::Excluded(sweep.value.last_key), Expect::Stamp(sweep.stamp)),
-        None => (Bound::Unbounded, Expect::Absent),
+        Some(sweep) => (Bound::Excluded(sweep.value.last_key), ExpectedRowState::Stamp(sweep.stamp)),
+        None => (Bound::Unbounded, ExpectedRowState::Absent),
     };
     let rows = Cursor::new(view, Family::Credential, from, Bound::Unbounded).take(ROWS_MAX);
     let rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
@@ -96,7 +96,7 @@ fn claim_passkeys(
                 .push(row::put(RowKind::Claim, keys[0].clone(), held.clone()));
             step.guards.extend(
                 keys.into_iter()
-                    .map(|key| row::guard(RowKind::Claim, key, Expect::Absent)),
+                    .map(|key| row::guard(RowKind::Claim, key, ExpectedRowState::Absent)),
             );
         }
     }
@@ -106,7 +106,7 @@ fn claim_passkeys(
         step.guards.push(row::guard(
             RowKind::Credentials,
             key,
-            Expect::Stamp(credentials.stamp),
+            ExpectedRowState::Stamp(credentials.stamp),
         ));
     }
     Ok(())

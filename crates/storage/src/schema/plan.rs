@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_accounts::{Plan, Row, RowKey};
-use holdfast_machine::{Expect, Guard, Mutation, Write};
+use holdfast_machine::{ExpectedRowState, Guard, Mutation, Write};
 use holdfast_types::{CanonicalIdentifier, RowKind};
 
 use super::{RowView, account, change, claim, encode, indexed, inhabited, realm, row};
@@ -108,16 +108,16 @@ fn guard_claim(
     view: &RowView,
     identifier: &CanonicalIdentifier,
     newest: Bytes,
-    expect: Expect,
+    expect: ExpectedRowState,
     guards: &mut Vec<Guard>,
 ) {
     let guard = |key| row::guard(RowKind::Claim, key, expect);
     match expect {
-        Expect::Absent => {
+        ExpectedRowState::Absent => {
             guards.push(guard(newest));
             guards.extend(claim::older_keys(view.realm(), identifier).map(guard));
         }
-        Expect::Stamp(_) => guards.push(guard(view.older_claim_storage_key(identifier).unwrap_or(newest))),
+        ExpectedRowState::Stamp(_) => guards.push(guard(view.older_claim_storage_key(identifier).unwrap_or(newest))),
     }
 }
 
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
     use crate::engine;
     use crate::memory_store::MemoryStore;
-    use crate::overlay::Staged;
+    use crate::overlay::StagedWrites;
     use crate::schema::arbitrary;
 
     /// The rows of realm 1, whose own row exists, in a cluster with the lowest feature level.
@@ -174,7 +174,7 @@ mod tests {
     fn bootstrapped_store() -> (MemoryStore, State) {
         let engine = MemoryStore::default();
         let mut state = State::new(ShardId(0));
-        let founded = realm::mutation(&arbitrary::realm(1), Expect::Absent);
+        let founded = realm::mutation(&arbitrary::realm(1), ExpectedRowState::Absent);
         assert!(matches!(
             apply_mutation(&engine, &mut state, founded),
             Reply::Applied { .. }
@@ -195,13 +195,13 @@ mod tests {
             body: Body::Mutate(mutation),
         };
         let view = engine.view();
-        let mut staged = Staged::new(&*view);
+        let mut staged = StagedWrites::new(&*view);
         let reply = apply(state, &mut staged, 1, &command).unwrap();
         engine.write(staged.into_batch());
         reply
     }
 
-    fn plan(guards: Vec<(RowKey, Expect)>, writes: Vec<(RowKey, Option<Row>)>) -> Plan {
+    fn plan(guards: Vec<(RowKey, ExpectedRowState)>, writes: Vec<(RowKey, Option<Row>)>) -> Plan {
         let account = AccountId::new("ann").unwrap();
         Plan {
             credentials_ignored: 0,
@@ -269,7 +269,7 @@ mod tests {
             Row::Request(record.clone()),
         ];
         let create = plan(
-            names.clone().map(|name| (name, Expect::Absent)).into(),
+            names.clone().map(|name| (name, ExpectedRowState::Absent)).into(),
             names.clone().into_iter().zip(rows.map(Some)).collect(),
         );
         let empty = view(&engine);
@@ -304,7 +304,7 @@ mod tests {
         );
 
         let delete = plan(
-            names.clone().map(|name| (name, Expect::Stamp(stamp))).into(),
+            names.clone().map(|name| (name, ExpectedRowState::Stamp(stamp))).into(),
             names.map(|name| (name, None)).into(),
         );
         let deleted = apply_plan(&engine, &mut state, &rows, &delete);
@@ -341,7 +341,7 @@ mod tests {
             (name, Some(Row::Account(account.clone())))
         };
         let created = plan(
-            vec![(RowKey::Account(account.id.clone()), Expect::Absent)],
+            vec![(RowKey::Account(account.id.clone()), ExpectedRowState::Absent)],
             vec![
                 write(&account),
                 (
@@ -398,7 +398,7 @@ mod tests {
             )
         };
         let under_the_old = view(&engine);
-        let first = apply_plan(&engine, &mut state, &under_the_old, &put(Expect::Absent, false));
+        let first = apply_plan(&engine, &mut state, &under_the_old, &put(ExpectedRowState::Absent, false));
         assert!(matches!(first, Reply::Applied { .. }), "{first:?}");
         let old = claim::key(
             under_the_old.realm(),
@@ -413,18 +413,18 @@ mod tests {
         assert!(matches!(changed, Reply::Applied { .. }), "{changed:?}");
         let rows = view(&engine);
         // `Absent` means absent under every claim key.
-        let refused = apply_plan(&engine, &mut state, &rows, &put(Expect::Absent, true));
+        let refused = apply_plan(&engine, &mut state, &rows, &put(ExpectedRowState::Absent, true));
         assert_eq!(refused, Reply::GuardFailed { guard: 1 });
 
         let stamp = rows.claim(&identifier()).unwrap().unwrap().stamp;
-        let moved = apply_plan(&engine, &mut state, &rows, &put(Expect::Stamp(stamp), true));
+        let moved = apply_plan(&engine, &mut state, &rows, &put(ExpectedRowState::Stamp(stamp), true));
         assert!(matches!(moved, Reply::Applied { .. }), "{moved:?}");
         let rows = view(&engine);
         assert_eq!(engine.view().get(Family::Claim, &old).unwrap(), None);
         let found = rows.claim(&identifier()).unwrap().unwrap();
         assert_eq!(found.value, claim_row(true));
 
-        let delete = plan(vec![(name(), Expect::Stamp(found.stamp))], vec![(name(), None)]);
+        let delete = plan(vec![(name(), ExpectedRowState::Stamp(found.stamp))], vec![(name(), None)]);
         let deleted = apply_plan(&engine, &mut state, &rows, &delete);
         assert!(matches!(deleted, Reply::Applied { .. }), "{deleted:?}");
         assert_eq!(view(&engine).claim(&identifier()).unwrap(), None);
@@ -434,7 +434,7 @@ mod tests {
         let account = arbitrary::plain_account(id);
         let name = || RowKey::Account(account.id.clone());
         plan(
-            vec![(name(), Expect::Absent)],
+            vec![(name(), ExpectedRowState::Absent)],
             vec![(name(), Some(Row::Account(account.clone())))],
         )
     }

@@ -83,7 +83,7 @@ impl PurgedRealm {
     pub(super) fn write_former_account(&self, view: &dyn View, account: &Account) -> Result<Write, EngineError> {
         let earlier = account.deletion.filter(|deletion| deletion.purged);
         let own_entry = match earlier {
-            Some(_) => ledger::purge_of(view, self.number, &account.id)?,
+            Some(_) => ledger::account_purge_entry(view, self.number, &account.id)?,
             None => None,
         };
         let former = FormerAccount {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::{Versioned, changes_claim_keys};
-use holdfast_machine::{Expect, Guard, Mutation};
+use holdfast_machine::{ExpectedRowState, Guard, Mutation};
 use holdfast_types::{
     ClaimKey, Deletion, Family, IdentifierKind, Mirror, Realm, RealmConfig, RealmId, RealmNumber, RowKind,
     SearchField, SearchIndexes, Share, UnverifiedPolicy, Usage,
@@ -38,7 +38,7 @@ pub fn key(realm: RealmNumber) -> Bytes {
 }
 
 /// The mutation that stores a realm. `expect` is the row's state when it was read.
-pub fn mutation(realm: &Realm, expect: Expect) -> Mutation {
+pub fn mutation(realm: &Realm, expect: ExpectedRowState) -> Mutation {
     row::put_if(KIND, key(realm.number), expect, encode(realm))
 }
 
@@ -67,13 +67,13 @@ pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineErro
 const LAST_REALM_KEY: [u8; 5] = RowKind::LastRealm.prefix(SHARD);
 
 /// The highest realm number assigned so far, and the expected state of the row that stores it.
-pub fn last_number(view: &dyn View) -> Result<(RealmNumber, Expect), EngineError> {
+pub fn last_number(view: &dyn View) -> Result<(RealmNumber, ExpectedRowState), EngineError> {
     let last = row::get(view, RowKind::LastRealm, &LAST_REALM_KEY, |record| {
         message::<proto::LastRealm>(FAMILY, record)
     })?;
     // Without the row, only the default realm has been created. It has the number 1.
-    Ok(last.map_or((RealmNumber(1), Expect::Absent), |row| {
-        (RealmNumber(row.value.number), Expect::Stamp(row.stamp))
+    Ok(last.map_or((RealmNumber(1), ExpectedRowState::Absent), |row| {
+        (RealmNumber(row.value.number), ExpectedRowState::Stamp(row.stamp))
     }))
 }
 
@@ -81,7 +81,7 @@ pub fn last_number(view: &dyn View) -> Result<(RealmNumber, Expect), EngineError
 /// of identifier claims, it takes effect only if the realm never had an account. If it alters the
 /// search indexes, their build starts over.
 pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
-    let mut mutation = mutation(after, Expect::Stamp(before.stamp));
+    let mut mutation = mutation(after, ExpectedRowState::Stamp(before.stamp));
     if before.value.config.search != after.config.search {
         mutation.writes.push(sweep::restart(after.number));
     }
@@ -123,7 +123,7 @@ pub fn end_sessions(before: &Versioned<Realm>, code_generation: u64) -> Result<M
 /// A guard (a write precondition) that the realm's row is unchanged since it was read. Every write
 /// that was evaluated with the realm's rules and keys needs it.
 pub fn guard(realm: &Versioned<Realm>) -> Guard {
-    row::guard(KIND, key(realm.value.number), Expect::Stamp(realm.stamp))
+    row::guard(KIND, key(realm.value.number), ExpectedRowState::Stamp(realm.stamp))
 }
 
 /// The realm with this number.
@@ -133,7 +133,7 @@ pub fn read(view: &dyn View, realm: RealmNumber) -> Result<Option<Versioned<Real
 
 /// The realm with this number. Returns `known` if the row has not changed since it was read, and
 /// otherwise decodes the row.
-pub fn read_again(
+pub fn read_if_changed(
     view: &dyn View,
     realm: RealmNumber,
     known: Option<&Arc<Versioned<Realm>>>,
@@ -481,7 +481,7 @@ mod tests {
             engine.write(batch);
         };
         let again = |known: Option<&Arc<Versioned<Realm>>>| {
-            read_again(&*engine.view(), RealmNumber(1), known)
+            read_if_changed(&*engine.view(), RealmNumber(1), known)
                 .unwrap()
                 .unwrap()
         };
@@ -501,7 +501,7 @@ mod tests {
             changed,
             "another realm of the same stamp"
         );
-        assert_eq!(read_again(&*engine.view(), RealmNumber(4), None).unwrap(), None);
+        assert_eq!(read_if_changed(&*engine.view(), RealmNumber(4), None).unwrap(), None);
     }
 
     #[test]
@@ -509,7 +509,7 @@ mod tests {
         let engine = MemoryStore::default();
         let mut batch = Batch::default();
         for number in [3, 1, 2] {
-            for write in mutation(&arbitrary::realm(number), Expect::Absent).writes {
+            for write in mutation(&arbitrary::realm(number), ExpectedRowState::Absent).writes {
                 let Write::Put {
                     family, key, body, ..
                 } = write

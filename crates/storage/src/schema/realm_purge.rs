@@ -61,7 +61,7 @@ pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> R
     let (_, mut begin) = realm::with_deletion(realm, Some(deletion));
     let (name, mut pipelines) = (&realm.value.id, BTreeSet::new());
     // Remove the realm's access rules, so that they do not apply to a later realm with this name.
-    if let Some(rules) = access::read_again(view, None)?
+    if let Some(rules) = access::read_if_changed(view, None)?
         && let Some(after) = rules.value.without_realm(name)
     {
         begin.extend(access::change(Some(&rules), &after));

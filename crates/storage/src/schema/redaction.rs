@@ -92,7 +92,7 @@ pub fn redact_new_records(
 
 /// Whether rows of purged realms, or items of purged accounts, still await deletion. Only the
 /// erasures up to the ledger entry `number` count.
-pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
+pub fn has_purged_rows_to_delete(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
     let people = Redactor::of(view, None)?;
     // Ignore realm purges after the ledger entry `number`, so that they do not delay earlier
     // erasures. A purged realm's row has the stamp of its ledger entry, so the stamps give the
@@ -102,14 +102,14 @@ pub fn rows_are_left(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Re
         return Ok(true);
     }
     // A purged account has an overdue `TidyItems` deadline until all its items are deleted.
-    for row in due::dues_until(&**view, log_clock, Bucket(0)) {
+    for row in due::scheduled_actions_due_at(&**view, log_clock, Bucket(0)) {
         let row = row?;
         if let Some(rows) = people
             .realms
             .get(&row.realm)
             .filter(|_| row.action.value == DueAction::TidyItems)
             && let Some(person) = find_final_survivor(rows, &row.key.subject)?
-            && ledger::purge_of(&**view, row.realm, &person.id)?.is_some_and(|entry| entry.number <= number)
+            && ledger::account_purge_entry(&**view, row.realm, &person.id)?.is_some_and(|entry| entry.number <= number)
         {
             return Ok(true);
         }
@@ -151,7 +151,7 @@ impl Redactor {
         };
         Ok(match (person.state(), self.through) {
             (AccountState::Deleted, Some(through)) => {
-                ledger::purge_of(rows.stored(), rows.realm().number, &person.id)?
+                ledger::account_purge_entry(rows.stored(), rows.realm().number, &person.id)?
                     .is_some_and(|entry| entry.number <= through)
             }
             (state, _) => state == AccountState::Deleted,

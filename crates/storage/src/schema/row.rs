@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_keys::{Keyring, OpenError};
-use holdfast_machine::{Expect, Guard, Mutation, Write, envelope};
+use holdfast_machine::{ExpectedRowState, Guard, Mutation, Write, envelope};
 use holdfast_types::{RowKind, Stamp};
 
 use super::Damaged;
@@ -34,7 +34,7 @@ pub(super) fn put(kind: RowKind, key: Bytes, record: Bytes) -> Write {
 pub(super) fn replace(kind: RowKind, key: Bytes, stamp: Stamp, record: Bytes) -> Mutation {
     let (family, body) = (kind.family(), record);
     Mutation {
-        guards: vec![guard(kind, key.clone(), Expect::Stamp(stamp))],
+        guards: vec![guard(kind, key.clone(), ExpectedRowState::Stamp(stamp))],
         writes: vec![Write::Replace {
             family,
             key,
@@ -135,7 +135,7 @@ impl<M: prost::Message + Default> Record<M> {
 
     /// The mutation that stores the value, unless the row has changed since it was read.
     pub fn mutation(&self) -> Mutation {
-        let expect = self.stamp.map_or(Expect::Absent, Expect::Stamp);
+        let expect = self.stamp.map_or(ExpectedRowState::Absent, ExpectedRowState::Stamp);
         put_if(self.kind, self.key.clone(), expect, super::bytes(&self.value))
     }
 
@@ -155,13 +155,13 @@ pub(super) fn delete(kind: RowKind, key: Bytes) -> Write {
 }
 
 /// The guard (write precondition) that holds while a row matches `expect`.
-pub(super) fn guard(kind: RowKind, key: Bytes, expect: Expect) -> Guard {
+pub(super) fn guard(kind: RowKind, key: Bytes, expect: ExpectedRowState) -> Guard {
     let family = kind.family();
     Guard { family, key, expect }
 }
 
 /// The mutation that stores a record if its row matches `expect`.
-pub(super) fn put_if(kind: RowKind, key: Bytes, expect: Expect, record: Bytes) -> Mutation {
+pub(super) fn put_if(kind: RowKind, key: Bytes, expect: ExpectedRowState, record: Bytes) -> Mutation {
     Mutation {
         guards: vec![guard(kind, key.clone(), expect)],
         writes: vec![put(kind, key, record)],

@@ -11,7 +11,7 @@ use holdfast_machine::State;
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
 use parking_lot::Mutex;
 
-use super::account::{Detail, Header};
+use super::account::{AccountDecodeLevel, Header};
 use super::creation::CreationRecords;
 use super::{account, claim, clock, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
@@ -37,7 +37,7 @@ pub struct RowView {
     /// The keyring that decrypts sealed rows.
     keyring: Option<Arc<Keyring>>,
     /// How much of each account is decoded.
-    detail: Detail,
+    detail: AccountDecodeLevel,
 }
 
 /// Storage keys by row. There are only a few, so a list is the fastest map.
@@ -55,17 +55,17 @@ impl RowView {
             creations: None,
             feature_level: 1,
             keyring: None,
-            detail: Detail::Whole,
+            detail: AccountDecodeLevel::Whole,
         }
     }
 
     /// Sets how much of each account the view decodes.
-    pub fn with_detail(self, detail: Detail) -> Self {
+    pub fn with_detail(self, detail: AccountDecodeLevel) -> Self {
         RowView { detail, ..self }
     }
 
     /// Lets the view read sealed rows. Otherwise such a read fails with [`EngineError::Locked`].
-    pub fn opening(self, keyring: &Arc<Keyring>) -> Self {
+    pub fn with_decryption_keys(self, keyring: &Arc<Keyring>) -> Self {
         let keyring = Some(keyring.clone());
         RowView { keyring, ..self }
     }
@@ -81,7 +81,7 @@ impl RowView {
             keys: Some(Mutex::new(Vec::with_capacity(INITIAL_ROWS_CAPACITY))),
             creations: Some(CreationRecords::at(state, self.realm(), unconfirmed_ms)),
             feature_level: state.feature_level,
-            detail: Detail::Whole,
+            detail: AccountDecodeLevel::Whole,
             ..self
         }
     }
@@ -97,12 +97,12 @@ impl RowView {
 
     /// Shares with other views whether this realm has had an account. Once that is true, it stays
     /// true, so it need not be read again.
-    pub fn sharing(self, inhabited: Arc<AtomicBool>) -> Self {
+    pub fn with_has_had_accounts_flag(self, inhabited: Arc<AtomicBool>) -> Self {
         RowView { inhabited, ..self }
     }
 
     /// Whether the realm has had an account, according to this view or to one that
-    /// [shares](Self::sharing) the answer with it.
+    /// [shares](Self::with_has_had_accounts_flag) the answer with it.
     pub(super) fn realm_has_had_account(&self) -> Result<bool, EngineError> {
         let known =
             self.inhabited.load(Ordering::Relaxed) || inhabited::read(&*self.view, self.realm().number)?;
@@ -216,7 +216,7 @@ impl RowView {
     fn account_with_detail(
         &self,
         id: &AccountId,
-        detail: Detail,
+        detail: AccountDecodeLevel,
     ) -> Result<Option<Versioned<Account>>, EngineError> {
         let read = |header| account::read_body(id.clone(), header, detail);
         Ok(self.account_header(id)?.map(read).transpose()?)
@@ -229,7 +229,7 @@ impl RowView {
 
     /// Prefetches a row without decoding it. On a view that defers disk reads ([`crate::reading`]),
     /// the row is then fetched in the same batch as the rows that are needed before it.
-    pub fn mention(&self, name: &RowKey) -> Result<(), EngineError> {
+    pub fn prefetch_row(&self, name: &RowKey) -> Result<(), EngineError> {
         let (family, key) = self.key(name);
         self.view.get(family, &key).map(drop)
     }
@@ -277,7 +277,7 @@ impl accounts::View for RowView {
     }
 
     fn account_header(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
-        self.account_with_detail(id, Detail::StateOnly)
+        self.account_with_detail(id, AccountDecodeLevel::StateOnly)
     }
 
     fn has_account(&self, id: &AccountId) -> Result<bool, EngineError> {

@@ -148,7 +148,7 @@ pub struct DueSession {
 
 /// Up to `count` deadlines that have passed at `now`, realm by realm and oldest first. The scan
 /// begins after the [position](DueSession::position) `after`.
-pub fn due_until(
+pub fn session_deadlines_due_at(
     view: &dyn View,
     now: Millis,
     after: Option<Bytes>,

@@ -16,7 +16,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_accounts::Versioned;
-use holdfast_machine::{Expect, Mutation, Write};
+use holdfast_machine::{ExpectedRowState, Mutation, Write};
 use holdfast_types::{AccountId, Family, Realm, RealmNumber, RowKind};
 
 use super::{Damaged, SHARD, account, bytes, indexed, message, realm, row};
@@ -77,7 +77,7 @@ pub fn percent(view: &dyn View, realm: &Realm) -> Result<u32, EngineError> {
 }
 
 /// The next accounts whose search index rows are to be updated.
-pub struct Round {
+pub struct IndexSweepBatch {
     /// The realm, whose rules say which indexes the accounts get.
     pub realm: Versioned<Realm>,
     /// The accounts, in batches. Accounts that are created later get their index rows when they are
@@ -89,11 +89,11 @@ pub struct Round {
 }
 
 /// The next accounts for a realm's index build. `None`: no index needs to be built or dropped.
-pub fn round(view: &dyn View, number: RealmNumber) -> Result<Option<Round>, EngineError> {
+pub fn round(view: &dyn View, number: RealmNumber) -> Result<Option<IndexSweepBatch>, EngineError> {
     round_with_limit(view, number, ROUND_BATCHES_MAX)
 }
 
-fn round_with_limit(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result<Option<Round>, EngineError> {
+fn round_with_limit(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result<Option<IndexSweepBatch>, EngineError> {
     let Some(realm) = realm::read(view, number)?.filter(|realm| realm.value.config.search.sweeping) else {
         return Ok(None);
     };
@@ -112,7 +112,7 @@ fn round_with_limit(view: &dyn View, number: RealmNumber, portions_max: usize) -
         }
         portions.push(portion);
     }
-    let position = last.map_or(Expect::Absent, |last| Expect::Stamp(last.stamp));
+    let position = last.map_or(ExpectedRowState::Absent, |last| ExpectedRowState::Stamp(last.stamp));
     let mut end = Mutation {
         guards: vec![row::guard(KIND, key(number), position)],
         ..Mutation::default()
@@ -124,7 +124,7 @@ fn round_with_limit(view: &dyn View, number: RealmNumber, portions_max: usize) -
         }
         None => mark_indexes_ready(&mut end, &realm),
     }
-    Ok(Some(Round { realm, portions, end }))
+    Ok(Some(IndexSweepBatch { realm, portions, end }))
 }
 
 /// The keys of the rows that list these accounts' index entries, if they are not in memory. The
@@ -179,7 +179,7 @@ pub fn step(
         let found = account::read(id.clone(), &key, &stored)?;
         let changes = indexed::changes(view, &realm.value, id, Some(&found.value))?;
         if !changes.writes.is_empty() {
-            let unchanged = row::guard(RowKind::Account, key, Expect::Stamp(found.stamp));
+            let unchanged = row::guard(RowKind::Account, key, ExpectedRowState::Stamp(found.stamp));
             mutation.guards.extend([unchanged, changes.guard]);
             size += changes.writes.iter().map(size_of_write).sum::<usize>();
             mutation.writes.extend(changes.writes);
@@ -193,7 +193,7 @@ pub fn step(
 fn mark_indexes_ready(mutation: &mut Mutation, realm: &Versioned<Realm>) {
     let mut complete = realm.value.clone();
     complete.config.search.complete();
-    let Mutation { guards, writes, .. } = realm::mutation(&complete, Expect::Stamp(realm.stamp));
+    let Mutation { guards, writes, .. } = realm::mutation(&complete, ExpectedRowState::Stamp(realm.stamp));
     mutation.guards.extend(guards);
     mutation.writes.extend(writes);
     mutation.writes.push(restart(realm.value.number));

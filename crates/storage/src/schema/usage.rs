@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_machine::{Expect, Mutation, Write};
-use holdfast_types::{Family, Payer, RealmNumber, RowKind, Usage};
+use holdfast_machine::{ExpectedRowState, Mutation, Write};
+use holdfast_types::{Family, UsageOwner, RealmNumber, RowKind, Usage};
 
 use super::cursor::Cursor;
 use super::{Damaged, SHARD, bytes, message, row};
@@ -29,10 +29,10 @@ fn part_key(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
 }
 
 /// The key of the row that sums the storage usage added by a realm or a caller.
-pub fn key(realm: RealmNumber, payer: &Payer) -> Bytes {
+pub fn key(realm: RealmNumber, payer: &UsageOwner) -> Bytes {
     match payer {
-        Payer::Realm => part_key(realm, b"r", ""),
-        Payer::Caller(name) => part_key(realm, b"c", name),
+        UsageOwner::Realm => part_key(realm, b"r", ""),
+        UsageOwner::Caller(name) => part_key(realm, b"c", name),
     }
 }
 
@@ -41,16 +41,16 @@ fn read(view: &dyn View, key: &[u8]) -> Result<Option<Usage>, EngineError> {
 }
 
 /// The storage usage that a realm or a caller has added since usage tracking began.
-pub fn grown(view: &dyn View, realm: RealmNumber, payer: &Payer) -> Result<Usage, EngineError> {
+pub fn usage_since_tracking_began(view: &dyn View, realm: RealmNumber, payer: &UsageOwner) -> Result<Usage, EngineError> {
     Ok(read(view, &key(realm, payer))?.unwrap_or_default())
 }
 
 /// The write that stores the new usage sum of a realm or a caller.
-pub fn write(realm: RealmNumber, payer: &Payer, sum: Usage) -> Write {
+pub fn write(realm: RealmNumber, payer: &UsageOwner, sum: Usage) -> Write {
     match key(realm, payer) {
         // Delete empty rows: callers without a certificate choose their own names, so the rows
         // could pile up.
-        key if sum == Usage::default() && *payer != Payer::Realm => row::delete(KIND, key),
+        key if sum == Usage::default() && *payer != UsageOwner::Realm => row::delete(KIND, key),
         key => row::put(KIND, key, encode(sum)),
     }
 }
@@ -63,12 +63,12 @@ pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, Engine
 /// The mutation that stores the realm's usage from before tracking began, unless it is stored
 /// already.
 pub fn set_base(realm: RealmNumber, base: Usage) -> Mutation {
-    row::put_if(KIND, part_key(realm, BASE_PART, ""), Expect::Absent, encode(base))
+    row::put_if(KIND, part_key(realm, BASE_PART, ""), ExpectedRowState::Absent, encode(base))
 }
 
 /// The realm's total usage. `None`: not known yet.
 pub fn of_realm(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, EngineError> {
-    let grown = grown(view, realm, &Payer::Realm)?;
+    let grown = usage_since_tracking_began(view, realm, &UsageOwner::Realm)?;
     Ok(base(view, realm)?.map(|base| base + grown))
 }
 
@@ -91,11 +91,11 @@ pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String
 pub(super) fn adjust_usage(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<Mutation, EngineError> {
     let key = match base(view, realm)? {
         Some(_) => part_key(realm, BASE_PART, ""),
-        None => key(realm, &Payer::Realm),
+        None => key(realm, &UsageOwner::Realm),
     };
     let stored = row::get(view, KIND, &key, decode)?;
-    let (expect, sum) = stored.map_or((Expect::Absent, by), |row| {
-        (Expect::Stamp(row.stamp), row.value + by)
+    let (expect, sum) = stored.map_or((ExpectedRowState::Absent, by), |row| {
+        (ExpectedRowState::Stamp(row.stamp), row.value + by)
     });
     Ok(row::put_if(KIND, key, expect, encode(sum)))
 }
@@ -109,7 +109,7 @@ pub(super) fn reset_item_usage(view: &dyn View, key: &Bytes) -> Result<Mutation,
         // A caller's usage consists only of items.
         [b'c', ..] => mutation.writes.push(row::delete(KIND, key.clone())),
         b"r" => {
-            let sum = base(view, realm)?.unwrap_or_default() + grown(view, realm, &Payer::Realm)?;
+            let sum = base(view, realm)?.unwrap_or_default() + usage_since_tracking_began(view, realm, &UsageOwner::Realm)?;
             let by = Usage {
                 items: -sum.items,
                 item_bytes: -sum.item_bytes,

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
 use holdfast_accounts::{ClaimState, Versioned};
 use holdfast_keys::Keyring;
-use holdfast_machine::{Expect, Mutation, envelope};
+use holdfast_machine::{ExpectedRowState, Mutation, envelope};
 use holdfast_markers::planted;
 use holdfast_markers::sizes::{VISIT_ROWS_MAX, VISIT_WRITES_MAX};
 use holdfast_types::{CaseId, Erasure, Family, Feature, Millis, Realm, RealmNumber, RowKind, Slot};
@@ -91,7 +91,7 @@ pub fn step(
         .is_some_and(|stamp| corrections.time_of(stamp).plus(INTERVAL_MS) <= log_clock);
     let is_unproven = is_resealing && visit.value.resealed_some;
     let is_same_key = visit.value.key_id == key_id || planted!("data-key-dropped-early");
-    let adds_requests = Feature::RequestsInLedger.is_in(feature_level) && !visit.value.has_requests;
+    let adds_requests = Feature::RequestsInLedger.is_available_at(feature_level) && !visit.value.has_requests;
     if !is_same_key || (family.is_none() && (has_rested || is_unproven || adds_requests)) {
         visit.value = Visit {
             key_id,
@@ -195,7 +195,7 @@ impl VisitStep<'_> {
         for kind in RowKind::in_family(family).filter(|kind| kind.has_key(key)) {
             let Versioned { value, stamp } = row::unseal(Some(self.ring), kind, (key, value), Ok)?;
             self.mutation
-                .extend(row::put_if(kind, key.clone(), Expect::Stamp(stamp), value));
+                .extend(row::put_if(kind, key.clone(), ExpectedRowState::Stamp(stamp), value));
             self.visit.resealed_some = true;
         }
         Ok(())
@@ -207,7 +207,7 @@ impl VisitStep<'_> {
         if matches!(claim.state, ClaimState::Quarantined { until } if until <= self.log_clock) {
             self.mutation
                 .guards
-                .push(row::guard(KIND, key.clone(), Expect::Stamp(stamp)));
+                .push(row::guard(KIND, key.clone(), ExpectedRowState::Stamp(stamp)));
             self.mutation.writes.push(row::delete(KIND, key.clone()));
             self.request_compaction();
         }
@@ -237,7 +237,7 @@ impl VisitStep<'_> {
             .millis()
             .plus(2 * rules.config.request_window_ms + CLOCK_SKEW_MS_MAX)
             <= self.log_clock;
-        if !self.visit.ledger_complete && ledger::purge_of(self.view, realm, &account)?.is_none() {
+        if !self.visit.ledger_complete && ledger::account_purge_entry(self.view, realm, &account)?.is_none() {
             let erasure = match header
                 .merge
                 .clone()
@@ -255,7 +255,7 @@ impl VisitStep<'_> {
             };
             self.mutation
                 .guards
-                .push(row::guard(KIND, key.clone(), Expect::Stamp(stamp)));
+                .push(row::guard(KIND, key.clone(), ExpectedRowState::Stamp(stamp)));
             self.erasures.push((realm, erasure));
         }
         if header.creation.is_some() && is_unneeded {
@@ -294,7 +294,7 @@ impl VisitStep<'_> {
             time: Millis(hold.create_time_ms),
         });
         self.erasures.extend(held.chain(deleted).map(|one| (realm, one)));
-        let guard = row::guard(RowKind::Account, key.clone(), Expect::Stamp(header.stamp));
+        let guard = row::guard(RowKind::Account, key.clone(), ExpectedRowState::Stamp(header.stamp));
         self.mutation.guards.push(guard);
         Ok(())
     }

@@ -15,7 +15,7 @@ pub use self::logins::Sessions;
 use crate::messages::{self, failure, found};
 use crate::record::Record;
 use crate::target::{
-    Change, Class, Existing, Extension, Failure, Found, LoggedIn, Login, SearchPage, Session, Store, Updated,
+    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, LoginResponseSummary, Login, SearchPage, Session, Store, Updated,
 };
 
 /// A cluster under load.
@@ -146,7 +146,7 @@ impl Session for HoldfastSession {
         messages::login_record_account_id(self.client.get_login_record(request, &self.options).await)
     }
 
-    async fn login(&mut self, login: Login) -> Result<Option<LoggedIn>, Failure> {
+    async fn login(&mut self, login: Login) -> Result<Option<LoginResponseSummary>, Failure> {
         let client = &self.client;
         Box::pin(self.sessions.log_in(client, &self.parent, login, &self.options))
             .await
@@ -188,10 +188,10 @@ impl Session for HoldfastSession {
         Ok(messages::matches(response.map_err(failure)?))
     }
 
-    async fn import(&mut self, records: Vec<Record>, existing: Existing) -> Result<(), Failure> {
+    async fn import(&mut self, records: Vec<Record>, existing: ExistingAccountPolicy) -> Result<(), Failure> {
         let mode = match existing {
-            Existing::Refuse => v1::ImportMode::Create,
-            Existing::Keep => v1::ImportMode::Skip,
+            ExistingAccountPolicy::Refuse => v1::ImportMode::Create,
+            ExistingAccountPolicy::Keep => v1::ImportMode::Skip,
         };
         let mut options = ImportOptions::new(self.parent.clone(), new_request_id(), mode);
         options.window = records.len();

@@ -19,7 +19,7 @@ use crate::record::Population;
 use crate::seconds::LatencyTimeline;
 use crate::session_pool::dormant_session_key;
 use crate::stats::ClientStats;
-use crate::target::{Class, Existing, Failure, Session, Store};
+use crate::target::{Class, ExistingAccountPolicy, Failure, Session, Store};
 use crate::workload::Workload;
 
 /// How long operations may continue after the end of the run. Longer than the deadline of any
@@ -135,7 +135,7 @@ impl Preparation {
         match self {
             Preparation::Accounts => {
                 let records = numbers.map(|number| population.record(number)).collect();
-                session.import(records, Existing::Keep).await
+                session.import(records, ExistingAccountPolicy::Keep).await
             }
             Preparation::Logins => {
                 let ids = numbers.map(|number| population.id(number)).collect();

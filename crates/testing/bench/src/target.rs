@@ -90,7 +90,7 @@ pub trait Session: Send + 'static {
     /// Reads the login record, records a success, and stores a session. Each call waits for the one
     /// before it. Returns `None` if no account with this email has logged in before.
     /// By default, the store cannot do this.
-    fn login(&mut self, login: Login) -> impl Future<Output = Result<Option<LoggedIn>, Failure>> + Send {
+    fn login(&mut self, login: Login) -> impl Future<Output = Result<Option<LoginResponseSummary>, Failure>> + Send {
         let what = format!("this store cannot record a login of {}", login.email);
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
@@ -137,7 +137,7 @@ pub trait Session: Send + 'static {
     fn import(
         &mut self,
         records: Vec<Record>,
-        existing: Existing,
+        existing: ExistingAccountPolicy,
     ) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
@@ -156,7 +156,7 @@ pub struct Login {
 
 /// The result of a login.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LoggedIn {
+pub struct LoginResponseSummary {
     /// The id of the account.
     pub account: String,
     /// The version of the new session, or 0 if the store can extend sessions without a version.
@@ -170,7 +170,7 @@ pub struct Extension<'a> {
     pub account: &'a str,
     /// The session's key.
     pub key: &'a str,
-    /// See [`LoggedIn::version`].
+    /// See [`LoginResponseSummary::version`].
     pub version: u64,
     /// The session's idle timeout.
     pub lifetime: Duration,
@@ -222,7 +222,7 @@ pub struct SearchPage {
 
 /// What an import does with an account that exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Existing {
+pub enum ExistingAccountPolicy {
     /// The import fails.
     Refuse,
     /// The import keeps the account unchanged.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use holdfast_bench::{
-    Change, Class, Existing, Failure, Found, Login, SearchPage, Measurement, Options, Record, Session, Store,
+    Change, Class, ExistingAccountPolicy, Failure, Found, Login, SearchPage, Measurement, Options, Record, Session, Store,
     Updated, Workload, prepare, run, run_traced,
 };
 
@@ -152,10 +152,10 @@ impl Session for MemoryStore {
         Ok(self.lookup(email).await?.map(|found| found.id))
     }
 
-    async fn login(&mut self, login: Login) -> Result<Option<holdfast_bench::LoggedIn>, Failure> {
+    async fn login(&mut self, login: Login) -> Result<Option<holdfast_bench::LoginResponseSummary>, Failure> {
         let id = self.login_record(&login.email).await?;
         let id = id.filter(|id| self.state.lock().unwrap().logged_in.contains(id));
-        Ok(id.map(|account| holdfast_bench::LoggedIn { account, version: 0 }))
+        Ok(id.map(|account| holdfast_bench::LoginResponseSummary { account, version: 0 }))
     }
 
     async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {
@@ -174,11 +174,11 @@ impl Session for MemoryStore {
         })
     }
 
-    async fn import(&mut self, records: Vec<Record>, existing: Existing) -> Result<(), Failure> {
+    async fn import(&mut self, records: Vec<Record>, existing: ExistingAccountPolicy) -> Result<(), Failure> {
         self.inject_delay().await;
         for record in records {
             match self.insert(record) {
-                Err(_) if existing == Existing::Keep => {}
+                Err(_) if existing == ExistingAccountPolicy::Keep => {}
                 result => result?,
             }
         }

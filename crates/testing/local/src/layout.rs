@@ -64,7 +64,7 @@ impl Layout {
     }
 
     /// Ids of the nodes that bootstrap the cluster.
-    pub fn founder_ids(&self) -> RangeInclusive<u64> {
+    pub fn initial_member_ids(&self) -> RangeInclusive<u64> {
         1..=self.founders
     }
 
@@ -81,7 +81,7 @@ impl Layout {
     /// `HOST:PORT` of each initial member.
     pub fn addresses(&self, endpoint: Endpoint) -> Vec<String> {
         let address = |node| self.address(endpoint, node);
-        self.founder_ids().map(address).collect()
+        self.initial_member_ids().map(address).collect()
     }
 
     /// The sections `[node]`, `[cluster]` and `[listen]` of a node's configuration. Only a node
@@ -93,7 +93,7 @@ impl Layout {
             format!("  {{ id = {id}, peer = \"{peer}\", client = \"{client}\", admin = \"{admin}\" }},\n")
         };
         let initial_members = if is_founder {
-            let members: String = self.founder_ids().map(member).collect();
+            let members: String = self.initial_member_ids().map(member).collect();
             format!("initial_members = [\n{members}]\n")
         } else {
             String::new()

@@ -27,7 +27,7 @@ pub fn newest_debian_bin_dir() -> Option<PathBuf> {
 
 /// Creates the data directory of a primary.
 pub fn create(programs: &Path, data: &Path) -> Command {
-    let mut command = unprivileged(&programs.join("initdb"));
+    let mut command = command_as_server_user(&programs.join("initdb"));
     command.args(["--no-locale", "--encoding=UTF8", "--auth=trust"]);
     command.args(["--username=postgres", "--pgdata"]).arg(data);
     command
@@ -35,7 +35,7 @@ pub fn create(programs: &Path, data: &Path) -> Command {
 
 /// Creates the data directory of a standby, with a copy of the primary's configuration files.
 pub fn create_standby(programs: &Path, data: &Path, primary: SocketAddr) -> Command {
-    let mut command = unprivileged(&programs.join("pg_basebackup"));
+    let mut command = command_as_server_user(&programs.join("pg_basebackup"));
     command.args(["--checkpoint=fast", "--write-recovery-conf"]);
     command.args(connection_args(primary)).arg("--pgdata").arg(data);
     command
@@ -43,7 +43,7 @@ pub fn create_standby(programs: &Path, data: &Path, primary: SocketAddr) -> Comm
 
 /// Runs a server that listens only at this address.
 pub fn server(programs: &Path, data: &Path, address: SocketAddr) -> Command {
-    let mut command = unprivileged(&programs.join("postgres"));
+    let mut command = command_as_server_user(&programs.join("postgres"));
     command.arg("-D").arg(data).arg("--unix_socket_directories=");
     command.arg(format!("--listen_addresses={}", address.ip()));
     command.arg(format!("--port={}", address.port()));
@@ -62,13 +62,13 @@ pub fn sql(programs: &Path, address: SocketAddr, text: &str) -> Command {
 ///
 /// # Errors
 /// If the owner cannot be changed.
-pub fn give(path: &Path) -> io::Result<()> {
+pub fn chown_to_server_user(path: &Path) -> io::Result<()> {
     let user = server_uid();
     chown(path, user, user)
 }
 
 /// A command that runs as the same user as the server.
-pub fn unprivileged(program: &Path) -> Command {
+pub fn command_as_server_user(program: &Path) -> Command {
     let mut command = Command::new(program);
     if let Some(user) = server_uid() {
         command.uid(user).gid(user).current_dir("/");

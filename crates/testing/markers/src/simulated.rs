@@ -9,11 +9,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub type CrashHook = Box<dyn FnMut(&'static str) -> bool + Send>;
 
 /// Decides whether [`unlucky!`](crate::unlucky!) is true for this name, this time.
-pub type LuckHook = Box<dyn FnMut(&'static str) -> bool + Send>;
+pub type FaultInjectionHook = Box<dyn FnMut(&'static str) -> bool + Send>;
 
 static REACHED_COUNTS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 static CRASH_HOOK: Mutex<Option<CrashHook>> = Mutex::new(None);
-static LUCK_HOOK: Mutex<Option<LuckHook>> = Mutex::new(None);
+static LUCK_HOOK: Mutex<Option<FaultInjectionHook>> = Mutex::new(None);
 #[cfg(feature = "planted")]
 static PLANTED: Mutex<Option<String>> = Mutex::new(None);
 
@@ -24,7 +24,7 @@ pub fn set_crash_hook(hook: CrashHook) {
 
 /// Sets the hook that decides when [`unlucky!`](crate::unlucky!) is true. Without a hook,
 /// `unlucky!` is always `false`.
-pub fn set_luck_hook(hook: LuckHook) {
+pub fn set_fault_injection_hook(hook: FaultInjectionHook) {
     *lock(&LUCK_HOOK) = Some(hook);
 }
 

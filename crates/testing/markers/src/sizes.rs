@@ -44,16 +44,16 @@ pub const STEP_ACCOUNTS: (f64, [usize; 2]) = real_or_simulated((96.0, [16, 256])
 
 /// While other log entries are in progress, a new entry is proposed only once it has this many
 /// requests. An entry's fixed cost on all members is about that of ten requests.
-pub const ROUND_REQUESTS: usize = real_or_simulated(32, 1);
+pub const PIPELINED_ENTRY_REQUESTS_MIN: usize = real_or_simulated(32, 1);
 
 /// Maximum number of items that an import commits as one batch (a job).
 pub const IMPORT_JOB_ITEMS_MAX: usize = real_or_simulated(256, 4);
 
 /// Maximum number of scheduled changes, such as purges, that are read at once.
-pub const DUE_MAX: usize = real_or_simulated(10_000, 4);
+pub const DUE_ACTIONS_PER_READ_MAX: usize = real_or_simulated(10_000, 4);
 
 /// How long a forward jump of the wall clock is ignored while a node runs.
-pub const LEAP_IGNORED: Duration = Duration::from_secs(real_or_simulated(300, 30));
+pub const CLOCK_JUMP_IGNORED_FOR: Duration = Duration::from_secs(real_or_simulated(300, 30));
 
 /// How long NTP gets to correct the clocks after a start, in milliseconds.
 pub const TIME_SERVER_WAIT_MS: u64 = real_or_simulated(900_000, 60_000);

@@ -118,13 +118,13 @@ impl Proxy {
     }
 
     /// Changes the target for new connections. Open connections keep the old target.
-    pub fn lead_to(&self, target: String) {
+    pub fn redirect_new_connections(&self, target: String) {
         self.shared.connections.lock().target = target;
     }
 
     /// Changes the target, and closes the open connections.
     pub async fn switch_to(&self, target: String) {
-        self.lead_to(target);
+        self.redirect_new_connections(target);
         self.cut().await;
     }
 

@@ -2,9 +2,9 @@
 //! be added during the run.
 //!
 //! A machine has an address, a disk, a clock and power. Its process is the production
-//! `node::start`. A fault calls [`Cluster::hold_down`] to keep a process from running, and
-//! [`Cluster::release_hold`] when the fault ends. The process runs while no fault holds it down. A
-//! process that ends by itself is restarted a little later, as a supervisor would do, unless its
+//! `node::start`. A fault calls [`Cluster::block_restart`] to keep a process from running, and
+//! [`Cluster::unblock_restart`] when the fault ends. The process runs while no fault holds it down.
+//! A process that ends by itself is restarted a little later, as a supervisor would do, unless its
 //! error says that a restart cannot help.
 
 use std::collections::BTreeMap;
@@ -200,7 +200,7 @@ impl Cluster {
         let seed = self.seed.wrapping_mul(31).wrapping_add(id);
         let disk = FaultyDisk::new(seed.wrapping_add(lost << 32));
         disk.configure(|faults| *faults = self.healthy_disk_settings());
-        disk.keep_remnants_with(privacy::MARKER_PREFIX.as_bytes());
+        disk.retain_deleted_rows_containing(privacy::MARKER_PREFIX.as_bytes());
         disk
     }
 

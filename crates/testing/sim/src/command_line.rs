@@ -249,7 +249,7 @@ fn run_swarm(options: &Options) -> Result<bool, ErrorMessage> {
         print!("{all}");
     }
     println!();
-    for line in coverage::coverage_gaps(&all, &faults::varieties())? {
+    for line in coverage::coverage_gaps(&all, &faults::fault_report_labels())? {
         println!("{line}");
     }
     for run in &swarm.failures {
@@ -352,7 +352,7 @@ fn show_ledger(options: &Options) -> Result<bool, ErrorMessage> {
     let totals = ledger.totals();
     println!("commit {}, {} sessions", ledger.commit, ledger.sittings.len());
     print!("{totals}");
-    for line in coverage::coverage_gaps(&totals, &faults::varieties())? {
+    for line in coverage::coverage_gaps(&totals, &faults::fault_report_labels())? {
         println!("{line}");
     }
     Ok(true)

@@ -55,11 +55,11 @@ pub struct Configuration {
     /// An initial member that loses its power during the bootstrap, and is restarted shortly
     /// afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founding: Option<FoundingCrash>,
+    pub founding: Option<BootstrapCrash>,
     /// The faults, ordered by time.
-    pub faults: Vec<Scheduled>,
+    pub faults: Vec<ScheduledFault>,
     /// The fault that stays in effect after all other faults have ended.
-    pub ending: Ending,
+    pub ending: PermanentFault,
     /// If set, the run is a long life: its cluster is repeatedly lost and restored. That replaces
     /// the usual phases and their faults. It uses only the workload's `clients`, `pause_ms`,
     /// `deadline_ms` and `sessions`, and the realm's grace period.
@@ -84,7 +84,7 @@ impl Configuration {
 
     /// Whether the network may deliver a request twice.
     pub fn may_duplicate_requests(&self) -> bool {
-        let is_twin = |scheduled: &Scheduled| matches!(scheduled.fault, Fault::Duplicates { .. });
+        let is_twin = |scheduled: &ScheduledFault| matches!(scheduled.fault, Fault::Duplicates { .. });
         self.faults.iter().any(is_twin)
     }
 }
@@ -249,7 +249,7 @@ pub enum Action {
 
 /// A power cut at a named crash point, during the bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FoundingCrash {
+pub struct BootstrapCrash {
     /// The name of the crash point.
     pub point: String,
     /// How many times initial members pass the crash point before the power cut.
@@ -258,7 +258,7 @@ pub struct FoundingCrash {
 
 /// A fault and when it happens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Scheduled {
+pub struct ScheduledFault {
     /// When the fault begins, in simulated milliseconds since the clients started.
     pub at_ms: u64,
     /// How long the fault lasts, in milliseconds. Then it is undone, for example by restarting the
@@ -271,7 +271,7 @@ pub struct Scheduled {
 /// The fault that stays in effect after all other faults have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Ending {
+pub enum PermanentFault {
     /// No fault remains. All nodes must converge.
     Healed,
     /// A minority of the voters stays down. The others must continue.

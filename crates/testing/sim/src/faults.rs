@@ -29,12 +29,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
-use crate::config::{Configuration, Ending, Fault, FoundingCrash, Scheduled, Target};
+use crate::config::{Configuration, PermanentFault, Fault, BootstrapCrash, ScheduledFault, Target};
 use crate::judges::Violation;
 use crate::{trace, workload};
 
 pub(crate) use crash_points::{ArmedFaults, install_crash_hook};
-pub use draw::{draw, draw_bootstrap_crash, draw_regions, draw_multi_step_fault, varieties};
+pub use draw::{draw, draw_bootstrap_crash, draw_regions, draw_multi_step_fault, fault_report_labels};
 pub(crate) use network::{Links, NetworkSlowdowns};
 pub(crate) use operators::add_voter;
 
@@ -61,7 +61,7 @@ pub struct FaultResults {
 /// Cuts the power of an initial member during the bootstrap, if the configuration says so. Returns
 /// the fault that happened.
 pub async fn crash_during_bootstrap(cluster: Arc<Cluster>, configuration: &Configuration) -> Option<String> {
-    let FoundingCrash { point, passes } = configuration.founding.as_ref()?;
+    let BootstrapCrash { point, passes } = configuration.founding.as_ref()?;
     let run = FaultContext {
         cluster,
         seed: configuration.seed,
@@ -103,8 +103,8 @@ pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> FaultR
 }
 
 /// Undoes all remaining faults, and replaces nodes that cannot be repaired. Then it injects the
-/// run's `Ending`, a fault that stays in effect. After that, all members must converge, except
-/// those that [`AllowedLaggingMembers`] allows to stay behind.
+/// run's `PermanentFault`, a fault that stays in effect. After that, all members must converge,
+/// except those that [`AllowedLaggingMembers`] allows to stay behind.
 pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> AllowedLaggingMembers {
     trace::event("heal", &format!("ending={:?}", configuration.ending));
     crash_points::disarm(cluster);
@@ -123,8 +123,8 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Allo
     }
     let voters = cluster.voters();
     let behind = match configuration.ending {
-        Ending::Healed => Vec::new(),
-        Ending::MinorityDown => {
+        PermanentFault::Healed => Vec::new(),
+        PermanentFault::MinorityDown => {
             let down: BTreeSet<_> = voters
                 .iter()
                 .rev()
@@ -132,12 +132,12 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Allo
                 .copied()
                 .collect();
             for id in &down {
-                cluster.hold_down(*id);
+                cluster.block_restart(*id);
                 cluster.kill(*id);
             }
             vec![down]
         }
-        Ending::OneWayLink => match voters[..] {
+        PermanentFault::OneWayLink => match voters[..] {
             [.., one, other] => {
                 cluster
                     .links()
@@ -153,8 +153,8 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Allo
     AllowedLaggingMembers { behind }
 }
 
-/// The members that may still lag after [`heal`], because one fault (the run's `Ending`) stays in
-/// effect.
+/// The members that may still lag after [`heal`], because one fault (the run's `PermanentFault`)
+/// stays in effect.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct AllowedLaggingMembers {
     /// Sets of members. The members in one of these sets may stay behind until everything is
@@ -181,7 +181,7 @@ impl FaultContext {
         self.results().violations.push(Violation::new(judge, message));
     }
 
-    async fn run_scheduled(&self, number: u64, scheduled: &Scheduled) {
+    async fn run_scheduled(&self, number: u64, scheduled: &ScheduledFault) {
         let duration = Duration::from_millis(scheduled.for_ms);
         let kind = scheduled.fault.kind();
         trace::event(
@@ -194,7 +194,7 @@ impl FaultContext {
             *self
                 .results()
                 .counts
-                .entry(scheduled.fault.variety())
+                .entry(scheduled.fault.report_label())
                 .or_default() += 1;
         }
         trace::event(

@@ -13,7 +13,7 @@ use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
 use holdfast_types::{
     Account, AccountId, AccountState, Family, ItemPlace, LoginNamespace, Millis, Owner, RowKind, Stamp,
-    Tally, Usage,
+    CollectionCounts, Usage,
 };
 
 use crate::history::ITEM_ACCOUNT_PREFIX;
@@ -28,7 +28,7 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
     let (mut problems, mut realms) = (Vec::new(), BTreeSet::new());
     let ring = read_keyring(&**view)?;
     for realm in schema::realm::all(&**view) {
-        let rows = RowView::new(Arc::clone(view), Arc::new(realm?)).opening(&ring);
+        let rows = RowView::new(Arc::clone(view), Arc::new(realm?)).with_decryption_keys(&ring);
         let (realm, id) = (rows.realm(), &rows.realm().id);
         realms.insert(realm.number.0.to_be_bytes());
         if realm
@@ -101,7 +101,7 @@ fn check_item_inventory(
         .collect();
     // The account's stored item counts include ended sessions until the next write. An outdated
     // session stamp on a count marks them as ended, so each count of sessions needs a stamp.
-    let is_stamped_wrongly = |(name, tally): (&String, &Tally)| {
+    let is_stamped_wrongly = |(name, tally): (&String, &CollectionCounts)| {
         tally.items > 0 && tally.stamp.is_some() != rows.realm().config.has_sessions_in(name)
     };
     let wrong = if account.state() == AccountState::Deleted && (is_left || !scanned.is_empty()) {
@@ -152,7 +152,7 @@ fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, Engi
 /// sessions to evict names only existing ones.
 fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
-    let all = schema::session::due_until(view, Millis(u64::MAX), None, usize::MAX)?.into_iter();
+    let all = schema::session::session_deadlines_due_at(view, Millis(u64::MAX), None, usize::MAX)?.into_iter();
     let mut deadlines: BTreeSet<_> = all
         .filter(|due| due.realm == realm.number)
         .map(|due| due.key)

@@ -49,7 +49,7 @@ use tokio::time::{Instant, sleep};
 use self::disasters::Checkpoint;
 pub(crate) use self::draw::draw;
 use crate::cluster::Cluster;
-use crate::config::{Chapter, Configuration, Fault, Life, Scheduled, Target};
+use crate::config::{Chapter, Configuration, Fault, Life, ScheduledFault, Target};
 use crate::judges::Violation;
 use crate::judges::person::Person;
 use crate::monitor::Monitor;
@@ -229,7 +229,7 @@ impl LifeContext<'_> {
     /// Injects a fault, and undoes it after `for_ms`.
     async fn inject(&self, fault: Fault, for_ms: u64) -> JudgeResult {
         let only_this = Configuration {
-            faults: vec![Scheduled {
+            faults: vec![ScheduledFault {
                 at_ms: 0,
                 for_ms,
                 fault,

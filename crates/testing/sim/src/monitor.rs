@@ -206,7 +206,7 @@ impl MonitorState {
         let (applied, state) = node.group().applied();
         let seen_applied = self.nodes.get(&id).map_or(0, |seen| seen.applied);
         let durable = cluster.disk(id).durable();
-        let promised = node.group().promised_term();
+        let promised = node.group().durable_vote_term();
         self.check_term_and_index_monotonic(id, incarnation, &status, promised, applied);
         self.check_log_purge(id, &*durable);
         // The term in Raft's status may lag slightly behind the applied entries, so the term of the

@@ -31,7 +31,7 @@ use tracing::Level;
 pub(crate) use self::at_rest::converge;
 use self::at_rest::{check_same_membership, extra_tasks, read_end_states, task_counts};
 use crate::cluster::Cluster;
-use crate::config::{Configuration, Fault, Scheduled};
+use crate::config::{Configuration, Fault, ScheduledFault};
 use crate::history::{EndState, History, Operation, Rules};
 use crate::judges::{self, Verdict, Violation};
 use crate::monitor::{Monitor, MonitorResults};
@@ -128,7 +128,7 @@ fn install_unlikely_event_hook(configuration: &Configuration) {
     let is_life = configuration.life.is_some();
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
-    holdfast_markers::simulated::set_luck_hook(Box::new(move |name| match name {
+    holdfast_markers::simulated::set_fault_injection_hook(Box::new(move |name| match name {
         LEVEL_1_BOOTSTRAP_MARK => is_level_1,
         LAST_RELEASE_BOOTSTRAP_MARK => is_upgraded,
         // Never interrupt backups in a long life (a run with restores). Such a run waits for each
@@ -272,11 +272,11 @@ async fn check_after_faults(
         }
     }
     for id in cluster.ids() {
-        cluster.hold_down(id);
+        cluster.block_restart(id);
         cluster.cut_power(id);
     }
     for id in cluster.ids() {
-        cluster.release_hold(id);
+        cluster.unblock_restart(id);
     }
     let zones = madsim::task::spawn(zones::judge(Arc::clone(cluster), configuration.clone()));
     match converge(cluster, &none_behind).await {
@@ -332,7 +332,7 @@ fn judge_history(history: &History, ends: &[EndState], configuration: &Configura
 
 /// The largest possible clock error: the sum of all clock faults, plus a margin for rounding.
 fn clock_error_ms(configuration: &Configuration) -> u64 {
-    let error_ms = |scheduled: &Scheduled| match scheduled.fault {
+    let error_ms = |scheduled: &ScheduledFault| match scheduled.fault {
         Fault::ClockOffset { offset_ms, .. } => offset_ms.unsigned_abs(),
         Fault::ClockDrift { ppm, .. } => (ppm.unsigned_abs() * scheduled.for_ms).div_ceil(1_000_000),
         _ => 0,

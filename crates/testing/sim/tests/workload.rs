@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Instant;
 
-use holdfast_sim::config::{Action, Configuration, Ending};
+use holdfast_sim::config::{Action, Configuration, PermanentFault};
 use holdfast_sim::draw::draw_ordinary_run;
 use holdfast_sim::runner::regressions::StoredRun;
 
@@ -33,7 +33,7 @@ fn fault_free_config(seed: u64) -> Configuration {
         faults: Vec::new(),
         founding: None,
         regions: None,
-        ending: Ending::Healed,
+        ending: PermanentFault::Healed,
         ..draw_ordinary_run(seed)
     }
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_bench::{Change, Class, Existing, Failure, Found, Record, Session, Store, Updated};
+use holdfast_bench::{Change, Class, ExistingAccountPolicy, Failure, Found, Record, Session, Store, Updated};
 use prost::Message;
 use tonic::transport::{Channel, Endpoint};
 
@@ -191,14 +191,14 @@ impl Session for EtcdSession {
         self.get(&id).await
     }
 
-    async fn import(&mut self, records: Vec<Record>, existing: Existing) -> Result<(), Failure> {
+    async fn import(&mut self, records: Vec<Record>, existing: ExistingAccountPolicy) -> Result<(), Failure> {
         let mut records = records.into_iter().peekable();
         while records.peek().is_some() {
             let chunk: Vec<Record> = records.by_ref().take(ACCOUNTS_PER_TRANSACTION).collect();
             if self.transact(creation(chunk.iter().cloned())).await?.succeeded {
                 continue;
             }
-            if existing == Existing::Refuse {
+            if existing == ExistingAccountPolicy::Refuse {
                 return Err(Failure::new(Class::Refused, "an account or an identifier exists"));
             }
             // Some of these accounts exist, so store the others one by one.

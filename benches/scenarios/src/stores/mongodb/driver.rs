@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use holdfast_bench::{Change, Class, Existing, Failure, Found, Record, Session, Store, Updated};
+use holdfast_bench::{Change, Class, ExistingAccountPolicy, Failure, Found, Record, Session, Store, Updated};
 use holdfast_local::Endpoint;
 use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{self, Binary, Document, RawDocumentBuf, doc};
@@ -146,7 +146,7 @@ impl Session for Accounts {
         self.find(doc! { "email": email }).await
     }
 
-    async fn import(&mut self, records: Vec<Record>, existing: Existing) -> Result<(), Failure> {
+    async fn import(&mut self, records: Vec<Record>, existing: ExistingAccountPolicy) -> Result<(), Failure> {
         let documents = records.into_iter().map(document);
         match self
             .accounts
@@ -155,7 +155,7 @@ impl Session for Accounts {
             .await
             .map_err(failure)
         {
-            Err(why) if why.class == Class::Refused && existing == Existing::Keep => Ok(()),
+            Err(why) if why.class == Class::Refused && existing == ExistingAccountPolicy::Keep => Ok(()),
             result => result.map(drop),
         }
     }

@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_bench::{
-    Change, Class, Existing, Extension, Failure, Found, LoggedIn, Login, Record, Session, Store, Updated,
+    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, LoginResponseSummary, Login, Record, Session, Store, Updated,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{AcquireError, OnceCell, Semaphore, SemaphorePermit};
@@ -474,9 +474,9 @@ impl Session for PostgresSession {
         Ok(self.read_login(email, true).await?.map(|row| row.get(0)))
     }
 
-    async fn login(&mut self, login: Login) -> Result<Option<LoggedIn>, Failure> {
+    async fn login(&mut self, login: Login) -> Result<Option<LoginResponseSummary>, Failure> {
         let account = self.whole_login(login).await?;
-        Ok(account.map(|account| LoggedIn { account, version: 0 }))
+        Ok(account.map(|account| LoginResponseSummary { account, version: 0 }))
     }
 
     async fn check_session(&mut self, key: &str) -> Result<Option<String>, Failure> {
@@ -499,7 +499,7 @@ impl Session for PostgresSession {
         self.shared.insert(record, self.schema).await
     }
 
-    async fn import(&mut self, records: Vec<Record>, existing: Existing) -> Result<(), Failure> {
+    async fn import(&mut self, records: Vec<Record>, existing: ExistingAccountPolicy) -> Result<(), Failure> {
         let borrowed = self.pool.borrow().await?;
         let connection = borrowed.get()?;
         let client = &connection.client;
@@ -513,8 +513,8 @@ impl Session for PostgresSession {
         let prepared = connection.imports.get_or_try_init(prepare).await;
         let (all, absent) = prepared.map_err(|error: Error| failure(&error))?;
         let statement = match existing {
-            Existing::Refuse => all,
-            Existing::Keep => absent,
+            ExistingAccountPolicy::Refuse => all,
+            ExistingAccountPolicy::Keep => absent,
         };
         let values: [&(dyn ToSql + Sync); _] = [
             &column(&records, |record| &record.id),

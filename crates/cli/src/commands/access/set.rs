@@ -2,7 +2,7 @@
 
 use clap::Args;
 use holdfast_client::v1;
-use holdfast_types::PATTERN;
+use holdfast_types::CALLER_PATTERN_PREFIX;
 
 use super::show;
 use crate::terminal::args::{AuditArgs, Global, not_empty};
@@ -88,9 +88,9 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
         // A pattern cannot grant the operator role, so a `*` in an operator's name is meant
         // literally.
         let suits_pattern = !roles.is_empty() && !roles.contains(&v1::Role::Operator.into());
-        if caller != DEFAULT_CALLER && caller.contains('*') && !caller.starts_with(PATTERN) && suits_pattern {
+        if caller != DEFAULT_CALLER && caller.contains('*') && !caller.starts_with(CALLER_PATTERN_PREFIX) && suits_pattern {
             note!(
-                "`{caller}` covers only the caller with exactly that name; if you mean many callers, use `{PATTERN}{caller}`"
+                "`{caller}` covers only the caller with exactly that name; if you mean many callers, use `{CALLER_PATTERN_PREFIX}{caller}`"
             );
         }
     }

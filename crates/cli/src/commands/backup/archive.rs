@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_backup::time_text;
-use holdfast_restore::archive_rest;
+use holdfast_restore::archive_log_of_stopped_node;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -56,7 +56,7 @@ async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Fail
     copied.map_err(|error| with_disk_full_hint(Failure::new(Exit::Conflict, error.to_string())))?;
     let copy = open_engine(&scratch.data()).await?;
     let restore = archive.new_cluster.map(|id| id.to_string()).unwrap_or_default();
-    let archived = Box::pin(archive_rest(&place, &survivor, copy, &keys, &restore)).await;
+    let archived = Box::pin(archive_log_of_stopped_node(&place, &survivor, copy, &keys, &restore)).await;
     let (is_complete, log_time) = (archived.map_err(backup_failure)?, time_text(survivor.log_time));
     let document = json!({
         "cluster_id": survivor.cluster_id.to_string(),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use futures::stream;
 use holdfast_backup::{
-    BackupError, Key, Manifest, Place, Progress, RateLimiter, Reservation, SCHEDULED, Writer,
+    BackupError, Key, Manifest, Place, Progress, RateLimiter, Reservation, SCHEDULED_BACKUP_PREFIX, Writer,
 };
 use holdfast_client::{Client, ClientError, StateExport, v1};
 use prost_types::Timestamp;
@@ -69,10 +69,10 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     if create
         .name
         .as_ref()
-        .is_some_and(|name| name.starts_with(SCHEDULED))
+        .is_some_and(|name| name.starts_with(SCHEDULED_BACKUP_PREFIX))
     {
         let why =
-            format!("names that begin with {SCHEDULED} are for backups that the cluster makes and deletes");
+            format!("names that begin with {SCHEDULED_BACKUP_PREFIX} are for backups that the cluster makes and deletes");
         return Err(Failure::usage(why).hint("choose another name"));
     }
     let place = Place::create(&create.place).map_err(backup_failure)?;
@@ -144,13 +144,13 @@ async fn find_interrupted_backup(
     // backup can rule out the interrupted ones that are older.
     for backup in place.list().await? {
         if let (Some(complete), None) = (&backup.manifest, &create.name)
-            && !backup.name.starts_with(SCHEDULED)
+            && !backup.name.starts_with(SCHEDULED_BACKUP_PREFIX)
         {
             found.retain(|earlier: &Progress| earlier.create_time() >= complete.create_time.as_str());
         }
         let is_meant = match &create.name {
             Some(name) => backup.name == *name,
-            None => !backup.name.starts_with(SCHEDULED),
+            None => !backup.name.starts_with(SCHEDULED_BACKUP_PREFIX),
         };
         if is_meant && backup.manifest.is_none() && backup.problem.is_none() {
             found.extend(place.progress(&backup.name, key).await?);

@@ -45,7 +45,7 @@ pub(super) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure>
         .map_err(backup_failure)?;
     if delete.apply {
         removal
-            .carry_out()
+            .delete_cluster_files()
             .await
             .map_err(|error| backup_failure(error).hint("the same command deletes the rest"))?;
         if place.keeps_versions() {

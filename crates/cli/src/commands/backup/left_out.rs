@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use holdfast_backup::{BackupError, time_text};
-use holdfast_restore::{Author, Change, Changes, Finding, OUTDATED, Outcome, Part};
+use holdfast_restore::{Author, Change, Changes, Finding, CREDENTIALS_OUTDATED_RESTRICTION, Outcome, Part};
 use holdfast_types::{CredentialKind, Millis, Restriction};
 use serde::Serialize;
 use serde_json::json;
@@ -165,7 +165,7 @@ fn reapply_command(finding: &Finding) -> Option<String> {
     };
     let restrict = |code: &str| format!("holdfast account restrict {name} {}{etag}", single_quote(code));
     if finding.awaits_purge && !(repair.revoked.is_empty() && repair.removed.is_empty()) {
-        return Some(restrict(OUTDATED));
+        return Some(restrict(CREDENTIALS_OUTDATED_RESTRICTION));
     }
     if let Some(Part::Identifier(one)) = &finding.part {
         let (kind, issuer) = (one.canonical.kind.name().to_lowercase(), &one.canonical.issuer);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use clap::Args;
 use holdfast_backup::{
-    Backup, Continuation, Generations, Keys, LogArchive, LogFile, Manifest, Place, Role, Summary, time_text,
+    Backup, ContiguousLogSuffix, Generations, Keys, LogArchive, LogFile, Manifest, Place, Role, Summary, time_text,
 };
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ pub(crate) struct List {
 /// A backup, and the archived log that follows it.
 struct BackupEntry {
     backup: Backup,
-    log: Option<Continuation>,
+    log: Option<ContiguousLogSuffix>,
 }
 
 impl BackupEntry {
@@ -95,7 +95,7 @@ impl BackupEntry {
 /// Runs the command.
 pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let place = Place::open(&list.place).map_err(backup_failure)?;
-    let place = place.with_retries(retry_policy().brief());
+    let place = place.with_retries(retry_policy().with_short_duration());
     let backups = place.list().await.map_err(backup_failure)?;
     let entries = with_archived_logs(&place, backups).await?;
     let generations = Generations::read(vec![place.clone()], Keys::default(), None)
@@ -230,7 +230,7 @@ async fn with_archived_logs(place: &Place, backups: Vec<Backup>) -> Result<Vec<B
                     new.insert(archive.files().await.map_err(backup_failure)?)
                 }
             };
-            log = Some(Continuation::after(shard.log_index, files));
+            log = Some(ContiguousLogSuffix::after(shard.log_index, files));
         }
         entries.push(BackupEntry { backup, log });
     }

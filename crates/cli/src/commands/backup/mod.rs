@@ -142,7 +142,7 @@ fn read_key(path: &Path) -> Result<Key, Failure> {
 
 /// The default retry policy, which tells the user about each retry that delays the command.
 fn retry_policy() -> RetryPolicy {
-    RetryPolicy::default().reporting(|error| note!("{error}; trying again"))
+    RetryPolicy::default().with_retry_callback(|error| note!("{error}; trying again"))
 }
 
 /// Converts the error of a backup or a restore into an exit code, a message and a hint.

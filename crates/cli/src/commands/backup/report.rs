@@ -4,7 +4,7 @@ use std::path::Path;
 
 use holdfast_backup::{Provenance, shell_quote, time_text};
 use holdfast_restore::{
-    ArchiveEnd, Change, Changes, EndedSessions, ErasureReport, Outcome, Reapplied, Report,
+    ArchiveEnd, Change, Changes, EndedSessions, ErasureReport, Outcome, ReappliedErasures, Report,
 };
 use holdfast_types::{Millis, counted};
 use serde_json::{Value, json};
@@ -281,7 +281,7 @@ fn render_erasures(erased: &ErasureReport) -> (Value, String) {
 
 /// One report line for each kind of change that was made after the restored point in time and has
 /// been re-applied.
-fn reapplied_lines(repeated: &Reapplied, paused_until: Option<String>) -> String {
+fn reapplied_lines(repeated: &ReappliedErasures, paused_until: Option<String>) -> String {
     let counts = [
         ("requests for deletion repeated", repeated.deletions),
         ("deletions undone", repeated.undeletions),

@@ -99,7 +99,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     }
     let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(backup_failure)?;
     let engine = open_directory(&config).await?;
-    let report = Box::pin(prepared.carry_out(engine, &mut desk))
+    let report = Box::pin(prepared.execute_restore(engine, &mut desk))
         .await
         .map_err(backup_failure)?;
     data_dir::chown_to_dir_owner(directory)?;

@@ -12,7 +12,7 @@ use holdfast_backup::{BackupError, Generations, Key, Keys, Place, time_text};
 use holdfast_formats::text;
 use holdfast_node::{Config, SystemClock};
 use holdfast_restore::{
-    Changes, Finding, Preflight, Purpose, RestoreHost, RestoreOptions, RestoreStep, RootKeyChoice, Sparing,
+    Changes, Finding, Preflight, Purpose, RestoreHost, RestoreOptions, RestoreStep, RootKeyChoice, ExemptedChanges,
 };
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Actor, Clock, Millis, counted};
@@ -167,10 +167,10 @@ impl RestoreArgs {
         Ok(names.into_iter().map(full_name).collect())
     }
 
-    fn erasure_exemptions(&self) -> Result<Sparing, Failure> {
+    fn erasure_exemptions(&self) -> Result<ExemptedChanges, Failure> {
         let mut sparing = match &self.with_plan {
-            Some(file) => Sparing::of_plan(&text::read(file)?).map_err(backup_failure)?,
-            None => Sparing::default(),
+            Some(file) => ExemptedChanges::of_plan(&text::read(file)?).map_err(backup_failure)?,
+            None => ExemptedChanges::default(),
         };
         sparing.actors.extend(self.spare_by_actor.iter().cloned());
         Ok(sparing)
@@ -326,13 +326,13 @@ impl RestoreHost for TerminalRestoreHost {
         SystemClock.now()
     }
 
-    fn scratch(&mut self) -> Result<holdfast_restore::Scratch, BackupError> {
+    fn scratch(&mut self) -> Result<holdfast_restore::ScratchStore, BackupError> {
         let unusable =
             |why: String| BackupError::Local(format!("{} cannot be used: {why}", self.directory.display()));
         data_dir::create(&self.directory).map_err(|failure| BackupError::Invalid(failure.message))?;
         let scratch = ScratchDir::new(&self.directory).map_err(|error| unusable(error.to_string()))?;
         let engine = RocksEngine::open(engine_options(&scratch.data(), SCRATCH_MEMORY_BYTES));
-        Ok(holdfast_restore::Scratch {
+        Ok(holdfast_restore::ScratchStore {
             engine: Arc::new(engine.map_err(|error| unusable(error.to_string()))?),
             guard: Box::new(scratch),
         })

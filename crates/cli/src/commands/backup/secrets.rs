@@ -54,7 +54,7 @@ pub(super) async fn verify(view: &dyn View, root: Option<&RootKeys>) -> Result<(
         Some(root) => {
             open_keys(root, &stored).await.map_err(|error| {
                 // The exit code says whether another attempt may help.
-                let exit = if error.may_pass() {
+                let exit = if error.may_be_transient() {
                     Exit::Unavailable
                 } else {
                     Exit::Usage

@@ -119,7 +119,7 @@ fn to_failure(error: Error, directory: &Path) -> Failure {
             "nothing was changed; if a load has made this node, that load is complete, so start the node",
         ),
         Error::Directory(error) => backup_failure(error.into()),
-        Error::RootKey(error) if error.may_pass() => Failure::new(Exit::Unavailable, why),
+        Error::RootKey(error) if error.may_be_transient() => Failure::new(Exit::Unavailable, why),
         Error::RootKey(_) => Failure::usage(why).hint("check [root_key] in the configuration"),
         Error::NoAccount => Failure::usage(why),
         Error::Changed(_) => Failure::usage(why).hint(format!("undo that to resume the load, or {anew}")),

@@ -5,7 +5,7 @@ use std::path::Path;
 use holdfast_accounts::check_config;
 use holdfast_client::v1;
 use holdfast_formats::text;
-use holdfast_storage::schema::bootstrap::fresh_realm;
+use holdfast_storage::schema::bootstrap::realm_with_new_keys;
 use holdfast_types::{Realm, RealmId, Rejection};
 use holdfast_wire::convert::{realm_life, realms};
 use holdfast_wire::status::Problem;
@@ -16,7 +16,7 @@ use crate::terminal::exit::{Exit, Failure};
 
 /// A realm with the rules in these files, of which later ones win. `name` is `realms/{realm}`.
 pub(super) fn new_realm<'p>(name: String, files: impl Iterator<Item = &'p Path>) -> Result<Realm, Failure> {
-    let mut realm = fresh_realm(RealmId::default_realm())
+    let mut realm = realm_with_new_keys(RealmId::default_realm())
         .map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
     let defaults = realms::to_message(&realm).config.unwrap_or_default();
     let mut rules = Map::new();

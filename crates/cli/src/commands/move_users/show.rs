@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_moving::{Checked, Forced, Phase, Problem, Status, Verified};
+use holdfast_moving::{MoveCheckReport, ForcedRollbackReport, Phase, Problem, Status, VerificationReport};
 use indicatif::HumanDuration;
 use serde_json::json;
 
@@ -24,7 +24,7 @@ fn estimate_text(seconds: u64) -> String {
     format!("about {}", HumanDuration(Duration::from_secs(seconds)))
 }
 
-pub(super) fn check_report(checked: &Checked) -> String {
+pub(super) fn check_report(checked: &MoveCheckReport) -> String {
     let written = checked.new_mapping.iter();
     let written = written.map(|path| format!("wrote {}; check its guesses", path.display()));
     let forms = checked
@@ -95,7 +95,7 @@ pub(super) fn status_report(status: &Status) -> String {
     ]) + &problems_table(&status.problems, status.open_problems)
 }
 
-pub(super) fn verify_report(verified: &Verified) -> String {
+pub(super) fn verify_report(verified: &VerificationReport) -> String {
     output::fields(&[
         ("users compared", thousands(verified.users)),
         ("read again", thousands(verified.doubted)),
@@ -165,7 +165,7 @@ pub(super) fn print_settle_result(format: Format, problem: Option<Problem>) -> R
     super::require_no_problems(left.is_empty())
 }
 
-pub(super) fn forced_rollback_report(forced: &Forced) -> String {
+pub(super) fn forced_rollback_report(forced: &ForcedRollbackReport) -> String {
     output::fields(&[
         ("writes", "the source takes them".to_owned()),
         (

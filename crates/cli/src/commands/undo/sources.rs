@@ -87,7 +87,7 @@ impl From<Error> for Failure {
             Error::Row(_) | Error::Backup(BackupError::Replay(_)) => Failure::new(Exit::Internal, why),
             Error::Backup(error) => backup_failure(error),
             Error::Cluster(error) => error.into(),
-            Error::RootKey(error) if error.may_pass() => Failure::new(Exit::Unavailable, why),
+            Error::RootKey(error) if error.may_be_transient() => Failure::new(Exit::Unavailable, why),
             Error::Invalid(_) | Error::RootKey(_) => Failure::usage(why),
             Error::Sealed(_) => Failure::usage(why).hint("add --root-key-file FILE or --root-key-of CONFIG"),
             Error::NoOperator(_) => {

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use clap::Args;
-use holdfast_types::{SessionReach, counted};
+use holdfast_types::{SessionStampScope, counted};
 use holdfast_undo::{Change, Edit, Error, Field, Outcome, Writer};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ impl WriteArgs {
         global: &Global,
         total: Option<u64>,
         unseen: &[String],
-        reach: Option<&SessionReach>,
+        reach: Option<&SessionStampScope>,
         mut next_round: impl AsyncFnMut() -> Result<Option<Vec<Edit>>, Error>,
     ) -> Result<(), Failure> {
         let template = match total {
@@ -138,7 +138,7 @@ impl WriteArgs {
     fn report_sessions(
         &self,
         global: &Global,
-        reach: &SessionReach,
+        reach: &SessionStampScope,
         ended: u64,
         open: &[String],
     ) -> Result<Value, Failure> {

@@ -7,14 +7,14 @@ use holdfast_storage::engine::View;
 
 use super::Generations;
 use crate::ledger::StateScope;
-use crate::{BackupError, Keys, LaterErasures, Lineage, Place};
+use crate::{BackupError, Keys, LaterErasures, ErasureLineage, Place};
 
 /// The clusters that are related to a restored state by restores.
 pub struct ClusterFamily {
     /// All backup locations with files of these clusters.
     pub places: Vec<Place>,
     /// Which clusters' erasures are re-applied.
-    pub lineage: Lineage,
+    pub lineage: ErasureLineage,
     /// The backup keys for the files of these clusters.
     pub keys: Keys,
     /// The successive replacements of the cluster that had the restored state, oldest first.
@@ -70,7 +70,7 @@ impl Generations {
         }
         Ok(ClusterFamily {
             places: self.places.clone(),
-            lineage: Lineage {
+            lineage: ErasureLineage {
                 cluster_id: cluster_id.to_owned(),
                 relatives: relatives.clone(),
                 stored,

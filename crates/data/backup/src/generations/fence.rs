@@ -232,7 +232,7 @@ impl Fence {
     }
 
     /// What to tell an operator whose restore has failed after [`Fence::raise`].
-    pub fn lift_hint(&self) -> String {
+    pub fn advice_to_lift_fence(&self) -> String {
         let commands: Vec<_> = self.olds.iter().map(OldCluster::lift_command).collect();
         format!(
             "the fence stands, so the old cluster takes no writes; run the restore again, or lift it with {}",

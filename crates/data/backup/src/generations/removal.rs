@@ -140,7 +140,7 @@ impl Removal {
     ///
     /// # Errors
     /// If the backup location refuses, as a locked bucket does.
-    pub async fn carry_out(&self) -> Result<(), BackupError> {
+    pub async fn delete_cluster_files(&self) -> Result<(), BackupError> {
         for manifest in &self.backups {
             self.place.delete_rows_first(manifest).await?;
         }

@@ -132,25 +132,25 @@ impl LedgerCopier {
         log_clock: Millis,
         key: Option<&Key>,
     ) -> Result<(), BackupError> {
-        if ledger.has_all_of(view).await? {
+        if ledger.covers_state(view).await? {
             return Ok(());
         }
         self.copies_until_listing = 1;
         let copied = self.copy(ledger, view, log_clock, key).await;
         // Ignore the error if another node, stopping at the same time, has copied these entries.
-        match copied.is_err() && ledger.has_all_of(view).await? {
+        match copied.is_err() && ledger.covers_state(view).await? {
             true => Ok(()),
             false => copied.map(drop),
         }
     }
 
     /// The first entry that the ledger was found to lack, until a copy succeeds.
-    pub fn first_lost(&self) -> Option<u64> {
+    pub fn first_missing_entry(&self) -> Option<u64> {
         self.first_lost
     }
 
     /// The ranges of entries that were repaired since the last call, as first and last number.
-    pub fn take_repaired(&mut self) -> Vec<(u64, u64)> {
+    pub fn take_repaired_ranges(&mut self) -> Vec<(u64, u64)> {
         std::mem::take(&mut self.repaired)
     }
 
@@ -188,7 +188,7 @@ impl LedgerCopier {
 impl Ledger {
     /// Whether the stored ledger reaches at least as far as this state, and has the state's
     /// history.
-    pub async fn has_all_of(&self, view: &dyn View) -> Result<bool, BackupError> {
+    pub async fn covers_state(&self, view: &dyn View) -> Result<bool, BackupError> {
         let end = match self.end().await {
             Ok(Some(end)) => end,
             Ok(None) | Err(BackupError::LedgerGap(_)) => return Ok(false),

@@ -19,7 +19,7 @@ use crate::{BackupError, Keys, Place};
 
 /// Which clusters' erasures are re-applied to a restored state.
 #[derive(Debug, Clone, Default)]
-pub struct Lineage {
+pub struct ErasureLineage {
     /// The cluster that had the state.
     pub cluster_id: String,
     /// For clusters that are related by restores: whether their erasures are re-applied. They are
@@ -30,7 +30,7 @@ pub struct Lineage {
     pub stored: BTreeMap<String, bool>,
 }
 
-impl Lineage {
+impl ErasureLineage {
     /// For each related cluster, whether its erasures count. Merges the decisions in `stages`,
     /// `stored` and `relatives`.
     pub fn decisions(&self, stages: &Stages) -> BTreeMap<String, bool> {
@@ -64,9 +64,10 @@ pub struct LaterErasures {
     pub known_until: Option<Millis>,
     /// Which ledger entries are missing or cannot be read.
     pub gaps: Vec<String>,
-    /// The related clusters that have erasures, but for which the [`Lineage`] has no decision.
+    /// The related clusters that have erasures, but for which the [`ErasureLineage`] has no
+    /// decision.
     pub undecided: Vec<String>,
-    /// Clusters that the [`Lineage`] names, but that no ledger shows to be related.
+    /// Clusters that the [`ErasureLineage`] names, but that no ledger shows to be related.
     unrelated: Vec<String>,
     /// Whether entries are missing only because their file is not encrypted.
     has_unencrypted: bool,
@@ -92,7 +93,7 @@ pub struct LaterErasures {
 /// An error in the ledgers that stops a restore.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LedgerProblem {
-    /// The [`Lineage`] names this cluster, but no ledger shows it to be related.
+    /// The [`ErasureLineage`] names this cluster, but no ledger shows it to be related.
     #[error("no backup location has a ledger that shows cluster {0} to be a relative of the restored one")]
     Unrelated(String),
     /// There are keys, so files that are not encrypted were not read.
@@ -101,7 +102,7 @@ pub enum LedgerProblem {
     /// Ledger entries are missing.
     #[error("some erasures cannot be re-applied, so erased people might come back: {0}")]
     Gaps(String),
-    /// The [`Lineage`] must say whether this cluster counts.
+    /// The [`ErasureLineage`] must say whether this cluster counts.
     #[error(
         "cluster {0} is related to this one by a restore, and has erased people since, or changed deletions or holds"
     )]
@@ -116,7 +117,7 @@ impl LaterErasures {
     /// If a backup location cannot be reached, or the state cannot be read.
     pub async fn read(
         places: &[Place],
-        lineage: &Lineage,
+        lineage: &ErasureLineage,
         view: &dyn View,
         keys: &Keys,
     ) -> Result<Self, BackupError> {
@@ -126,7 +127,7 @@ impl LaterErasures {
     pub(crate) async fn read_missing_entries(
         known: StateScope,
         places: &[Place],
-        lineage: &Lineage,
+        lineage: &ErasureLineage,
         view: &dyn View,
         keys: &Keys,
     ) -> Result<Self, BackupError> {

@@ -7,7 +7,7 @@ use crate::{BackupError, Place};
 
 /// How old the backups and archived logs in a backup location are, as seen by one cluster.
 #[derive(Debug)]
-pub struct OldestData {
+pub struct OldestBackupTimes {
     /// No backup and no log entry is from before this log index. 0: some are of another cluster, or
     /// of unknown age.
     pub oldest: u64,
@@ -15,13 +15,13 @@ pub struct OldestData {
     pub doubt: Option<String>,
 }
 
-impl OldestData {
+impl OldestBackupTimes {
     /// Lists the backups and archived logs in a backup location.
     ///
     /// # Errors
     /// If the location cannot be read.
     pub async fn read(place: &Place, cluster_id: &str) -> Result<Self, BackupError> {
-        let mut found = OldestData {
+        let mut found = OldestBackupTimes {
             oldest: u64::MAX,
             doubt: None,
         };

@@ -11,7 +11,7 @@ use holdfast_storage::schema::realm;
 use holdfast_types::{Erasure, Millis, Stamp};
 
 use super::{
-    DIRECTORY, END_FILE, EndMarker, Ledger, LedgerHistory, Lineage, StateScope, entry_stamp, has_entry,
+    DIRECTORY, END_FILE, EndMarker, Ledger, LedgerHistory, ErasureLineage, StateScope, entry_stamp, has_entry,
     state_read_error,
 };
 use crate::log_archive::LogFile;
@@ -77,7 +77,7 @@ impl ReadEntries {
 
 pub(super) struct LedgerReader<'r> {
     pub(super) known: StateScope,
-    pub(super) lineage: &'r Lineage,
+    pub(super) lineage: &'r ErasureLineage,
     pub(super) answers: BTreeMap<String, bool>,
     pub(super) view: &'r dyn View,
     pub(super) stages: Stages,

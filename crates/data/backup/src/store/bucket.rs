@@ -13,7 +13,7 @@ use object_store::{Certificate, ClientOptions, Error, ObjectStore, RetryConfig};
 
 use super::real::{Medium, causes, describe};
 use super::retry::ATTEMPT_TIMEOUT;
-use super::{Backend, Client, Variables, Versioning};
+use super::{Backend, Client, EnvironmentVariables, Versioning};
 use crate::error::{Fault, StoreError};
 
 /// Makes the clients for a URL, without a connection.
@@ -67,7 +67,7 @@ struct Clients {
 }
 
 /// Opens `SCHEME://BUCKET/PREFIX`, without a connection.
-pub(super) fn open(url: &str, variables: &Variables) -> Result<Backend, String> {
+pub(super) fn open(url: &str, variables: &EnvironmentVariables) -> Result<Backend, String> {
     let service = SERVICES.into_iter().find(|(scheme, ..)| url.starts_with(scheme));
     let (scheme, prefix, connect) = service.ok_or(
         "it is neither a folder nor a bucket of the form s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX",
@@ -105,7 +105,7 @@ fn no_retries() -> RetryConfig {
 /// The variables of one service. Methods take their names without the prefix.
 struct Settings<'v> {
     prefix: &'static str,
-    variables: &'v Variables,
+    variables: &'v EnvironmentVariables,
 }
 
 impl Settings<'_> {

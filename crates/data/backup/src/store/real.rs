@@ -7,7 +7,7 @@ use object_store::Error;
 
 use super::bucket::{self, Bucket};
 use super::folder::{self, Folder};
-use super::{Backend, Variables};
+use super::{Backend, EnvironmentVariables};
 use crate::error::StoreError;
 use crate::{BackupError, Workers};
 
@@ -24,7 +24,7 @@ pub(super) enum Medium {
 }
 
 /// Opens a bucket, or a folder that exists.
-pub(super) fn open(place: &str, variables: &Variables) -> Result<Backend, BackupError> {
+pub(super) fn open(place: &str, variables: &EnvironmentVariables) -> Result<Backend, BackupError> {
     let opened = if crate::Place::is_bucket(place) {
         bucket::open(place, variables).map_err(|why| format!("cannot open {place}: {why}"))
     } else {

@@ -71,7 +71,7 @@ impl RetryPolicy {
         Duration::from_secs(RETRY_TIMEOUT.as_secs() + 2 * ATTEMPT_TIMEOUT.as_secs() + PAUSE_MAX.as_secs());
 
     /// Shortens the retries to a few seconds.
-    pub fn brief(self) -> Self {
+    pub fn with_short_duration(self) -> Self {
         RetryPolicy {
             limit: FAIL_FAST_TIMEOUT,
             ..self
@@ -79,7 +79,7 @@ impl RetryPolicy {
     }
 
     /// Calls `report` when a request is first retried, and then every minute.
-    pub fn reporting(self, report: impl Fn(&BackupError) + Send + Sync + 'static) -> Self {
+    pub fn with_retry_callback(self, report: impl Fn(&BackupError) + Send + Sync + 'static) -> Self {
         RetryPolicy {
             report: Arc::new(report),
             ..self
@@ -198,6 +198,6 @@ mod tests {
             assert_eq!(end(RetryPolicy::default(), lasting).await, Duration::ZERO);
         }
         assert!(end(RetryPolicy::default(), Fault::Unreachable).await < FAIL_FAST_TIMEOUT);
-        assert!(end(RetryPolicy::default().brief(), Fault::Transient).await < 2 * FAIL_FAST_TIMEOUT);
+        assert!(end(RetryPolicy::default().with_short_duration(), Fault::Transient).await < 2 * FAIL_FAST_TIMEOUT);
     }
 }

@@ -10,7 +10,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use parking_lot::Mutex;
 
-use super::{Backend, Variables};
+use super::{Backend, EnvironmentVariables};
 use crate::error::{Fault, StoreError};
 use crate::{BackupError, Ledger, Workers};
 
@@ -21,7 +21,7 @@ static STORES: Mutex<BTreeMap<String, Arc<InMemory>>> = Mutex::new(BTreeMap::new
 pub(super) struct Medium;
 
 /// Opens a backup location. All locations exist.
-pub(super) fn open(place: &str, _variables: &Variables) -> Result<Backend, BackupError> {
+pub(super) fn open(place: &str, _variables: &EnvironmentVariables) -> Result<Backend, BackupError> {
     let mut stores = STORES.lock();
     let client: Arc<InMemory> = stores.entry(place.to_owned()).or_default().clone();
     Ok(Backend {

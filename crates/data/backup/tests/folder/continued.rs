@@ -105,7 +105,7 @@ async fn restore_until_cut(
     disk: &FaultyDisk,
     until: Option<PointInTime>,
     is_cut: impl Fn(&[RestoreStep]) -> bool,
-) -> (Vec<RestoreStep>, Result<Replayed, BackupError>) {
+) -> (Vec<RestoreStep>, Result<ReplayOutcome, BackupError>) {
     let manifest = place.manifest("monday").await.unwrap();
     let mut steps = Vec::new();
     let note = |step| {

@@ -15,11 +15,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_backup::{
-    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestData, Place, Progress,
+    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestBackupTimes, Place, Progress,
     Reservation, Source, Writer, delete_expired, scheduled_name, time_text,
 };
 use holdfast_consensus::{
-    ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, PeerAddresses, PointInTime, Replayed,
+    ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, PeerAddresses, PointInTime, ReplayOutcome,
     StateExport,
 };
 use holdfast_machine::{Body, Command, Mutation, Write};
@@ -312,7 +312,7 @@ async fn restore_until(
     place: &Place,
     key: Option<&Key>,
     until: PointInTime,
-) -> Result<Replayed, BackupError> {
+) -> Result<ReplayOutcome, BackupError> {
     let manifest = place.newest(until, None).await?;
     let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
     restore(place, &manifest, Some(until), &keys(key), engine, |_| {}).await
@@ -582,7 +582,7 @@ async fn an_incomplete_backup_may_be_of_any_age_unless_its_name_tells() {
     back_up(&group, &place, &of_day(2), None, usize::MAX).await;
     for (name, oldest) in [(of_day(3), index), (of_day(1), 0), ("manual".into(), 0)] {
         let reserved = place.reserve(&name).await.unwrap();
-        let found = OldestData::read(&place, "1").await.unwrap();
+        let found = OldestBackupTimes::read(&place, "1").await.unwrap();
         assert_eq!((found.oldest, found.doubt.is_some()), (oldest, true), "{name}");
         reserved.discard().await;
     }

@@ -207,7 +207,7 @@ impl Mapping {
     }
 
     /// The mapped fields that have not occurred in any record so far. Their names may be mistyped.
-    pub fn unmet(&self) -> Vec<&str> {
+    pub fn unseen_mapped_fields(&self) -> Vec<&str> {
         let unmet = self
             .columns()
             .zip(&self.met)

@@ -57,7 +57,7 @@ pub use self::objects::JsonLayout;
 pub(crate) use self::objects::{JsonPaths, USERS_IN_HINT};
 pub use self::programs::{PROGRAMS, Program};
 pub use self::suspect::AmbiguousField;
-pub use self::view::{Converted, View};
+pub use self::view::{ConvertedSourceRow, View};
 
 /// The program that wrote a file.
 #[derive(Debug, Clone, Default)]

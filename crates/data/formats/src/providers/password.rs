@@ -158,7 +158,7 @@ impl HashParts {
                 if own_algorithm.is_empty() && self.is_plain_digest() {
                     self.0.remove("encoding");
                 }
-                self.wrap_complete_hash(hash::unlabelled(&text))
+                self.wrap_complete_hash(hash::strip_scheme_label(&text))
             }
             Reading::Part(form) => {
                 invalid_hash(format!("is not a whole {form} hash; it may have been cut off"))

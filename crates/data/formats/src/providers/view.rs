@@ -22,7 +22,7 @@ pub struct View(Layout);
 
 /// A database row, converted to an import item for the modes MIRROR and COMPARE.
 #[derive(Debug, PartialEq)]
-pub struct Converted {
+pub struct ConvertedSourceRow {
     /// The import item. Its `index` is left at 0.
     pub item: v1::ImportItem,
     /// The row's values that the item lacks, by column. No description contains a value.
@@ -74,7 +74,7 @@ impl View {
     ///
     /// # Errors
     /// The column that cannot be read, and why. The text repeats no value.
-    pub fn convert(&self, row: &[Option<&str>]) -> Result<Converted, String> {
+    pub fn convert(&self, row: &[Option<&str>]) -> Result<ConvertedSourceRow, String> {
         self.finish_conversion(row, self.0.convert_values(json_values(row).collect()))
     }
 
@@ -84,7 +84,7 @@ impl View {
     }
 
     /// Like [`View::convert`], and adds the row to the column statistics in `census`.
-    pub fn count(&self, census: &mut MappingStats, row: &[Option<&str>]) -> Result<Converted, String> {
+    pub fn count(&self, census: &mut MappingStats, row: &[Option<&str>]) -> Result<ConvertedSourceRow, String> {
         let mut read = self.0.convert_values(json_values(row).collect());
         if let Ok((_, rest)) = &mut read {
             rest.shapes = json_values(row).map(|value| classify_value(&value)).collect();
@@ -97,7 +97,7 @@ impl View {
         &self,
         row: &[Option<&str>],
         read: Result<(AccountJson, ExtraData), String>,
-    ) -> Result<Converted, String> {
+    ) -> Result<ConvertedSourceRow, String> {
         let (account, mut rest) = read.map_err(redact_value)?;
         if let Some(ambiguity) = rest.ambiguous_fields.first() {
             return Err(format!("{}: {}", ambiguity.field, ambiguity.what));
@@ -126,7 +126,7 @@ impl View {
             list.push(FieldViolation::new(&remark.field, &*remark.why));
         }
         let hash = rest.password_field.and_then(|name| row[self.0.position(&name)?]);
-        Ok(Converted {
+        Ok(ConvertedSourceRow {
             item,
             losses: rest.lost,
             lost_credentials,

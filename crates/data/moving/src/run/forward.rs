@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use holdfast_client::v1;
 use holdfast_formats::json::{account_id, kind_name, time_text};
-use holdfast_formats::providers::Converted;
+use holdfast_formats::providers::ConvertedSourceRow;
 use tokio::time::Instant;
 
 use super::PeriodicChecks;
@@ -88,7 +88,7 @@ impl Session<'_> {
     pub(super) async fn describe_collision(
         &self,
         problem: &mut Problem,
-        user: &Converted,
+        user: &ConvertedSourceRow,
     ) -> RetryableResult<Vec<String>> {
         let identifiers = user.item.account.iter().flat_map(|account| &account.identifiers);
         let identifiers = identifiers.map(|one| v1::IdentifierReference {

@@ -16,7 +16,7 @@ use super::{ErasureReplay, due_purges, unpurged_realms};
 
 /// A later erasure of an account or a realm that the restored state still has.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Loss {
+pub struct ErasureToReapply {
     /// Whether the account or realm was purged. Otherwise its deletion is pending.
     pub is_purged: bool,
     /// When the erasure was requested, as far as the ledger and the state know.
@@ -30,7 +30,7 @@ pub struct Loss {
 ///
 /// # Errors
 /// If the state cannot be read.
-pub fn losses(view: &Arc<dyn View>, later: &LaterErasures) -> Result<BTreeMap<String, Loss>, EngineError> {
+pub fn losses(view: &Arc<dyn View>, later: &LaterErasures) -> Result<BTreeMap<String, ErasureToReapply>, EngineError> {
     let (mut losses, mut pending) = (BTreeMap::new(), due_purges(&**view, Millis(u64::MAX))?);
     for realm in unpurged_realms(&**view)? {
         let accounts = pending
@@ -50,7 +50,7 @@ pub fn losses(view: &Arc<dyn View>, later: &LaterErasures) -> Result<BTreeMap<St
     Ok(losses)
 }
 
-fn loss_of_subject(rows: &RowView, final_states: &FinalStates, subject: &Subject) -> Result<Option<Loss>, EngineError> {
+fn loss_of_subject(rows: &RowView, final_states: &FinalStates, subject: &Subject) -> Result<Option<ErasureToReapply>, EngineError> {
     let Some(final_state) = final_states.all.get(subject) else {
         return Ok(None);
     };
@@ -63,7 +63,7 @@ fn loss_of_subject(rows: &RowView, final_states: &FinalStates, subject: &Subject
     let time = pending
         .map(|deletion| deletion.request_time)
         .or(final_state.purged);
-    Ok(time.map(|request_time| Loss {
+    Ok(time.map(|request_time| ErasureToReapply {
         is_purged: final_state.purged.is_some(),
         request_time,
         is_by_rule: final_state.is_by_rule,

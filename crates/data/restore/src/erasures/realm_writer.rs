@@ -16,7 +16,7 @@ use holdfast_types::{
 };
 
 use super::final_states::FinalStates;
-use super::{CALLER, ErasureReplay, Reapplied, ReplayFailure};
+use super::{CALLER, ErasureReplay, ReappliedErasures, ReplayFailure};
 
 /// One change to an account or to the realm.
 pub(super) enum Edit {
@@ -50,7 +50,7 @@ impl<'r> RealmWriter<'r> {
 
     fn rows(&self) -> RowView {
         let rows = RowView::new(self.state.view(), self.realm.clone());
-        rows.opening(self.erasure_replay.ring)
+        rows.with_decryption_keys(self.erasure_replay.ring)
             .for_write_evaluation(self.state.state(), 0)
     }
 
@@ -59,7 +59,7 @@ impl<'r> RealmWriter<'r> {
     pub(super) async fn undo_merges(
         mut self,
         final_states: &mut FinalStates,
-        repeated: &mut Reapplied,
+        repeated: &mut ReappliedErasures,
     ) -> Result<(), ReplayFailure> {
         let mut concerned = final_states.merges.disputed.clone();
         for (account, final_state) in final_states.account_states() {
@@ -173,7 +173,7 @@ impl<'r> RealmWriter<'r> {
         mut self,
         edit: Edit,
         time: Millis,
-        repeated: &mut Reapplied,
+        repeated: &mut ReappliedErasures,
     ) -> Result<(), ReplayFailure> {
         match edit {
             Edit::Purge(account) => {
@@ -314,7 +314,7 @@ impl<'r> RealmWriter<'r> {
         }
         let (view, mut mutation) = (rows.stored(), schema::encode_changes(&rows, &plan)?);
         for (payer, by) in &plan.growth {
-            let sum = usage::grown(view, realm.number, payer)? + *by;
+            let sum = usage::usage_since_tracking_began(view, realm.number, payer)? + *by;
             mutation.writes.push(usage::write(realm.number, payer, sum));
         }
         mutation.extend(ledger::append(

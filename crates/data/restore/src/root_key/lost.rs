@@ -5,7 +5,7 @@ use std::error::Error;
 
 use holdfast_backup::{BackupError, LaterErasures};
 use holdfast_consensus::AmendableState;
-use holdfast_keys::{ReceiptKey, Wrapped};
+use holdfast_keys::{ReceiptKey, WrappedDataKey};
 use holdfast_machine::{Body, Mutation};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{audit, give_up, keys, realm};
@@ -19,7 +19,7 @@ pub(super) struct NewKeys {
     /// The receipt key of the new cluster.
     pub(super) receipt_key: ReceiptKey,
     /// The receipt key's seed and a data key, wrapped by the new root key.
-    pub(super) wrapped: Vec<Wrapped>,
+    pub(super) wrapped: Vec<WrappedDataKey>,
 }
 
 /// With `new`, replaces the keys, records who has decided that, and deletes all secrets. Without

@@ -9,7 +9,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, realm};
 use holdfast_types::{AccountId, Erasure, Millis};
 
-use super::{PlanLine, Sparing, UNDELETED, name_of};
+use super::{PlanLine, ExemptedChanges, UNDELETED, name_of};
 use crate::account_history::{AccountHistory, Action, Step};
 use crate::erasures::{Exemption, StatesBeforeSparing, losses};
 
@@ -82,7 +82,7 @@ pub(crate) fn erasure_lines(
     lines
 }
 
-impl Sparing {
+impl ExemptedChanges {
     /// Removes the entries from `later` that only spared steps have caused. Returns the names that
     /// must also be spared as a whole, and the accounts that the removal has already exempted.
     pub(crate) fn remove_spared_entries(

@@ -3,7 +3,7 @@
 //! applies each atomic group, as one transaction would.
 
 use holdfast_accounts::{ChangeEvent, ChangeKind};
-use holdfast_storage::schema::bootstrap::fresh_realm;
+use holdfast_storage::schema::bootstrap::realm_with_new_keys;
 use holdfast_types::{AccountId, Actor, Millis, RealmId, RequestId, Stamp};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -102,7 +102,7 @@ impl Log {
     }
 
     fn plans(&self) -> Vec<Plan> {
-        let realm = fresh_realm(RealmId::default_realm()).unwrap();
+        let realm = realm_with_new_keys(RealmId::default_realm()).unwrap();
         let job = Job {
             actor: Some(JOB_ACTOR.into()),
             ..Job::default()

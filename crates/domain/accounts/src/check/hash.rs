@@ -62,7 +62,7 @@ pub enum Reading {
 
 /// Classifies a text that should be a hash.
 pub fn read(text: &str) -> Reading {
-    let text = unlabelled(text);
+    let text = strip_scheme_label(text);
     let mut found = Reading::Other;
     for form in KNOWN_FORMATS
         .iter()
@@ -96,7 +96,7 @@ pub fn fault(text: &str) -> Option<&'static str> {
 }
 
 /// Strips a label such as `{bcrypt}` if the hash names its scheme itself.
-pub fn unlabelled(text: &str) -> &str {
+pub fn strip_scheme_label(text: &str) -> &str {
     let rest = LABEL_PATTERN
         .find(text.as_bytes())
         .map(|label| &text[label.end()..]);

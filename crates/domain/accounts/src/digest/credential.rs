@@ -3,7 +3,7 @@
 use holdfast_types::{CredentialValue, Millis, Passkey, PasskeyDetails, RecoveryCode, Totp, TotpAlgorithm};
 
 use super::DigestInput;
-use crate::{ImportedCredential, Login, NewCredential, ReplaceCredential, Use, UsedCredential};
+use crate::{ImportedCredential, Login, NewCredential, ReplaceCredential, ConsumedLoginProof, UsedCredential};
 
 /// Marks imported credentials. No other data after an account can begin with this tag, so digests
 /// stay unambiguous.
@@ -69,14 +69,14 @@ impl DigestInput {
 
     fn put_credential_use(&mut self, used: &UsedCredential) {
         let (tag, number, flags) = match used.what {
-            Use::Passkey {
+            ConsumedLoginProof::Passkey {
                 sign_count,
                 backup_state,
                 user_verified,
             } => (1, sign_count.into(), (backup_state, user_verified)),
-            Use::RecoveryCode { index } => (2, index.into(), (None, false)),
-            Use::Totp { time_step } => (3, time_step, (None, false)),
-            Use::Password => (4, 0, (None, false)),
+            ConsumedLoginProof::RecoveryCode { index } => (2, index.into(), (None, false)),
+            ConsumedLoginProof::Totp { time_step } => (3, time_step, (None, false)),
+            ConsumedLoginProof::Password => (4, 0, (None, false)),
         };
         self.put_tag(tag);
         self.put_bytes(used.id.as_bytes());
@@ -208,7 +208,7 @@ pub(super) mod tests {
     }
 
     fn sample_uses(id: CredentialId) -> impl Iterator<Item = UsedCredential> {
-        let passkey = |backup_state, user_verified| Use::Passkey {
+        let passkey = |backup_state, user_verified| ConsumedLoginProof::Passkey {
             sign_count: 1,
             backup_state,
             user_verified,
@@ -217,9 +217,9 @@ pub(super) mod tests {
             passkey(None, false),
             passkey(None, true),
             passkey(Some(false), false),
-            Use::RecoveryCode { index: 1 },
-            Use::Totp { time_step: 1 },
-            Use::Password,
+            ConsumedLoginProof::RecoveryCode { index: 1 },
+            ConsumedLoginProof::Totp { time_step: 1 },
+            ConsumedLoginProof::Password,
         ];
         uses.into_iter()
             .flat_map(move |what| [None, Some("1".into())].map(|etag| UsedCredential { id, etag, what }))

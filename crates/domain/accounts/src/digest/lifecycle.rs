@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use holdfast_types::Millis;
 
 use super::DigestInput;
-use crate::{Lifecycle, NewRestriction, Past, Privacy, RestrictionEnd, RestrictionTerms};
+use crate::{Lifecycle, NewRestriction, RestoredAccountHistory, Privacy, RestrictionEnd, RestrictionTerms};
 
 const RESTRICTION_TERMS_TAG: u8 = 0xfe;
 const ACTORS_TAG: u8 = 0xfd;
@@ -99,7 +99,7 @@ impl DigestInput {
         });
     }
 
-    pub(super) fn put_restored_lifecycle_fields(&mut self, past: &Past) {
+    pub(super) fn put_restored_lifecycle_fields(&mut self, past: &RestoredAccountHistory) {
         let (actors, holds) = (&past.restriction_actors, &past.legal_holds);
         if !actors.is_empty() {
             self.put_tag(ACTORS_TAG);
@@ -224,18 +224,18 @@ pub(super) mod tests {
                 restriction_terms: terms(None, "7"),
                 ..Update::default()
             }),
-            restore(Past::default()),
-            restore(Past {
+            restore(RestoredAccountHistory::default()),
+            restore(RestoredAccountHistory {
                 restriction_actors: BTreeMap::from([("fraud".into(), "op".into())]),
-                ..Past::default()
+                ..RestoredAccountHistory::default()
             }),
-            restore(Past {
+            restore(RestoredAccountHistory {
                 legal_holds: vec![hold],
-                ..Past::default()
+                ..RestoredAccountHistory::default()
             }),
-            restore(Past {
+            restore(RestoredAccountHistory {
                 merged_into: Some(id("bob")),
-                ..Past::default()
+                ..RestoredAccountHistory::default()
             }),
         ]);
         all

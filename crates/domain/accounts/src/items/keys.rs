@@ -42,7 +42,7 @@ pub fn placeholder_account_for_key(realm: &Realm, place: &ItemPlace) -> AccountI
     clippy::large_enum_variant,
     reason = "a box would cost each check an allocation"
 )]
-pub enum Keyed {
+pub enum ItemKeyLookup {
     /// An account with its state, and its item.
     Item(AccountId, AccountState, Item),
     /// No account has the key, or its item is hidden because its account was merged.
@@ -61,24 +61,24 @@ pub fn look_up_item<V: View>(
     realm: &Realm,
     place: &ItemPlace,
     log_clock: Millis,
-) -> Result<Keyed, V::Error> {
+) -> Result<ItemKeyLookup, V::Error> {
     let Some(claim) = view.claim(&key_claim(place))? else {
-        return Ok(Keyed::Nothing);
+        return Ok(ItemKeyLookup::Nothing);
     };
     let key = ItemKey::new(&claim.value.owner, place);
     let inventory = view.get::<kind::Inventory>(&key.account)?.map(|row| row.value);
     let item = view.get::<kind::Item>(&key)?.map(|row| row.value);
     let account = view.account_header(&key.account)?.map(|row| row.value);
     let (Some(mut inventory), Some(item), Some(account)) = (inventory, item, account) else {
-        return Ok(Keyed::Nothing);
+        return Ok(ItemKeyLookup::Nothing);
     };
     inventory.end_sessions(realm, Some(&account));
     Ok(if super::is_listed(&inventory, place, &item, log_clock) {
-        Keyed::Item(key.account, account.state(), item)
+        ItemKeyLookup::Item(key.account, account.state(), item)
     } else if inventory.moving.is_some() && inventory.has(&place.collection, &item, log_clock) {
-        Keyed::Moving
+        ItemKeyLookup::Moving
     } else {
-        Keyed::Nothing
+        ItemKeyLookup::Nothing
     })
 }
 

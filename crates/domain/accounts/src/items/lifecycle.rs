@@ -2,11 +2,11 @@
 //! (item metadata), not the item rows.
 
 use holdfast_markers::planted;
-use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, Moving, OnMerge};
+use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, ItemTransfer, OnMerge};
 
 use super::on_merge;
 use crate::draft::{OpResult, PlanDraft};
-use crate::{Right, View, kind};
+use crate::{RequiredRight, View, kind};
 
 /// Applies the effects of an account change to the account's items.
 pub(crate) fn update_items<V: View>(
@@ -61,7 +61,7 @@ pub(crate) fn merge_items<V: View>(
         // are exempt: a merge ends them, as a restriction does, without the right to write them.
         let is_data = !is_internal && tally.stamp.is_none();
         if tally.items > 0 && is_data && on_merge(config, &name) != OnMerge::SetAside {
-            draft.add_required_right(Right::MergeItems(name));
+            draft.add_required_right(RequiredRight::MergeItems(name));
         }
     }
     draft.clear_items(merged, |collection| {
@@ -71,7 +71,7 @@ pub(crate) fn merge_items<V: View>(
     inventory.is_set_aside = true;
     let mut collections = inventory.collections.iter();
     if collections.any(|(name, tally)| tally.items > 0 && on_merge(config, name) == OnMerge::Move) {
-        begin_item_move(draft, merged, survivor, Moving::ToSurvivor(survivor.clone()))?;
+        begin_item_move(draft, merged, survivor, ItemTransfer::ToSurvivor(survivor.clone()))?;
     }
     Ok(())
 }
@@ -86,7 +86,7 @@ pub(crate) fn unmerge_items<V: View>(
         return Ok(());
     }
     draft.inventory_mut(merged).is_set_aside = false;
-    begin_item_move(draft, survivor, merged, Moving::BackTo(merged.clone()))
+    begin_item_move(draft, survivor, merged, ItemTransfer::BackTo(merged.clone()))
 }
 
 /// If the collection `name` may hold tokens, deletes its items in the accounts that were merged
@@ -134,11 +134,11 @@ fn begin_item_move<V: View>(
     draft: &mut PlanDraft<'_, V>,
     from: &AccountId,
     to: &AccountId,
-    moving: Moving,
+    moving: ItemTransfer,
 ) -> OpResult<(), V> {
     open_items_unless_moving(draft, from)?;
     open_items_unless_moving(draft, to)?;
-    draft.inventory_mut(to).moving = Some(Moving::ArrivingFrom(from.clone()));
+    draft.inventory_mut(to).moving = Some(ItemTransfer::ArrivingFrom(from.clone()));
     let now = draft.ctx.now;
     let inventory = draft.inventory_mut(from);
     inventory.moving = Some(moving);

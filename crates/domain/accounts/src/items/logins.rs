@@ -4,19 +4,20 @@
 //! an attacker who can request those must not be able to log anyone out.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Collection, Item, ItemPlace, SessionRules, Tally};
+use holdfast_types::{Collection, Item, ItemPlace, SessionRules, CollectionCounts};
 
 use crate::draft::{OpResult, PlanDraft};
 use crate::{ItemKey, View};
 
 /// Maximum number of session keys in the inventory's list of eviction candidates
-/// ([`Tally::logins`]). An account may have more sessions if the collection's item limit was
-/// lowered. They are added when the list has room.
+/// ([`CollectionCounts::logins`]). An account may have more sessions if the collection's item limit
+/// was lowered. They are added when the list has room.
 const EVICTION_CANDIDATES_MAX: usize = 2 * SessionRules::TRACKED_ITEMS_MAX as usize;
 
-/// Whether this login session is missing from [`Tally::logins`], and that list has room for it.
+/// Whether this login session is missing from [`CollectionCounts::logins`], and that list has room
+/// for it.
 pub(super) fn is_untracked_login_session(
-    tally: &Tally,
+    tally: &CollectionCounts,
     rules: &Collection,
     key: &String,
     item: &Item,
@@ -30,7 +31,7 @@ fn is_login_session(rules: &Collection, item: &Item) -> bool {
 
 /// Updates the list of login sessions for an item that is written or removed.
 pub(super) fn update_login_session_list(
-    tally: &mut Tally,
+    tally: &mut CollectionCounts,
     rules: Option<&Collection>,
     key: &String,
     new: Option<&Item>,

@@ -27,11 +27,11 @@ mod working_set;
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    AccountId, AccountState, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Moving, OnMerge, Realm,
+    AccountId, AccountState, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, ItemTransfer, OnMerge, Realm,
     RealmConfig, Refusal,
 };
 
-pub use self::keys::{Keyed, key_claim, look_up_item, placeholder_account_for_key};
+pub use self::keys::{ItemKeyLookup, key_claim, look_up_item, placeholder_account_for_key};
 pub(crate) use self::lifecycle::{
     delete_tokens_of_merged_accounts, end_merge, merge_items, unmerge_items, update_items,
 };
@@ -156,9 +156,9 @@ pub fn needs_cleanup(
     log_clock: Millis,
 ) -> bool {
     let moves = match &inventory.moving {
-        Some(Moving::ToSurvivor(_)) => on_merge(config, &place.collection) == OnMerge::Move,
-        Some(Moving::BackTo(account)) => item.origin.as_ref() == Some(account),
-        Some(Moving::ArrivingFrom(_)) | None => false,
+        Some(ItemTransfer::ToSurvivor(_)) => on_merge(config, &place.collection) == OnMerge::Move,
+        Some(ItemTransfer::BackTo(account)) => item.origin.as_ref() == Some(account),
+        Some(ItemTransfer::ArrivingFrom(_)) | None => false,
     };
     !inventory.has(&place.collection, item, log_clock) || (moves && !place.is_internal())
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::planted;
 use holdfast_markers::sizes::ACCOUNT_USE_RESOLUTION_MS;
 use holdfast_types::{
-    Account, AccountId, Actor, Collection, Era, Feature, Inventory, Item, ItemPlace, Millis, Payer,
-    Rejection, SessionStamp, Tally, Usage,
+    Account, AccountId, Actor, Collection, Era, Feature, Inventory, Item, ItemPlace, Millis, UsageOwner,
+    Rejection, SessionStamp, CollectionCounts, Usage,
 };
 
 use super::{item_bytes, legal_hold_copy, logins};
@@ -272,9 +272,9 @@ impl<V: View> PlanDraft<'_, V> {
                 item_bytes: sign * item_bytes(place, item).cast_signed(),
                 ..Usage::default()
             };
-            self.add_usage(Payer::Realm, usage);
+            self.add_usage(UsageOwner::Realm, usage);
             if let Some(payer) = &item.payer {
-                self.add_usage(Payer::Caller(payer.clone()), usage);
+                self.add_usage(UsageOwner::Caller(payer.clone()), usage);
             }
         }
         self.write_item_row(key, new);
@@ -314,7 +314,7 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// Deletes the items of the collections that `chosen` accepts. Returns whether there were any.
     pub(crate) fn clear_items(&mut self, id: &AccountId, chosen: impl Fn(&str) -> bool) -> bool {
-        let has_items = |name: &str, tally: &Tally| tally.items > 0 && chosen(name);
+        let has_items = |name: &str, tally: &CollectionCounts| tally.items > 0 && chosen(name);
         let mut collections = self.inventory(id).collections.iter();
         if !collections.any(|(name, tally)| has_items(name, tally)) {
             return false;

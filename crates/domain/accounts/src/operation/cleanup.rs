@@ -5,11 +5,11 @@
 //! that was written since has scheduled another cleanup if it needs one.
 
 use holdfast_markers::reached;
-use holdfast_types::{AccountId, Item, Moving, Refusal};
+use holdfast_types::{AccountId, Item, ItemTransfer, Refusal};
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::items::{earliest, needs_cleanup};
-use crate::{ItemKey, Tidy, View};
+use crate::{ItemKey, ItemCleanupStep, View};
 
 /// How long to wait before retrying the cleanup of a full collection whose expired items cannot be
 /// removed yet, because the log clock may be ahead.
@@ -17,7 +17,7 @@ const CLEANUP_RETRY_MS: u64 = 10_000;
 
 pub(crate) fn clean_up_items<V: View>(
     draft: &mut PlanDraft<'_, V>,
-    step: &Tidy,
+    step: &ItemCleanupStep,
 ) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let id = &draft.request.account;
@@ -32,7 +32,7 @@ pub(crate) fn clean_up_items<V: View>(
         .ok_or(Refusal::AccountNotFound)?;
     let inventory = draft.inventory(id).clone();
     let is_unchanged = inventory.revision == step.revision + 1;
-    let destination = inventory.moving.as_ref().and_then(Moving::destination);
+    let destination = inventory.moving.as_ref().and_then(ItemTransfer::destination);
     // Skip an outdated cleanup step. For example, a scan that started before a merge began to move
     // items did not look for the items to move.
     if inventory.due.is_none() || inventory.visited != step.after || (destination.is_some() && !is_unchanged)
@@ -61,7 +61,7 @@ pub(crate) fn clean_up_items<V: View>(
         } else if let Some(to) =
             destination.filter(|_| needs_cleanup(&inventory, config, &key.place, &item, safe_time))
         {
-            let is_merge = matches!(inventory.moving, Some(Moving::ToSurvivor(_)));
+            let is_merge = matches!(inventory.moving, Some(ItemTransfer::ToSurvivor(_)));
             let origin = is_merge.then(|| id.clone());
             move_item(draft, key, Item { origin, ..item }, to)?
         } else {

@@ -14,7 +14,7 @@ use crate::identifiers::IdentifierList;
 use crate::limits::VERIFICATION_CODES_MAX;
 use crate::side_effects::{invalidate_codes, store_codes};
 use crate::verification::{hash_of_code, hash_of_identifier, is_code, verification_code};
-use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, Right, View, kind};
+use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, RequiredRight, View, kind};
 
 const IDENTIFIER_NOT_FOUND: Refusal = Refusal::IdentifierNotFound { index: 0 };
 
@@ -65,7 +65,7 @@ pub(super) fn create_code<'a, V: View>(
     });
     store_codes(draft, &account.id, codes);
     if new.purpose.grants_access() {
-        draft.add_required_right(Right::LetIn);
+        draft.add_required_right(RequiredRight::LetIn);
     }
     Ok(AccountEffect::about(
         ChangeKind::VerificationRequested,

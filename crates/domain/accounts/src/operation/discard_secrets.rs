@@ -7,27 +7,27 @@
 use holdfast_types::{Account, AccountState, ExpiryIndex, ItemPlace, Refusal, Restriction};
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
-use crate::{ChangeKind, ItemKey, Lost, RowKey, View};
+use crate::{ChangeKind, ItemKey, UndecryptableData, RowKey, View};
 
 /// The code of the restriction that suspends an account whose secrets were discarded.
 pub(super) const SECRETS_LOST: &str = "secrets_lost";
 
-pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: Lost) -> OpResult<AccountEffect, V> {
+pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: UndecryptableData) -> OpResult<AccountEffect, V> {
     if draft.request.account.is_realm() {
         clear_inventory(draft)?;
         return Ok(AccountEffect::none(Account::of_realm()));
     }
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let (kind, may_be_a_factor) = match lost {
-        Lost::Credentials => {
+        UndecryptableData::Credentials => {
             draft.delete(RowKey::Credentials(before.id.clone()));
             (Some(ChangeKind::CredentialsChanged), true)
         }
-        Lost::Consents => {
+        UndecryptableData::Consents => {
             draft.delete(RowKey::Consents(before.id.clone()));
             (Some(ChangeKind::Updated), false)
         }
-        Lost::Items => (None, clear_inventory(draft)?),
+        UndecryptableData::Items => (None, clear_inventory(draft)?),
     };
     if matches!(before.state(), AccountState::Deleted | AccountState::Merged) {
         return Ok(AccountEffect::none(before));

@@ -5,9 +5,9 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId};
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
-use crate::{Expire, ItemKey, View};
+use crate::{ItemExpiryBatch, ItemKey, View};
 
-pub(crate) fn expire<V: View>(draft: &mut PlanDraft<'_, V>, step: &Expire) -> OpResult<AccountEffect, V> {
+pub(crate) fn expire<V: View>(draft: &mut PlanDraft<'_, V>, step: &ItemExpiryBatch) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let (realm, safe_time) = (AccountId::realm(), draft.ctx.safe_time());
     draft.load_account_inventory(&realm)?;

@@ -88,7 +88,7 @@ fn update_credential(ctx: &Context<'_>, old: &Credential, new: &Credential) -> C
     // Release 0.4.0 copied hashes without scheme labels such as `{bcrypt}`. Keep the stored hash if
     // only the label differs.
     if let (CredentialValue::PasswordHash(old), CredentialValue::PasswordHash(new)) = (&old.value, &mut value)
-        && old.0 == hash::unlabelled(&new.0)
+        && old.0 == hash::strip_scheme_label(&new.0)
     {
         new.clone_from(old);
     }

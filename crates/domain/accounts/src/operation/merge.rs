@@ -21,7 +21,7 @@ use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
 use crate::secrets::is_retired;
-use crate::{ChangeKind, DueAction, DueKey, Moved, Remains, Row, RowKey, View, items, kind};
+use crate::{ChangeKind, DueAction, DueKey, MovedByMerge, Remains, Row, RowKey, View, items, kind};
 
 /// If the survivor has a legal hold when the merge becomes final, the undo data is kept. The hold
 /// is checked again after this many milliseconds.
@@ -50,7 +50,7 @@ pub(super) fn merge<V: View>(
         account: other.clone(),
         credentials: Vec::new(),
         activity: draft.read_with_pending_writes::<kind::Activity>(&other.id)?,
-        moved: Moved::default(),
+        moved: MovedByMerge::default(),
     };
     move_credentials(draft, &survivor.id, &mut remains)?;
     move_fields(&mut after, &mut remains);
@@ -67,7 +67,7 @@ pub(super) fn merge<V: View>(
         );
     }
     check_count_limit(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
-    let mut emptied = other.emptied();
+    let mut emptied = other.to_empty_account();
     emptied.merge = Some(Merge {
         survivor: survivor.id.clone(),
         undo_time: Some(draft.ctx.now.plus(draft.ctx.realm.config.deletion_grace_ms)),

@@ -17,7 +17,7 @@ use crate::check::IdentifierToAdd;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{
-    ChangeKind, Mirroring, NewAccount, NewVerification, Past, Row, RowKey, SourceRow, View, event, kind,
+    ChangeKind, MirrorRequest, NewAccount, NewVerification, RestoredAccountHistory, Row, RowKey, SourceRow, View, event, kind,
 };
 
 /// The restriction code for an account whose source row cannot be imported.
@@ -27,7 +27,7 @@ const SOURCE_DELETED: &str = "source_deleted";
 
 pub(crate) fn mirror<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
-    mirroring: &'a Mirroring,
+    mirroring: &'a MirrorRequest,
 ) -> OpResult<AccountEffect, V> {
     let found = draft.account()?;
     let compares = mirroring.generation.is_none();
@@ -159,7 +159,7 @@ fn copy_source_row<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     found: Option<&Account>,
     new: &'a NewAccount,
-    past: &Past,
+    past: &RestoredAccountHistory,
 ) -> OpResult<WithRefusal<Account>, V> {
     let wanted = draft.check.validate_restored_account(new);
     // Attribute names are valid from here on, so they can be part of a violation's path.

@@ -100,7 +100,7 @@ fn erase_data<V: View>(
     let after = Account {
         identifiers: IdentifierList::default().finish(draft, &before.identifiers)?,
         deletion,
-        ..before.emptied()
+        ..before.to_empty_account()
     };
     // Reading the credentials makes `side_effects` delete the claims on the account's passkeys.
     draft.credentials()?;

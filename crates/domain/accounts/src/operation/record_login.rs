@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_WRITE_INTERVAL_MS, RESTRICTIONS_MAX};
-use crate::{ChangeKind, Context, Login, Row, RowKey, Use, View, kind};
+use crate::{ChangeKind, Context, Login, Row, RowKey, ConsumedLoginProof, View, kind};
 
 /// The code of the restriction that locks an account after too many failed logins.
 pub const LOCKED_OUT: &str = "login_failures";
@@ -63,7 +63,7 @@ pub(crate) fn record_login<'a, V: View>(
     // During a live migration, using a recovery code must produce a change event, so that the other
     // database learns of it and does not accept the code again.
     let is_followed = draft.ctx.realm.config.mirror.is_some()
-        && (login.used.as_ref()).is_some_and(|used| matches!(used.what, Use::RecoveryCode { .. }));
+        && (login.used.as_ref()).is_some_and(|used| matches!(used.what, ConsumedLoginProof::RecoveryCode { .. }));
     let effect = if is_too_many {
         let account = super::read_existing_account(draft)?;
         match with_lockout(draft.ctx, &account) {
@@ -135,7 +135,7 @@ fn use_credentials<V: View>(
             continue;
         }
         credential.last_use_time = credential.last_use_time.max(Some(time));
-        if used.what == Use::Password && draft.has(Feature::WholeLogins) {
+        if used.what == ConsumedLoginProof::Password && draft.has(Feature::WholeLogins) {
             activity.password_use = Some(PasswordUse {
                 credential: credential.id,
                 revision: credential.revision,
@@ -155,14 +155,14 @@ fn use_credentials<V: View>(
 fn consume_credential<V: View>(
     draft: &PlanDraft<'_, V>,
     credential: &mut Credential,
-    what: Use,
+    what: ConsumedLoginProof,
     time: Millis,
 ) -> OpResult<(), V> {
     match (&mut credential.value, what) {
-        (CredentialValue::PasswordHash(_), Use::Password) => {}
+        (CredentialValue::PasswordHash(_), ConsumedLoginProof::Password) => {}
         (
             CredentialValue::Passkey(passkey),
-            Use::Passkey {
+            ConsumedLoginProof::Passkey {
                 sign_count,
                 backup_state,
                 user_verified,
@@ -177,13 +177,13 @@ fn consume_credential<V: View>(
             details.backup_state = backup_state.or(details.backup_state);
             details.user_verified = user_verified.then_some(true).or(details.user_verified);
         }
-        (CredentialValue::RecoveryCodes(codes), Use::RecoveryCode { index }) => {
+        (CredentialValue::RecoveryCodes(codes), ConsumedLoginProof::RecoveryCode { index }) => {
             let code = codes.get_mut(index as usize).ok_or(Refusal::CredentialNotFound)?;
             if code.use_time.replace(time).is_some() {
                 return Err(OperationError::Refused(Refusal::CredentialUsed));
             }
         }
-        (CredentialValue::Totp(totp), Use::Totp { time_step }) => {
+        (CredentialValue::Totp(totp), ConsumedLoginProof::Totp { time_step }) => {
             consume_totp_step(totp, time_step, draft.ctx.now)?
         }
         _ => return Err(OperationError::Refused(Refusal::CredentialNotFound)),

@@ -15,13 +15,13 @@ use crate::check::{Check, IdentifierToAdd};
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::{CLOCK_SKEW_MS_MAX, DELETION_GRACE_MS_MAX};
 use crate::operation::create::create_account;
-use crate::{ChangeKind, NewAccount, NewSecrets, Past, View};
+use crate::{ChangeKind, NewAccount, NewSecrets, RestoredAccountHistory, View};
 
 pub(crate) fn restore<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     skip_existing: bool,
     new: &'a NewAccount,
-    past: &Past,
+    past: &RestoredAccountHistory,
 ) -> OpResult<AccountEffect, V> {
     let now = draft.ctx.now;
     let identifiers = draft.check.validate_restored_account(new);
@@ -67,7 +67,7 @@ pub(crate) fn restore<'a, V: View>(
 }
 
 /// Sets the times and actors of identifiers, attributes and restrictions from `past`.
-pub(super) fn restore_times(account: &mut Account, identifiers: &[IdentifierToAdd<'_>], past: &Past) {
+pub(super) fn restore_times(account: &mut Account, identifiers: &[IdentifierToAdd<'_>], past: &RestoredAccountHistory) {
     let identifier_times: BTreeMap<Vec<u8>, Millis> = identifiers
         .iter()
         .filter_map(|wanted| {
@@ -96,7 +96,7 @@ pub(super) fn restore_times(account: &mut Account, identifiers: &[IdentifierToAd
 }
 
 /// Checks that no time is in the future.
-pub(super) fn check_times(check: &mut Check<'_>, now: Millis, past: &Past) {
+pub(super) fn check_times(check: &mut Check<'_>, now: Millis, past: &RestoredAccountHistory) {
     let latest = now.plus(CLOCK_SKEW_MS_MAX);
     let mut happened = |field: fmt::Arguments<'_>, time: Millis| {
         check.require(time <= latest, field, "is in the future");
@@ -128,7 +128,7 @@ pub(super) fn check_times(check: &mut Check<'_>, now: Millis, past: &Past) {
 
 /// Checks that a deletion's times are consistent with the account's. The times may come from
 /// different leaders, whose clocks differ. So the deletion may be slightly older than the account.
-fn check_deletion(check: &mut Check<'_>, past: &Past, deletion: &Deletion) {
+fn check_deletion(check: &mut Check<'_>, past: &RestoredAccountHistory, deletion: &Deletion) {
     let Deletion {
         request_time,
         purge_time,
@@ -153,7 +153,7 @@ fn check_deletion(check: &mut Check<'_>, past: &Past, deletion: &Deletion) {
 }
 
 /// Checks that an account that was purged or merged has no data.
-fn check_tombstone(check: &mut Check<'_>, account: &AccountId, new: &NewAccount, past: &Past) {
+fn check_tombstone(check: &mut Check<'_>, account: &AccountId, new: &NewAccount, past: &RestoredAccountHistory) {
     let state = match (&past.deletion, &past.merged_into) {
         (deletion, Some(survivor)) => {
             let field = "account.merged_into";

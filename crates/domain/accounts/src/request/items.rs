@@ -312,7 +312,7 @@ impl Expiry {
 /// One step of the cleanup of an account's items. The leader finds the items with a scan, because
 /// evaluation reads only single rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tidy {
+pub struct ItemCleanupStep {
     /// The revision of the account's inventory at the time of the scan.
     pub revision: u64,
     /// The scan began after this item. `None`: it began at the first item.
@@ -327,7 +327,7 @@ pub struct Tidy {
 
 /// A batch of results from a scan of the expiry index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expire {
+pub struct ItemExpiryBatch {
     /// The revision of the realm's inventory at the time of the scan.
     pub revision: u64,
     /// The earliest entry of the whole expiry index at `revision`.

@@ -2,11 +2,11 @@
 
 use holdfast_types::{Consents, LoginActivity, Millis, Secret};
 
-use super::{NewAccount, Past};
+use super::{NewAccount, RestoredAccountHistory};
 
 /// Makes an account equal to its source, or compares the two.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Mirroring {
+pub struct MirrorRequest {
     /// The version of the realm's migration setting (`Mirror::generation`) that this request is
     /// for. `None`: only compare, and write nothing.
     pub generation: Option<u64>,
@@ -17,8 +17,8 @@ pub struct Mirroring {
 /// What the source of a mirror has for an account.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SourceRow {
-    /// The source has the account. Of its `Past`, only the times are used.
-    Present(Box<(NewAccount, Past)>),
+    /// The source has the account. Of its `RestoredAccountHistory`, only the times are used.
+    Present(Box<(NewAccount, RestoredAccountHistory)>),
     /// The source has no such user.
     Absent,
     /// A row that cannot be imported.

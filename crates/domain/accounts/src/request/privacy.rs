@@ -23,7 +23,7 @@ pub enum Privacy {
     /// After a restore, re-applies the deletion, holds and other changes that came later.
     Reinstate(Reinstatement),
     /// Discards secrets whose root key is lost, without reading them.
-    GiveUp(Lost),
+    GiveUp(UndecryptableData),
 }
 
 /// The changes made to an account after the point in time of a restore, which the restore
@@ -44,7 +44,7 @@ pub struct Reinstatement {
 
 /// The data of an account that can no longer be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lost {
+pub enum UndecryptableData {
     /// The account's credentials.
     Credentials,
     /// The account's consent decisions and purpose keys.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use holdfast_types::{Account, Feature, LegalHold};
 
 use crate::draft::PlanDraft;
-use crate::{HeldKey, Right, Row, RowKey, View};
+use crate::{HeldKey, RequiredRight, Row, RowKey, View};
 
 pub(super) fn preserve_held_revisions<V: View>(
     draft: &mut PlanDraft<'_, V>,
@@ -18,7 +18,7 @@ pub(super) fn preserve_held_revisions<V: View>(
 ) {
     let had = before.map_or(&[][..], |before| &before.legal_holds);
     if had != after.legal_holds {
-        draft.add_required_right(Right::Hold);
+        draft.add_required_right(RequiredRight::Hold);
     }
     let copy = before.filter(|_| draft.has(Feature::HeldRevisions));
     for hold in &mut after.legal_holds {

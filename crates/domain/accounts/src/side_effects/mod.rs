@@ -15,14 +15,14 @@ mod sessions;
 mod usage;
 
 use holdfast_types::{
-    Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Payer, Secret,
+    Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, UsageOwner, Secret,
 };
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
 use crate::size::protective_bytes;
-use crate::{ChangeKind, Right, Row, RowKey, View, items, kind, usage_of};
+use crate::{ChangeKind, RequiredRight, Row, RowKey, View, items, kind, usage_of};
 
 pub(crate) use codes::{invalidate_codes, store_codes};
 
@@ -47,7 +47,7 @@ pub(crate) fn add_credential_effects<V: View>(
     for change in &changes {
         let had: Vec<_> = secrets(&change.before).collect();
         if !is_undo && secrets(&change.after).any(|secret| !had.contains(&secret)) {
-            draft.add_required_right(Right::LetIn);
+            draft.add_required_right(RequiredRight::LetIn);
         }
         sessions::end_on_credential_change(draft, change);
         let is_new = effect.before.is_none() || (is_undo && change.account == effect.after.id);
@@ -73,7 +73,7 @@ pub(crate) fn add_account_effects<V: View>(
     holds::preserve_held_revisions(draft, before, after);
     erasures::add_ledger_entries(draft, before, after)?;
     draft.add_usage(
-        Payer::Realm,
+        UsageOwner::Realm,
         usage_of(after) - before.map(usage_of).unwrap_or_default(),
     );
     let Some(before) = before else {

@@ -63,17 +63,17 @@ impl ScriptRunner {
     }
 
     fn login_to_record(&self, words: &[&str], etag: Option<String>) -> Login {
-        let uses: [(&str, &dyn Fn(u32) -> Use); 4] = [
-            ("passkey", &|sign_count| Use::Passkey {
+        let uses: [(&str, &dyn Fn(u32) -> ConsumedLoginProof); 4] = [
+            ("passkey", &|sign_count| ConsumedLoginProof::Passkey {
                 sign_count,
                 backup_state: None,
                 user_verified: false,
             }),
-            ("code", &|index| Use::RecoveryCode { index }),
-            ("step", &|ahead| Use::Totp {
+            ("code", &|index| ConsumedLoginProof::RecoveryCode { index }),
+            ("step", &|ahead| ConsumedLoginProof::Totp {
                 time_step: START.0 / 30_000 + u64::from(ahead),
             }),
-            ("with", &|_| Use::Password),
+            ("with", &|_| ConsumedLoginProof::Password),
         ];
         let used = uses.iter().find_map(|(kind, what)| {
             let (credential, number) = option_value(words, kind)?.split_once(':').unwrap();

@@ -67,7 +67,7 @@ impl ScriptRunner {
 
     pub(super) fn check_availability(&self, word: &str) -> Vec<String> {
         let typed = parse_reference(word);
-        let named = normalize::recognize(&typed, &self.realm.config).unwrap();
+        let named = normalize::canonicalize_for_lookup(&typed, &self.realm.config).unwrap();
         let found = availability(&self.view, &typed, &named, &self.realm, self.view.log_clock());
         vec![match found.unwrap() {
             Availability::Free => "free".into(),

@@ -169,8 +169,8 @@ impl ScriptRunner {
             return vec![result];
         }
         let guards = plan.guards.iter().map(|(key, expect)| match expect {
-            Expect::Absent => format!("no {}", self.describe_key(key)),
-            Expect::Stamp(_) => self.describe_key(key),
+            ExpectedRowState::Absent => format!("no {}", self.describe_key(key)),
+            ExpectedRowState::Stamp(_) => self.describe_key(key),
         });
         let writes = plan.writes.iter().map(|(key, row)| match row {
             None => format!("delete {}", self.describe_key(key)),
@@ -347,7 +347,7 @@ impl ScriptRunner {
 
     fn lookup(&self, word: &str, login_only: bool) -> Vec<String> {
         let typed = parse_reference(word);
-        let named = normalize::recognize(&typed, &self.realm.config).unwrap();
+        let named = normalize::canonicalize_for_lookup(&typed, &self.realm.config).unwrap();
         match look_up(&self.view, &self.view, &typed, &named, login_only, &self.realm).unwrap() {
             LookupResult::Found(account, matched) => {
                 assert_eq!(matched.canonical.text, named.text);
@@ -461,7 +461,7 @@ impl ScriptRunner {
     }
 
     /// Removes the arguments about an account's past from the command, and parses them.
-    fn take_history_args(&self, content: &mut Vec<&str>) -> Past {
+    fn take_history_args(&self, content: &mut Vec<&str>) -> RestoredAccountHistory {
         let mut times: BTreeMap<&str, Millis> = BTreeMap::new();
         let mut merged_into = None;
         content.retain(|word| match word.split_once('=') {
@@ -484,7 +484,7 @@ impl ScriptRunner {
         // All parts of the account get the same time.
         let since = times.get("since").copied();
         let purge = times.get("purge").or(times.get("purged"));
-        Past {
+        RestoredAccountHistory {
             create_time: times.get("created").copied(),
             deletion: purge.map(|purge_time| Deletion {
                 request_time: times["deleted"],
@@ -501,7 +501,7 @@ impl ScriptRunner {
                 .flat_map(|since| parts.restrictions.iter().map(|code| (code.clone(), *since)))
                 .collect(),
             merged_into,
-            ..Past::default()
+            ..RestoredAccountHistory::default()
         }
     }
 

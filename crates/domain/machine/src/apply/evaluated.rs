@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_types::Family;
 
 use super::{ApplyError, Reply, apply_mutation};
-use crate::{Sequenced, State, Tables};
+use crate::{SequencedWrites, State, Tables};
 
 /// A log index above all real ones, so that new events sort after any stored events that the
 /// command replaces.
@@ -74,7 +74,7 @@ impl<T: Tables> Tables for Overlay<'_, T> {
 /// If a change was evaluated on rows that differ from the current ones, or if the command's rows do
 /// not match its changes.
 pub(crate) fn verify_rows<T: Tables>(
-    sequenced: &Sequenced,
+    sequenced: &SequencedWrites,
     state: &State,
     tables: &T,
 ) -> Result<(), ApplyError<T::Error>> {

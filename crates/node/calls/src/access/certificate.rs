@@ -35,7 +35,7 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     let (name, now) = (call.caller.as_str(), shard.node.clock.now());
     match certificate_error(name, certificate, revoked, now) {
         None => {
-            tls.note_use(name, certificate, now);
+            tls.record_client_certificate_use(name, certificate, now);
             Ok(())
         }
         Some(problem) => {

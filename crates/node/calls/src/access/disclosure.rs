@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 pub use self::allowance::DisclosureQuotas;
 use self::allowance::Reservation;
-pub use self::responses::Discloses;
+pub use self::responses::DisclosesAccounts;
 use crate::Calls;
 use crate::audit;
 use crate::call::Call;

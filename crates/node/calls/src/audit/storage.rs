@@ -15,9 +15,9 @@ use holdfast_wire::status::Reason;
 
 use crate::Calls;
 use crate::call::Call;
-use crate::router::OnLeader;
+use crate::router::ExecuteOnLeader;
 
-impl OnLeader<Calls> for AuditStep {
+impl ExecuteOnLeader<Calls> for AuditStep {
     async fn run(
         self,
         calls: &Calls,

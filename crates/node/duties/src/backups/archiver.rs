@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::turn::ArchiveTurn;
 use super::{Problem, current_key, open_backup_location};
-use crate::TICK;
+use crate::LOG_CLOCK_TICK;
 use crate::backups::Backups;
 
 /// A file of the log archive is closed once it has this many bytes, before compression.
@@ -47,7 +47,7 @@ pub async fn archive_log(backups: Arc<Backups>) {
             let polled = archiver.poll_archive().await;
             backups.archive.note_log_problem(polled.err());
         }
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(LOG_CLOCK_TICK).await;
     }
 }
 
@@ -148,7 +148,7 @@ impl<'c> Archiver<'c> {
                 .is_ok_and(|stages| !stages.value.is_kept)
         };
         while is_awaited() && began.elapsed() < at_most {
-            tokio::time::sleep(TICK / 10).await;
+            tokio::time::sleep(LOG_CLOCK_TICK / 10).await;
         }
     }
 

@@ -18,7 +18,7 @@ use holdfast_node_base::budget::{Priority, yield_cpu};
 use holdfast_node_config::BackupSection;
 use holdfast_node_shard::{SHARD, size_of};
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::kept::IDLE_MAX;
+use holdfast_storage::kept::KEPT_VIEW_IDLE_MAX;
 use holdfast_types::{Family, Millis};
 use tokio::time::Instant;
 
@@ -91,7 +91,7 @@ impl<'c> BackupCopier<'c> {
         // Each attempt reopens the backup's snapshot, so the engine would keep it for as long as
         // the backup location fails. But the snapshot still has accounts that were purged since. So
         // it is released after too long without progress.
-        if self.progressed.elapsed() >= IDLE_MAX {
+        if self.progressed.elapsed() >= KEPT_VIEW_IDLE_MAX {
             self.release_view().await;
             return Ok(None);
         }

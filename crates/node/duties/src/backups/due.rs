@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{
-    BackupError, Continuation, Encryption, Key, KeyCheckMark, LogArchive, Manifest, Place, scheduled_name,
+    BackupError, ContiguousLogSuffix, Encryption, Key, KeyCheckMark, LogArchive, Manifest, Place, scheduled_name,
 };
 use holdfast_markers::sizes;
 use holdfast_types::Millis;
@@ -237,7 +237,7 @@ impl<'p> Schedule<'p> {
         if let Some(until) = &until
             && log.listed.is_some_and(|listed| listed.elapsed() < RELIST_PAUSE)
         {
-            found = Some(Continuation::after(
+            found = Some(ContiguousLogSuffix::after(
                 until.last,
                 &archive.files_after(until).await?,
             ));
@@ -247,7 +247,7 @@ impl<'p> Schedule<'p> {
         let mut files = match found.filter(|found| found.gap.is_none()) {
             Some(found) => found.files,
             None => {
-                let all = Continuation::after(index, &archive.files().await?);
+                let all = ContiguousLogSuffix::after(index, &archive.files().await?);
                 log.listed = all.gap.is_none().then(Instant::now);
                 if all.gap.is_some() {
                     return Ok(Some(DueReason::Gap));

@@ -45,7 +45,7 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
     };
     let tick = TICK_INTERVAL_MAX.min(Duration::from_secs(section.log_interval_seconds));
     let retries = RetryPolicy::default()
-        .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is retried"));
+        .with_retry_callback(|error| tracing::warn!(%error, "a request for a backup failed, and is retried"));
     let place = open_backup_location(&backups, section, Priority::Scheduled)
         .await
         .with_retries(retries);

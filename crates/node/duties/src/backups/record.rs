@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use holdfast_machine::Expect;
+use holdfast_machine::ExpectedRowState;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_storage::schema::backup::{self as row, Backup};
 use holdfast_types::{FieldViolation, Rejection};
@@ -18,7 +18,7 @@ use holdfast_wire::v1;
 
 use super::Backups;
 
-impl OnLeader<Backups> for v1::RecordBackupRequest {
+impl ExecuteOnLeader<Backups> for v1::RecordBackupRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -48,8 +48,8 @@ impl OnLeader<Backups> for v1::RecordBackupRequest {
                     Some(found) if (backup.state_time..=log_clock).contains(&found.value.state_time) => {
                         return Ok(WriteDecision::keep(found.value));
                     }
-                    Some(found) => Expect::Stamp(found.stamp),
-                    None => Expect::Absent,
+                    Some(found) => ExpectedRowState::Stamp(found.stamp),
+                    None => ExpectedRowState::Absent,
                 };
                 Ok(WriteDecision::write(row::mutation(&backup, expect), backup.clone()))
             },
@@ -70,7 +70,7 @@ impl OnLeader<Backups> for v1::RecordBackupRequest {
     }
 }
 
-impl OnLeader<Backups> for BackupStep {
+impl ExecuteOnLeader<Backups> for BackupStep {
     async fn run(
         self,
         calls: &Calls,

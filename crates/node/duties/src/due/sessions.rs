@@ -5,13 +5,13 @@ use std::future::ready;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_accounts::{Operation, Request};
-use holdfast_markers::sizes::DUE_MAX;
+use holdfast_markers::sizes::DUE_ACTIONS_PER_READ_MAX;
 use holdfast_node_base::budget;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_write as write;
-use holdfast_storage::schema::session::{DueSession, due_until};
+use holdfast_storage::schema::session::{DueSession, session_deadlines_due_at};
 use holdfast_wire::status::Reason;
 
 use super::pace::CleanupPacer;
@@ -26,13 +26,13 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
     let (mut until, mut after) = (None, None);
     loop {
         let urgent = pace.begin_step(calls.writer.items_written());
-        let count = urgent.unwrap_or(CHANGES_PER_ENTRY).min(DUE_MAX);
+        let count = urgent.unwrap_or(CHANGES_PER_ENTRY).min(DUE_ACTIONS_PER_READ_MAX);
         let read = task.read(move |input| {
             let until = until.unwrap_or(input.safe_time);
-            Ok((Some(until), due_until(&*input.view, until, after, count)?))
+            Ok((Some(until), session_deadlines_due_at(&*input.view, until, after, count)?))
         });
         let due;
-        (until, due) = budget::urgent_if(urgent.is_some(), read).await?;
+        (until, due) = budget::run_unthrottled_if(urgent.is_some(), read).await?;
         let Some(last) = due.last() else { return Ok(()) };
         after = Some(last.position.clone());
         let entries: Vec<Vec<Request>> = due
@@ -40,7 +40,7 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
             .map(|due| due.iter().map(expiry_request).collect())
             .collect();
         let batches = stream::iter(entries).map(|requests| expire_batch(calls, task, requests));
-        budget::urgent_if(
+        budget::run_unthrottled_if(
             urgent.is_some(),
             batches.buffered(URGENT_LOG_ENTRIES_MAX).try_collect::<()>(),
         )

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use holdfast_markers::{crash_point, planted};
 use holdfast_node_base::failure::Failure;
-use holdfast_storage::rewriting::{Pass, Progress};
+use holdfast_storage::rewriting::{ErasureCompactionPass, Progress};
 use holdfast_storage::schema::ledger::Order;
 use tokio::time::Instant;
 
 use super::{CompactionProgress, Privacy};
-use crate::TICK;
+use crate::LOG_CLOCK_TICK;
 use crate::runner::Task;
 
 /// The retry pause while the compaction is blocked.
@@ -23,7 +23,7 @@ const BYTES_PER_SECOND_MIN: f64 = 20e6;
 /// Runs an erasure compaction if the leader has requested a new one.
 pub async fn run(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let order = privacy.stages()?.order();
-    if order.number <= privacy.shard.group.cleaned() {
+    if order.number <= privacy.shard.group.last_compacted_erasure_number() {
         return Ok(());
     }
     let made = compact(privacy, task, order).await;
@@ -47,7 +47,7 @@ async fn compact(privacy: &Privacy, task: &Task, order: Order) -> Result<(), Fai
         task.pause(RETRY_PAUSE).await;
     }
     let (mut pass, began, mut ratio) = (
-        Pass::begin(shard.engine.clone()).map_err(failed)?,
+        ErasureCompactionPass::begin(shard.engine.clone()).map_err(failed)?,
         Instant::now(),
         0.0,
     );
@@ -74,8 +74,8 @@ async fn compact(privacy: &Privacy, task: &Task, order: Order) -> Result<(), Fai
                     + COMPACTION_WINDOW
                         .mul_f64(ratio)
                         .min(Duration::from_secs_f64(done_bytes as f64 / BYTES_PER_SECOND_MIN));
-                while Instant::now() < due && privacy.stages()?.asked <= shard.group.cleaned() {
-                    task.pause(due.saturating_duration_since(Instant::now()).min(TICK))
+                while Instant::now() < due && privacy.stages()?.asked <= shard.group.last_compacted_erasure_number() {
+                    task.pause(due.saturating_duration_since(Instant::now()).min(LOG_CLOCK_TICK))
                         .await;
                 }
             }

@@ -71,7 +71,7 @@ async fn require_key_lost_on_this_node(
         let wrapped: Vec<_> = keys.iter().map(WrappedKey::to_wrapped).collect();
         match root.unwrap(&wrapped).await {
             Ok(opened) if !opened.is_empty() => return Err("the leader's root key opens the keys".into()),
-            Err(error) if error.may_pass() => return Err(format!("this may only be an outage: {error}")),
+            Err(error) if error.may_be_transient() => return Err(format!("this may only be an outage: {error}")),
             _ => {}
         }
     }

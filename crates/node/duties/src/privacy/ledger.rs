@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Keys, Ledger, LedgerCopier, OldestData, Place, RelatedLedgerCursors};
+use holdfast_backup::{BackupError, Keys, Ledger, LedgerCopier, OldestBackupTimes, Place, RelatedLedgerCursors};
 use holdfast_markers::{crash_point, reached};
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::proposal;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::{Privacy, Stage, advance};
-use crate::TICK;
+use crate::LOG_CLOCK_TICK;
 use crate::backups::read_key;
 
 /// The longest pause before a failed copy of the ledger is retried.
@@ -43,7 +43,7 @@ pub async fn run(privacy: Arc<Privacy>) {
         last.is_none_or(|(at, then)| then != number || at.elapsed() >= pause)
     };
     loop {
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(LOG_CLOCK_TICK).await;
         let Ok(stages) = privacy.stages() else { return };
         let has_realm = matches!(
             privacy
@@ -143,7 +143,7 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
         if let Ok(last) = copied {
             stages.recorded = stages.recorded.max(last);
             stages.is_kept |= has_level;
-        } else if let Some(lost) = copier.first_lost() {
+        } else if let Some(lost) = copier.first_missing_entry() {
             // The backup location has lost ledger entries. Erasure receipts must not report them as
             // recorded until they are copied again.
             stages.recorded = stages.recorded.min(lost - 1);
@@ -177,7 +177,7 @@ pub(crate) async fn copy_final_ledger(shard: &Shard, place: &Place) -> Result<()
 /// Logs the entries of the erasure ledger that the last copy has repaired in the backup location.
 /// Returns whether there were any.
 fn report_repairs(copier: &mut LedgerCopier) -> bool {
-    let repaired = copier.take_repaired();
+    let repaired = copier.take_repaired_ranges();
     for (first, last) in &repaired {
         tracing::warn!(
             first,
@@ -217,7 +217,7 @@ async fn check_related_clusters(
 /// older data has appeared there.
 async fn mark_erasures_final(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
     let cluster_id = privacy.shard.node.cluster_id().to_string();
-    let found = OldestData::read(place, &cluster_id)
+    let found = OldestBackupTimes::read(place, &cluster_id)
         .await
         .map_err(|error| error.to_string())?;
     let clean = stages.orders.iter().filter(|order| order.number <= stages.clean);

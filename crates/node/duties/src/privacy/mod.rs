@@ -105,7 +105,7 @@ impl Privacy {
     pub fn node_progress(&self) -> v1::NodePrivacy {
         let (pass, keys) = (self.pass.lock().clone(), self.shard.keys.progress());
         v1::NodePrivacy {
-            clean_number: self.shard.group.cleaned(),
+            clean_number: self.shard.group.last_compacted_erasure_number(),
             pass_ratio: pass.ratio,
             pass_obstacle: pass.obstacle.unwrap_or_default(),
             leader_obstacles: self.erasure_blockers().into_values().collect(),

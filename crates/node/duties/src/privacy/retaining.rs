@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, Expired, Operation, Versioned};
+use holdfast_accounts::{self as accounts, ExpiredByRetention, Operation, Versioned};
 use holdfast_machine::Mutation;
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
@@ -32,7 +32,7 @@ const UNSAVED_SCAN_STEPS_MAX: u32 = 100;
 #[derive(Default)]
 pub struct RetentionEffects {
     /// The accounts that have expired, or that have expired attributes.
-    pub expired: Vec<(AccountId, Expired)>,
+    pub expired: Vec<(AccountId, ExpiredByRetention)>,
     /// How many accounts were examined.
     pub examined: usize,
     /// The last account examined. `None`: there are no more.
@@ -231,7 +231,7 @@ fn choose_changes(
             // removed.
             let has_attributes = !accounts::expired_attributes(rules, &account.value, safe_time).is_empty();
             let due = [
-                matches!(expired, Expired::Account(_)).then_some(accounts::Privacy::Retain),
+                matches!(expired, ExpiredByRetention::Account(_)).then_some(accounts::Privacy::Retain),
                 has_attributes.then_some(accounts::Privacy::ExpireAttributes),
             ];
             let change = due

@@ -12,7 +12,7 @@ use holdfast_node_shard::Shard;
 use holdfast_storage::schema::keys;
 use tokio::time::{Instant, sleep};
 
-use crate::TICK;
+use crate::LOG_CLOCK_TICK;
 
 /// The pause before the root key is tried again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
@@ -36,11 +36,11 @@ pub async fn unwrap_keys(shard: Arc<Shard>) {
         if stored.stamp.is_none() && shard.keys.root().is_ok() {
             // A new cluster uses its first data keys immediately. So check for them after each
             // applied log entry.
-            let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + TICK).await;
+            let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + LOG_CLOCK_TICK).await;
         } else if shard.keys.progress().problem.is_some() {
             sleep(RETRY_PAUSE).await;
         } else {
-            sleep(TICK).await;
+            sleep(LOG_CLOCK_TICK).await;
         }
     }
 }

@@ -14,7 +14,7 @@ use holdfast_storage::schema::redaction::{self, Progress};
 use holdfast_wire::v1;
 
 use super::{Privacy, Stage, advance};
-use crate::TICK;
+use crate::LOG_CLOCK_TICK;
 use crate::runner::{ScanStep, Task};
 
 /// The most requests for an erasure compaction that are remembered while backups may still hold the
@@ -23,7 +23,7 @@ const COMPACTION_ORDERS_MAX: usize = 400;
 
 /// If an erasure compaction is due, removes what is left of the erased data from the state, and
 /// then tells the members to run that compaction.
-pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
+pub async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let (shard, stages) = (&privacy.shard, privacy.stages()?);
     let number = shard.read_applied(ledger::last)?;
     let ordered = stages.order().number;
@@ -45,14 +45,14 @@ pub async fn order_compaction(privacy: &Privacy, task: &Task) -> Result<(), Fail
     advance(&privacy.writer, |stages| stages.begun = stages.begun.max(number)).await?;
     loop {
         let rows_are_left = task
-            .read(move |input| redaction::rows_are_left(&input.view, number, input.state.stamp.millis()))
+            .read(move |input| redaction::has_purged_rows_to_delete(&input.view, number, input.state.stamp.millis()))
             .await?;
         let why = "the items of purged accounts, or the rows of a purged realm, are still being deleted";
         privacy.set_erasure_blocker(Stage::Ordered, rows_are_left.then(|| why.to_owned()));
         if !rows_are_left {
             break;
         }
-        task.pause(TICK).await;
+        task.pause(LOG_CLOCK_TICK).await;
         proposal::leader_term(shard)?;
     }
     task.scan(

@@ -140,8 +140,8 @@ impl holdfast_restore::RestoreHost for FixedClock {
     }
 
     /// The restore computes the initial state of the new cluster in this engine.
-    fn scratch(&mut self) -> Result<holdfast_restore::Scratch, BackupError> {
-        Ok(holdfast_restore::Scratch {
+    fn scratch(&mut self) -> Result<holdfast_restore::ScratchStore, BackupError> {
+        Ok(holdfast_restore::ScratchStore {
             engine: Arc::new(FaultyDisk::new(0).open()?),
             guard: Box::new(()),
         })
@@ -331,7 +331,7 @@ impl History {
         ))
         .await?;
         let prepared = Box::pin(asked.prepare(around)).await?;
-        Box::pin(prepared.carry_out(engine, around)).await.map(drop)
+        Box::pin(prepared.execute_restore(engine, around)).await.map(drop)
     }
 
     fn record_restored(&mut self, order: &RestoreOptions, made: &ClusterState, counts: bool) {

@@ -4,9 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, Generations, Keys, LaterErasures, LedgerProblem, Lineage, Place};
+use holdfast_backup::{BackupError, Generations, Keys, LaterErasures, LedgerProblem, ErasureLineage, Place};
 use holdfast_consensus::{AmendableState, NewCluster, PeerAddresses, Survivor};
-use holdfast_restore::{Origin, Preflight, Reapplied, RestoreHost, RestoreOptions, Scratch};
+use holdfast_restore::{Origin, Preflight, ReappliedErasures, RestoreHost, RestoreOptions, ScratchStore};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::schema::ledger;
 use holdfast_storage_testing::faulty::FaultyDisk;
@@ -204,7 +204,7 @@ impl RestoreHost for ClockAhead {
         Clock::now(self)
     }
 
-    fn scratch(&mut self) -> Result<Scratch, BackupError> {
+    fn scratch(&mut self) -> Result<ScratchStore, BackupError> {
         unreachable!("these clusters archive no log")
     }
 }
@@ -221,13 +221,13 @@ impl SavedState {
     }
 
     pub(super) async fn later_erasures(&self, relatives: &[(Uuid, bool)], keys: &Keys) -> LaterErasures {
-        let lineage = Lineage {
+        let lineage = ErasureLineage {
             cluster_id: self.id.to_string(),
             relatives: relatives
                 .iter()
                 .map(|(id, counts)| (id.to_string(), *counts))
                 .collect(),
-            ..Lineage::default()
+            ..ErasureLineage::default()
         };
         let (place, state) = (
             Place::open(self.place.path().to_str().unwrap()).unwrap(),
@@ -245,7 +245,7 @@ impl SavedState {
     }
 
     /// Restores this state as a new cluster, and starts it.
-    pub(super) async fn restore(&self, choices: RestoreChoices<'_>) -> (LedgerCluster, Reapplied) {
+    pub(super) async fn restore(&self, choices: RestoreChoices<'_>) -> (LedgerCluster, ReappliedErasures) {
         self.try_restore(choices).await.unwrap()
     }
 
@@ -253,7 +253,7 @@ impl SavedState {
     pub(super) async fn try_restore(
         &self,
         choices: RestoreChoices<'_>,
-    ) -> Result<(LedgerCluster, Reapplied), String> {
+    ) -> Result<(LedgerCluster, ReappliedErasures), String> {
         let mut site = LedgerCluster::configure(&self.place, self.disk(), choices.hours);
         let engine: Arc<dyn Engine> = Arc::new(site.cluster.disks[&1].open().unwrap());
         let at = site.cluster.addresses(1);
@@ -287,7 +287,7 @@ impl SavedState {
             .await
             .unwrap();
         let prepared = Box::pin(asked.prepare(&mut around)).await.unwrap();
-        let report = Box::pin(prepared.carry_out(engine, &mut around)).await;
+        let report = Box::pin(prepared.execute_restore(engine, &mut around)).await;
         let repeated = report
             .map_err(|error| error.to_string().replace("--spare: ", ""))?
             .erased

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_node_calls::telemetry::STALENESS_HEADER;
 use holdfast_node_shard::Shard;
-use holdfast_node_transport::{Backlog, Charge};
+use holdfast_node_transport::{ResponseBacklog, MemoryCharge};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use holdfast_wire::v1;
 use parking_lot::Mutex;
@@ -20,11 +20,11 @@ const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 const MESSAGE_BYTES: usize = 256 << 10;
 
 /// A message, and the memory that it is charged until the caller has read it.
-type ChargedMessage = (v1::BatchResponse, Vec<Charge>);
+type ChargedMessage = (v1::BatchResponse, Vec<MemoryCharge>);
 
 pub(super) struct Outbox {
     shard: Arc<Shard>,
-    backlog: Backlog,
+    backlog: ResponseBacklog,
     /// The channel is unbounded, but it gets at most one message for each call.
     sender: mpsc::UnboundedSender<ChargedMessage>,
     state: Mutex<OutboxState>,
@@ -48,7 +48,7 @@ impl Outbox {
     /// The outbox for this many calls, and the receiver of its messages.
     pub(super) fn new(
         shard: Arc<Shard>,
-        backlog: Backlog,
+        backlog: ResponseBacklog,
         calls: usize,
     ) -> (Self, mpsc::UnboundedReceiver<ChargedMessage>) {
         let (sender, messages) = mpsc::unbounded_channel();

@@ -12,7 +12,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::Consumer;
 use holdfast_storage::schema::ledger;
 use holdfast_storage::schema::{change::ChangeLog, clock};
-use holdfast_types::{Delivered, Erasure, Millis, Stamp, StreamPosition};
+use holdfast_types::{SnapshotDelivery, Erasure, Millis, Stamp, StreamPosition};
 use holdfast_wire::convert::cursor::Cursor;
 
 /// The most erasure ledger entries that one acknowledgement reads. The next acknowledgement
@@ -65,7 +65,7 @@ pub(super) fn confirmed_purge_progress(
     let known = registered.max(Stamp(consumer.acknowledged_stamp));
     let doubtful = cursor.purges_after.min(through);
     if doubtful > known && !planted!("any-cursor-acknowledges") {
-        for (count, entry) in (1..).zip(ledger::later_than(view, known)?) {
+        for (count, entry) in (1..).zip(ledger::entries_after_stamp(view, known)?) {
             let entry = entry?;
             if entry.stamp > doubtful {
                 break;
@@ -97,8 +97,8 @@ fn stamp_before(stamp: Stamp) -> Stamp {
 fn timestamp_at_position(view: &dyn View, position: &StreamPosition) -> Result<Stamp, EngineError> {
     let log = ChangeLog::open(view, SHARD, position.index)?;
     let has_begun = match position.accounts {
-        Delivered::Since(time) => time <= log.state.stamp.millis(),
-        ref delivered => *delivered == Delivered::All,
+        SnapshotDelivery::Since(time) => time <= log.state.stamp.millis(),
+        ref delivered => *delivered == SnapshotDelivery::All,
     };
     if !has_begun || position.index < log.state.change_floor {
         return Ok(Stamp(0));

@@ -8,11 +8,11 @@ use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::Rpc;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::access::disclosure::Discloses;
+use holdfast_node_calls::access::disclosure::DisclosesAccounts;
 use holdfast_node_calls::call::Call;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_node_write::feature_level::require_available;
-use holdfast_storage::engine::{EngineError, Footprint, View};
+use holdfast_storage::engine::{EngineError, ReadFootprint, View};
 use holdfast_storage::reading::{Reading, RowExpectation};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{Feature, Millis, RealmId, Rejection};
@@ -24,7 +24,7 @@ use prost::Message;
 use crate::leader_reads::Read;
 
 /// The request of a point read.
-pub(crate) trait PointRead: Rpc + Discloses {
+pub(crate) trait PointRead: Rpc + DisclosesAccounts {
     type Query: Query<Response = Self::Response>;
 
     /// Validates the request, and converts it to a query.
@@ -70,7 +70,7 @@ pub(crate) trait Query: Send + Sync {
 
 /// Computes which rows a read depends on, for caching. `None`: do not cache the response, because
 /// rows that had to come from disk are rarely read.
-pub(crate) type CacheFootprint<'a> = Option<&'a dyn Fn() -> Option<Footprint>>;
+pub(crate) type CacheFootprint<'a> = Option<&'a dyn Fn() -> Option<ReadFootprint>>;
 
 /// The response to a point read, and the expiry of its item.
 pub(crate) struct Found<R> {
@@ -162,7 +162,7 @@ impl<'a> ReadContext<'a> {
         }
         let mut reading = Reading::for_read_request(Q::UNCACHED_ROW_HINT);
         reading.compute(&self.fresh.view, |view| self.read(query, view));
-        if reading.has_guesses() {
+        if reading.has_unfetched_rows() {
             return Ok(FirstAttempt::Missing(reading));
         }
         self.finish(query, reading).map(FirstAttempt::Found)
@@ -184,7 +184,7 @@ impl<'a> ReadContext<'a> {
         let rows = reading.take().expect("the reading is complete")?;
         let rows = rows.map_err(|error| self.calls.shard.stop_on_unreadable_row(&error))?;
         let footprint = || reading.footprint(&*self.fresh.view);
-        let warm: CacheFootprint<'_> = (!reading.is_cold()).then_some(&footprint);
+        let warm: CacheFootprint<'_> = (!reading.needed_disk_read()).then_some(&footprint);
         catch_panic(|| query.finish(rows, self, warm))?
     }
 }
@@ -222,7 +222,7 @@ impl<M: PointRead> Read for M {
                     on.finish(&query, reading)?
                 }
             };
-            if on.fresh.may_serve(found.end).await? {
+            if on.fresh.may_serve_expiring_items(found.end).await? {
                 return Ok(found.response.into_response());
             }
         }

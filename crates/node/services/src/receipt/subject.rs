@@ -148,7 +148,7 @@ impl SubjectLookup<'_> {
         let deletion = person.deletion.filter(|deletion| deletion.purged);
         let deletion = deletion.ok_or_else(|| not_purged_error("account", person.state()))?;
         let entry = self
-            .read_rows(|view| ledger::purge_of(&*view, realm.value.number, &person.id))
+            .read_rows(|view| ledger::account_purge_entry(&*view, realm.value.number, &person.id))
             .await?;
         let mut parts = vec![id];
         if let Some(Erasure::Purged { merged, .. }) = entry.as_ref().map(|entry| &entry.erasure) {

@@ -15,7 +15,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::forwardable::Forwardable;
-use holdfast_node_calls::router::{self, OnLeader};
+use holdfast_node_calls::router::{self, ExecuteOnLeader};
 use holdfast_node_calls::{Calls, access};
 use holdfast_node_write::proposal;
 use holdfast_wire::convert::import;
@@ -152,7 +152,7 @@ impl ItemSender {
         }
     }
 
-    pub(super) async fn send_once<M: OnLeader<Streams>>(
+    pub(super) async fn send_once<M: ExecuteOnLeader<Streams>>(
         &self,
         step: &M,
         give_up: Deadline,

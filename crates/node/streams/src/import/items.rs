@@ -11,7 +11,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{PreparedRequest, execute_all, requests_of};
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_write::{Answer, Done};
 use holdfast_types::Millis;
 use holdfast_wire::convert::accounts;
@@ -31,7 +31,7 @@ const JOB_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Executes the job's items in steps, sized by the CPU budget for bulk work. Returns the results of
 /// a prefix of the items. The sending node must send the rest again.
-impl OnLeader<Streams> for ImportSteps {
+impl ExecuteOnLeader<Streams> for ImportSteps {
     async fn run(
         self,
         calls: &Calls,
@@ -53,7 +53,7 @@ impl OnLeader<Streams> for ImportSteps {
             && results.iter().all(Result::is_ok)
         {
             let _step_permit = budget.acquire_step_permit(&budget.imports).await;
-            let step = items.by_ref().take(budget.step_accounts()).collect();
+            let step = items.by_ref().take(budget.accounts_per_step()).collect();
             match execute_in_one_entry(&options, birth, step, calls, call, permit.clone(), ready(())).await {
                 Ok(more) => results.extend(more),
                 Err(failure) => results.push(Err(failure)),

@@ -11,7 +11,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_write::level1::import_order::ItemDependencies;
 use holdfast_types::Millis;
 use holdfast_wire::convert::import::{self, ImportOptions};
@@ -67,7 +67,7 @@ impl ItemSender {
     /// Waits for earlier conflicting items, then retries this item until it has a final result.
     async fn retry_item<M>(self, step: M, index: u64, mut turn: ItemDependencies) -> ItemResults
     where
-        M: OnLeader<Streams, Response = v1::ImportItemResult>,
+        M: ExecuteOnLeader<Streams, Response = v1::ImportItemResult>,
     {
         turn.wait().await;
         let give_up = Deadline::after(ITEM_RETRY_WINDOW);
@@ -92,7 +92,7 @@ impl ItemSender {
     }
 }
 
-impl OnLeader<Streams> for ImportStep {
+impl ExecuteOnLeader<Streams> for ImportStep {
     async fn run(
         self,
         calls: &Calls,
@@ -103,7 +103,7 @@ impl OnLeader<Streams> for ImportStep {
     }
 }
 
-impl OnLeader<Streams> for ExtendedImportStep {
+impl ExecuteOnLeader<Streams> for ExtendedImportStep {
     async fn run(
         self,
         calls: &Calls,

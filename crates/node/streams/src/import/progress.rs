@@ -15,13 +15,13 @@
 use std::sync::Arc;
 
 use holdfast_accounts::ImportMode;
-use holdfast_machine::Expect;
+use holdfast_machine::ExpectedRowState;
 use holdfast_markers::reached;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::OnLeader;
+use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::realms;
 use holdfast_node_write::change::{WriteDecision, ReadFreshness};
 use holdfast_node_write::{feature_level, proposal};
@@ -37,7 +37,7 @@ use crate::Streams;
 /// ago, because segments begin at least half a request window apart.
 const SEGMENTS_MAX: usize = 64;
 
-impl OnLeader<Streams> for ImportCheckpoint {
+impl ExecuteOnLeader<Streams> for ImportCheckpoint {
     async fn run(
         self,
         calls: &Calls,
@@ -81,7 +81,7 @@ impl OnLeader<Streams> for ImportCheckpoint {
                 }
                 let expect = found
                     .as_ref()
-                    .map_or(Expect::Absent, |found| Expect::Stamp(found.stamp));
+                    .map_or(ExpectedRowState::Absent, |found| ExpectedRowState::Stamp(found.stamp));
                 let mutation = row::mutation(realm, options.import_id, &call.caller, &progress, expect);
                 Ok(WriteDecision::write(mutation, progress))
             });

@@ -13,7 +13,7 @@ use holdfast_storage::schema;
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::change::{ChangeLog, ChangeRow};
 use holdfast_types::{
-    Account, AccountId, AccountState, Caller, Delivered, Millis, Realm, Stamp, StreamPosition,
+    Account, AccountId, AccountState, Caller, SnapshotDelivery, Millis, Realm, Stamp, StreamPosition,
 };
 use holdfast_wire::convert::changes::{self, Filter};
 use holdfast_wire::convert::cursor::Cursor;
@@ -149,9 +149,9 @@ impl Feed {
     fn is_in_stream(&self, change: &ChangeRow) -> bool {
         let realm = &self.realm.value;
         let delivered = match &self.position.accounts {
-            Delivered::All => true,
-            Delivered::Since(time) => change.event.stamp.millis() >= *time,
-            Delivered::Through(_) => !self.is_pending_in_snapshot(&change.event.value.account),
+            SnapshotDelivery::All => true,
+            SnapshotDelivery::Since(time) => change.event.stamp.millis() >= *time,
+            SnapshotDelivery::Through(_) => !self.is_pending_in_snapshot(&change.event.value.account),
         };
         // A registered consumer gets a purge even before the initial snapshot reaches that account.
         // Otherwise it could acknowledge a position past a purge that it never saw.
@@ -184,8 +184,8 @@ impl Feed {
     fn is_pending_in_snapshot(&self, account: &AccountId) -> bool {
         let key = |account: &AccountId| schema::account::key(&self.realm.value, account);
         match &self.position.accounts {
-            Delivered::All | Delivered::Since(_) => false,
-            Delivered::Through(last) => last.as_ref().is_none_or(|last| key(account) > key(last)),
+            SnapshotDelivery::All | SnapshotDelivery::Since(_) => false,
+            SnapshotDelivery::Through(last) => last.as_ref().is_none_or(|last| key(account) > key(last)),
         }
     }
 
@@ -193,8 +193,8 @@ impl Feed {
     fn read_accounts(&mut self, view: &Arc<dyn View>) -> Result<(), EngineError> {
         let realm = self.realm.clone();
         let last = match &self.position.accounts {
-            Delivered::All | Delivered::Since(_) => return Ok(()),
-            Delivered::Through(last) => last.clone(),
+            SnapshotDelivery::All | SnapshotDelivery::Since(_) => return Ok(()),
+            SnapshotDelivery::Through(last) => last.clone(),
         };
         let mut rows = schema::account::accounts_after(&**view, &realm.value, last.as_ref());
         for _ in 0..ROWS_PER_STEP {
@@ -202,14 +202,14 @@ impl Feed {
                 return Ok(());
             }
             let Some(row) = rows.next().transpose()? else {
-                self.position.accounts = Delivered::All;
+                self.position.accounts = SnapshotDelivery::All;
                 if planted!("last-change-repeated-after-snapshot") {
                     self.position.index -= 1;
                 }
                 return Ok(());
             };
             let account = row.value;
-            self.position.accounts = Delivered::Through(Some(account.id.clone()));
+            self.position.accounts = SnapshotDelivery::Through(Some(account.id.clone()));
             if self.filter.has_state(account.state()) {
                 self.add_change(
                     changes::snapshot_to_message(&realm.value.id, &account),

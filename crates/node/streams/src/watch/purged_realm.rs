@@ -16,7 +16,7 @@ use holdfast_node_shard::{SHARD, Shard, reads};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer;
 use holdfast_storage::schema::purged_realm::{FormerAccount, PurgedRealm};
-use holdfast_types::{Account, AccountId, Deletion, Delivered, Millis, RealmId, Stamp, StreamPosition};
+use holdfast_types::{Account, AccountId, Deletion, SnapshotDelivery, Millis, RealmId, Stamp, StreamPosition};
 use holdfast_wire::convert::cursor::Cursor;
 use holdfast_wire::convert::{accounts, changes, time};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
@@ -105,16 +105,16 @@ pub(super) async fn send_purges(
 fn next_accounts(
     view: &dyn View,
     realm: &PurgedRealm,
-    delivered: &mut Delivered,
+    delivered: &mut SnapshotDelivery,
 ) -> Result<Vec<(AccountId, FormerAccount)>, EngineError> {
     let found = match delivered {
-        Delivered::Through(last) if realm.is_complete(view)? => {
+        SnapshotDelivery::Through(last) if realm.is_complete(view)? => {
             realm.accounts_after(view, last.as_ref(), MESSAGE_PURGES_MAX)?
         }
         _ => return Ok(Vec::new()),
     };
     let last = found.get(MESSAGE_PURGES_MAX - 1);
-    *delivered = last.map_or(Delivered::All, |(id, _)| Delivered::Through(Some(id.clone())));
+    *delivered = last.map_or(SnapshotDelivery::All, |(id, _)| SnapshotDelivery::Through(Some(id.clone())));
     Ok(found)
 }
 

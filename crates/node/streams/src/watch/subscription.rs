@@ -9,7 +9,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::consumer;
 use holdfast_types::{
-    Delivered, FieldViolation, Millis, Realm, RealmId, RealmNumber, Rejection, Role, Stamp, StreamPosition,
+    SnapshotDelivery, FieldViolation, Millis, Realm, RealmId, RealmNumber, Rejection, Role, Stamp, StreamPosition,
 };
 use holdfast_wire::convert::changes::{CURSOR_FIELD, Filter, Start, TOKEN_FIELD, WatchAccounts};
 use holdfast_wire::status::{Problem, Reason};
@@ -74,7 +74,7 @@ impl Subscription {
             let begun = cursor
                 .map(|cursor| cursor.position)
                 .filter(StreamPosition::is_of_purged_realm);
-            let position = begun.unwrap_or(StreamPosition::ending(fresh.index + 1, Delivered::Through(None)));
+            let position = begun.unwrap_or(StreamPosition::ending(fresh.index + 1, SnapshotDelivery::Through(None)));
             return Ok((StreamStart::Ending(position), subscription));
         };
         let mut feed = Box::new(Feed {
@@ -136,10 +136,10 @@ fn first_position(
     };
     let next = fresh.index + 1;
     let position = match start {
-        Start::Now => with(next, Delivered::All),
-        Start::Snapshot => with(next, Delivered::Through(None)),
+        Start::Now => with(next, SnapshotDelivery::All),
+        Start::Snapshot => with(next, SnapshotDelivery::Through(None)),
         Start::Time(time) => {
-            if time < log.complete_from().map_err(unreadable)? {
+            if time < log.retained_since().map_err(unreadable)? {
                 return Err(cursor_expired(shard, &log));
             }
             let first = shard
@@ -148,11 +148,11 @@ fn first_position(
             match log.first_at(first).map_err(unreadable)? {
                 Some(place) => StreamPosition {
                     sequence: place.sequence,
-                    ..with(place.index, Delivered::All)
+                    ..with(place.index, SnapshotDelivery::All)
                 },
                 // No change is that recent yet. The start time may be in the future, for example if
                 // the caller's clock is ahead.
-                None => with(next, Delivered::Since(time)),
+                None => with(next, SnapshotDelivery::Since(time)),
             }
         }
         Start::Token(token) => {
@@ -160,7 +160,7 @@ fn first_position(
                 && token.shard == SHARD
                 && token.realm == realm.number;
             check_position_origin(TOKEN_FIELD, belongs, token.index < next)?;
-            with(token.index + 1, Delivered::All)
+            with(token.index + 1, SnapshotDelivery::All)
         }
         Start::Cursor(cursor) => cursor.position,
     };
@@ -185,7 +185,7 @@ fn check_position_origin(field: &str, belongs: bool, reached: bool) -> Result<()
 
 /// The failure of a stream whose next changes may have been deleted.
 pub(super) fn cursor_expired(shard: &Shard, log: &ChangeLog<'_>) -> Failure {
-    let oldest = match log.complete_from() {
+    let oldest = match log.retained_since() {
         Ok(oldest) => oldest,
         Err(error) => return shard.stop_on_unreadable_row(&error),
     };

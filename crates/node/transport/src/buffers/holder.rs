@@ -54,7 +54,7 @@ pub(super) struct MemoryHolder {
 #[derive(Default)]
 pub(super) struct HeldMemory {
     /// The charge for the buffer in which messages are decoded or encoded.
-    pub(super) charge: Option<Charge>,
+    pub(super) charge: Option<MemoryCharge>,
     /// The part of the current response message that HTTP has not taken yet.
     pub(super) rest: Bytes,
     /// The response's later messages.
@@ -152,14 +152,14 @@ impl MemoryHolder {
 }
 
 /// Bytes charged to a request or response and to its port's memory pool, until this is dropped.
-pub struct Charge {
+pub struct MemoryCharge {
     pub(super) holder: Arc<MemoryHolder>,
     bytes: usize,
 }
 
-impl Charge {
+impl MemoryCharge {
     pub(super) fn new(holder: &Arc<MemoryHolder>) -> Self {
-        Charge {
+        MemoryCharge {
             holder: holder.clone(),
             bytes: 0,
         }
@@ -187,7 +187,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         self.holder.meter.lock().bytes -= self.bytes;
         self.holder.buffers.pool.remove(self.bytes);

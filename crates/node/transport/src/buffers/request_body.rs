@@ -13,7 +13,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::holder::{CALL_OVERHEAD_BYTES, Charge, MemoryHolder, Size};
+use super::holder::{CALL_OVERHEAD_BYTES, MemoryCharge, MemoryHolder, Size};
 use super::{ConnectionBuffers, Protocol};
 use crate::connect_protocol::GRPC_PREFIX_BYTES;
 
@@ -72,7 +72,7 @@ impl RequestBody {
             return false;
         };
         content.task = Some(context.waker().clone());
-        let charge = content.charge.get_or_insert_with(|| Charge::new(holder));
+        let charge = content.charge.get_or_insert_with(|| MemoryCharge::new(holder));
         let fits = charge.grow_to(bytes, Size::of(bytes));
         if !fits {
             self.buffers.pool.count_refusal();

@@ -17,8 +17,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
 
-use super::holder::{CALL_OVERHEAD_BYTES, Charge, HeldMemory, MemoryHolder, Size};
-use super::{Backlog, ConnectionBuffers, Protocol};
+use super::holder::{CALL_OVERHEAD_BYTES, MemoryCharge, HeldMemory, MemoryHolder, Size};
+use super::{ResponseBacklog, ConnectionBuffers, Protocol};
 use crate::connect_protocol;
 
 /// The size of an HTTP/2 frame.
@@ -41,7 +41,7 @@ pub(crate) fn charge_response(
         return response;
     }
     let (mut head, mut body) = response.into_parts();
-    let backlog = head.extensions.remove::<Backlog>();
+    let backlog = head.extensions.remove::<ResponseBacklog>();
     let mut leaving = ResponseBody {
         has_backlog: backlog.is_some(),
         holder: backlog.map_or_else(|| MemoryHolder::new(buffers), |backlog| backlog.0),
@@ -70,7 +70,7 @@ fn pool_full_status() -> Status {
 struct ResponseBody {
     holder: Arc<MemoryHolder>,
     protocol: Protocol,
-    /// Whether a [`Backlog`] has already charged the messages to the memory pool.
+    /// Whether a [`ResponseBacklog`] has already charged the messages to the memory pool.
     has_backlog: bool,
     /// The bytes that are still to be sent, if the length is known.
     left: Option<u64>,
@@ -110,7 +110,7 @@ impl ResponseBody {
         };
         content.rest = message;
         self.holder.begin_message();
-        let charge = content.charge.get_or_insert_with(|| Charge::new(&self.holder));
+        let charge = content.charge.get_or_insert_with(|| MemoryCharge::new(&self.holder));
         let fits = charge.grow_to(bytes, size);
         if !fits {
             self.holder.buffers.pool.count_refusal();
@@ -206,12 +206,12 @@ impl Drop for ResponseBody {
 /// until it is dropped.
 struct ResponsePiece {
     data: Vec<u8>,
-    charge: Charge,
+    charge: MemoryCharge,
 }
 
 impl ResponsePiece {
     fn new(holder: &Arc<MemoryHolder>, data: &[u8]) -> Self {
-        let mut charge = Charge::new(holder);
+        let mut charge = MemoryCharge::new(holder);
         charge.add(data.len() + PIECE_OVERHEAD_BYTES);
         holder.begin_waiting_for_caller();
         ResponsePiece {

@@ -198,7 +198,7 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<EvaluatedRequest, Failur
     let (wall, doubt) = shard.time_estimate(state.stamp, shard.unconfirmed_ms(&*view)?);
     let rows = RowView::new(view, realm)
         .for_write_evaluation(&state, doubt.unconfirmed_ms)
-        .sharing(shard.realms.has_had_accounts_flag(request.realm));
+        .with_has_had_accounts_flag(shard.realms.has_had_accounts_flag(request.realm));
     let log_clock = current_stamp(state.stamp, wall).millis();
     let evaluation = evaluate_on_rows(&rows, wall, log_clock, doubt, request).map_err(unreadable)?;
     Ok(EvaluatedRequest {

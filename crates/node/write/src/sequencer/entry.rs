@@ -5,14 +5,14 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use holdfast_accounts::{Request, Versioned};
 use holdfast_consensus::ProposeError;
-use holdfast_machine::{Body, Command, Evaluated, Mutation, Reply, Sequenced, State, add_row, envelope};
-use holdfast_markers::sizes::ROUND_REQUESTS;
+use holdfast_machine::{Body, Command, SequencedChange, Mutation, Reply, SequencedWrites, State, add_row, envelope};
+use holdfast_markers::sizes::PIPELINED_ENTRY_REQUESTS_MIN;
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::stages::Stage;
 use holdfast_node_shard::fence;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::proposed::{Replaced, Written};
+use holdfast_storage::proposed::{RollbackValue, Written};
 use holdfast_storage::schema::{access, keys, ledger};
 use holdfast_types::{AccessRules, Family, Rejection, Stamp};
 use holdfast_wire::status::Reason;
@@ -52,7 +52,7 @@ pub(super) struct Entry<'c> {
     /// Change events, in order.
     events: Vec<Bytes>,
     /// The individual mutations, if replicas are to verify them.
-    evaluated: Vec<Evaluated>,
+    evaluated: Vec<SequencedChange>,
     prepared: Vec<EvaluatedItem>,
     tally: OutcomeCounts,
     evaluations: usize,
@@ -65,7 +65,7 @@ struct Savepoint {
     events: usize,
     evaluated: usize,
     bytes: usize,
-    rows: Vec<Replaced>,
+    rows: Vec<RollbackValue>,
 }
 
 /// A complete log entry, ready to be proposed.
@@ -97,9 +97,9 @@ impl<'c> Entry<'c> {
             .access
             .read(&writer.shard.group.view())
             .map_err(unreadable)?;
-        let rules = access::read_again(&*on.view, applied.as_ref()).map_err(unreadable)?;
+        let rules = access::read_if_changed(&*on.view, applied.as_ref()).map_err(unreadable)?;
         Ok(Entry {
-            successor: writer.shard.successor_in(&*on.view)?,
+            successor: writer.shard.successor_cluster_in(&*on.view)?,
             writer,
             on,
             key_id: keys.value.current(),
@@ -124,7 +124,7 @@ impl<'c> Entry<'c> {
 
     /// Whether the entry is large enough to be proposed while others are in flight.
     pub(super) fn is_worth_pipelining(&self) -> bool {
-        self.evaluations >= ROUND_REQUESTS || self.bytes >= ENTRY_BYTES
+        self.evaluations >= PIPELINED_ENTRY_REQUESTS_MIN || self.bytes >= ENTRY_BYTES
     }
 
     /// Whether the log entry contains import items or writes of background tasks.
@@ -182,7 +182,7 @@ impl<'c> Entry<'c> {
 
     /// Adds the writes of a job's requests to the entry. Returns the answers to send once the entry
     /// is applied, or `None` if a request needs a row that is not in memory.
-    async fn add_requests(&mut self, job: &mut Job, replaced: &mut Vec<Replaced>) -> Option<Vec<Answer>> {
+    async fn add_requests(&mut self, job: &mut Job, replaced: &mut Vec<RollbackValue>) -> Option<Vec<Answer>> {
         let (length, is_import) = (job.requests.len(), job.is_import());
         let mut answers = Vec::with_capacity(length);
         let mut outcomes = Vec::with_capacity(length);
@@ -226,7 +226,7 @@ impl<'c> Entry<'c> {
         &mut self,
         request: &Request,
         verdict: EvaluationResult,
-        replaced: &mut Vec<Replaced>,
+        replaced: &mut Vec<RollbackValue>,
     ) -> Result<(&'static str, Answer), Failure> {
         let writer = self.writer;
         let PlannedWrite {
@@ -332,12 +332,12 @@ impl<'c> Entry<'c> {
 
     /// Adds the rows of one change to the entry, with the next timestamp. Fails if its secrets
     /// cannot be encrypted.
-    fn add_write(&mut self, mut mutation: Mutation, replaced: &mut Vec<Replaced>) -> Result<(), EngineError> {
+    fn add_write(&mut self, mut mutation: Mutation, replaced: &mut Vec<RollbackValue>) -> Result<(), EngineError> {
         keys::seal(&mut mutation.writes, self.key_id, &self.writer.shard.keys.ring)?;
         let stamp = self.on.state.stamp.next(self.on.wall);
         self.on.state.stamp = stamp;
         if IS_VERIFIED {
-            self.evaluated.push(Evaluated {
+            self.evaluated.push(SequencedChange {
                 stamp,
                 mutation: mutation.clone(),
             });
@@ -368,7 +368,7 @@ impl<'c> Entry<'c> {
         for event in &self.events {
             add_row(&mut rows, Family::Change, &[], Some(event));
         }
-        let sequenced = Sequenced {
+        let sequenced = SequencedWrites {
             base: self.on.state.digest,
             seed: rand::random(),
             // The log entry gets a new timestamp even if it writes no rows.

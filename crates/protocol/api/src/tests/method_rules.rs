@@ -5,7 +5,7 @@ use std::path::Path;
 use holdfast_types::Role::{self, Application, Login, Pipeline, Reader, Support};
 
 use super::generator;
-use crate::TYPES;
+use crate::API_DESCRIPTOR_POOL;
 use crate::methods::{ALL, Audit, BATCH, Callers, Effect, Method, Permit, Route};
 
 fn method(verb: &str) -> &'static Method {
@@ -129,7 +129,7 @@ fn the_options_fit_the_requests() {
     for (number, method) in ALL.iter().enumerate() {
         assert_eq!(method.number, number);
         let (_, verb) = method.service_and_verb();
-        let request = TYPES
+        let request = API_DESCRIPTOR_POOL
             .get_message_by_name(&format!("holdfast.v1.{verb}Request"))
             .unwrap();
         // Each change of a batch has its own id.
@@ -148,7 +148,7 @@ fn every_request_about_accounts_names_its_realm() {
     use crate::v1;
     for method in ALL.iter().filter(|method| method.is_on_client_port()) {
         let (_, verb) = method.service_and_verb();
-        let request = TYPES
+        let request = API_DESCRIPTOR_POOL
             .get_message_by_name(&format!("holdfast.v1.{verb}Request"))
             .unwrap();
         let names = ["parent", "name", "account"].map(|field| request.get_field_by_name(field).is_some());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    AccessChange, AccessRules, Actor, CallerPattern, OTHER_CALLERS, PATTERN, RealmId, RealmRoles, Rejection,
+    AccessChange, AccessRules, Actor, CallerPattern, OTHER_CALLERS, CALLER_PATTERN_PREFIX, RealmId, RealmRoles, Rejection,
     Role, SerialNumber, is_verified_name,
 };
 
@@ -131,7 +131,7 @@ pub fn revoke_certificate(message: v1::RevokeCertificateRequest) -> Result<Revok
 pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerRequest, Rejection> {
     let mut check = Check::new();
     let name = &message.caller;
-    if !(1..=CALLER_BYTES_MAX).contains(&name.len()) || name == OTHER_CALLERS || name.starts_with(PATTERN) {
+    if !(1..=CALLER_BYTES_MAX).contains(&name.len()) || name == OTHER_CALLERS || name.starts_with(CALLER_PATTERN_PREFIX) {
         check.wrong(
             "caller",
             format!("must be the name of one caller, with 1 to {CALLER_BYTES_MAX} bytes"),
@@ -144,7 +144,7 @@ pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerReque
 /// Checks the caller name or pattern in a rule. It rejects names that no certificate can have,
 /// because such a rule would have no effect.
 fn check_rule_caller(check: &mut Check, field: &str, name: &str) {
-    let pattern = name.strip_prefix(PATTERN);
+    let pattern = name.strip_prefix(CALLER_PATTERN_PREFIX);
     match pattern.map(CallerPattern::parse) {
         Some(Err(why)) => check.wrong(field, why),
         _ => check_caller(check, field, pattern.unwrap_or(name)),
@@ -166,7 +166,7 @@ pub(super) fn check_caller(check: &mut Check, field: &str, name: &str) {
             field,
             format!("must have at most {CALLER_BYTES_MAX} bytes, and no control characters"),
         );
-    } else if name.starts_with(PATTERN) {
+    } else if name.starts_with(CALLER_PATTERN_PREFIX) {
         check.wrong(field, "must name one caller, not a pattern");
     } else if !is_verified_name(name) {
         let why = "is not from a certificate, so any client can use it; `*` is the rule for such callers";
@@ -178,7 +178,7 @@ pub(super) fn check_caller(check: &mut Check, field: &str, name: &str) {
 }
 
 pub(super) fn read_roles(check: &mut Check, field: &str, caller: &str, roles: &[i32]) -> BTreeSet<Role> {
-    let is_for_many = caller == OTHER_CALLERS || caller.starts_with(PATTERN);
+    let is_for_many = caller == OTHER_CALLERS || caller.starts_with(CALLER_PATTERN_PREFIX);
     let mut read = BTreeSet::new();
     for (at, role) in roles.iter().enumerate() {
         let role = match v1::Role::try_from(*role) {

@@ -22,7 +22,7 @@
 
 use bytes::Bytes;
 use holdfast_types::{
-    AccountId, Delivered, Millis, OlderChange, RealmNumber, ShardId, Stamp, StreamPosition,
+    AccountId, SnapshotDelivery, Millis, OlderChange, RealmNumber, ShardId, Stamp, StreamPosition,
 };
 
 use super::changes::Filter;
@@ -58,12 +58,12 @@ impl Cursor {
         bytes.extend_from_slice(&index.to_be_bytes());
         bytes.extend_from_slice(&sequence.to_be_bytes());
         match accounts {
-            Delivered::All => bytes.push(0),
-            Delivered::Through(last) => {
+            SnapshotDelivery::All => bytes.push(0),
+            SnapshotDelivery::Through(last) => {
                 bytes.push(1);
                 bytes.extend_from_slice(last.as_ref().map_or("", AccountId::as_str).as_bytes());
             }
-            Delivered::Since(time) => {
+            SnapshotDelivery::Since(time) => {
                 bytes.push(2);
                 bytes.extend_from_slice(&time.0.to_be_bytes());
             }
@@ -96,13 +96,13 @@ fn decode_cursor(rest: &mut &[u8]) -> Option<Cursor> {
     let index = u64::from_be_bytes(take_bytes(rest)?);
     let sequence = u32::from_be_bytes(take_bytes(rest)?);
     let accounts = match take_bytes::<1>(rest)? {
-        [0] if rest.is_empty() => Delivered::All,
-        [1] if rest.is_empty() => Delivered::Through(None),
+        [0] if rest.is_empty() => SnapshotDelivery::All,
+        [1] if rest.is_empty() => SnapshotDelivery::Through(None),
         [1] => {
             let id = std::str::from_utf8(rest).ok()?;
-            Delivered::Through(Some(AccountId::new(id).ok()?))
+            SnapshotDelivery::Through(Some(AccountId::new(id).ok()?))
         }
-        [2] => Delivered::Since(Millis(u64::from_be_bytes((*rest).try_into().ok()?))),
+        [2] => SnapshotDelivery::Since(Millis(u64::from_be_bytes((*rest).try_into().ok()?))),
         _ => return None,
     };
     Some(Cursor {
@@ -168,10 +168,10 @@ mod tests {
     fn cursors_come_back_and_belong_to_one_filter() {
         let filter = Filter::default();
         let accounts = [
-            Delivered::All,
-            Delivered::Since(Millis(6)),
-            Delivered::Through(None),
-            Delivered::Through(Some(AccountId::new("user-1").unwrap())),
+            SnapshotDelivery::All,
+            SnapshotDelivery::Since(Millis(6)),
+            SnapshotDelivery::Through(None),
+            SnapshotDelivery::Through(Some(AccountId::new("user-1").unwrap())),
         ];
         for accounts in accounts {
             let cursor = Cursor {

@@ -6,7 +6,7 @@
 //! *birth*, which the node chooses, because an import may take longer than the request window.
 
 use holdfast_accounts::{
-    ImportEdit, ImportMode, ImportedCredential, Mirroring, NewAccount, NewSecrets, Operation, SourceRow,
+    ImportEdit, ImportMode, ImportedCredential, MirrorRequest, NewAccount, NewSecrets, Operation, SourceRow,
     credential_violations,
 };
 use holdfast_types::{Actor, CredentialId, FieldViolation, Millis, RealmId, Rejection, RequestId};
@@ -158,7 +158,7 @@ pub fn item(
     let operation = match options.mode {
         ImportMode::Mirror | ImportMode::Compare => {
             read_source_row(&mut check, lasting_id, message).map(|row| {
-                Operation::Mirror(Mirroring {
+                Operation::Mirror(MirrorRequest {
                     generation: options.mirror_generation,
                     row,
                 })

@@ -147,7 +147,7 @@ pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rej
 }
 
 /// Converts to protobuf the lists of collections in which sessions were and were not ended.
-pub fn session_reach_to_message(reach: holdfast_types::SessionReach) -> v1::SessionReach {
+pub fn session_reach_to_message(reach: holdfast_types::SessionStampScope) -> v1::SessionReach {
     v1::SessionReach {
         reached_collections: reach.reached,
         unreached_collections: reach.unreached,

@@ -14,7 +14,7 @@ const BACKUP_NAME_BYTES_MAX: usize = 100;
 
 /// The options that all membership changes share.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Terms {
+pub struct MembershipChangeOptions {
     /// The id that the current membership must have. `None`: any.
     pub expected_membership_id: Option<String>,
     /// Return the expected result, but change nothing.
@@ -28,8 +28,8 @@ fn read_change_options(
     expected_membership_id: String,
     validate_only: bool,
     context: Option<v1::RequestContext>,
-) -> Terms {
-    Terms {
+) -> MembershipChangeOptions {
+    MembershipChangeOptions {
         expected_membership_id: etag(expected_membership_id),
         validate_only,
         actor: check.actor(context),
@@ -39,7 +39,7 @@ fn read_change_options(
 /// Reads an AddLearner request: the node, its addresses and the options.
 pub fn add_learner(
     message: v1::AddLearnerRequest,
-) -> Result<(NodeId, v1::MemberAddresses, Terms), Rejection> {
+) -> Result<(NodeId, v1::MemberAddresses, MembershipChangeOptions), Rejection> {
     let mut check = Check::new();
     let node = read_node_id(&mut check, "node_id", message.node_id);
     let addresses = read_addresses(&mut check, message.addresses);
@@ -56,7 +56,7 @@ pub fn add_learner(
 }
 
 /// Reads a PromoteMember request: the learner and the options.
-pub fn promote_member(message: v1::PromoteMemberRequest) -> Result<(NodeId, Terms), Rejection> {
+pub fn promote_member(message: v1::PromoteMemberRequest) -> Result<(NodeId, MembershipChangeOptions), Rejection> {
     let mut check = Check::new();
     let node = read_node_id(&mut check, "node_id", message.node_id);
     let terms = read_change_options(
@@ -69,7 +69,7 @@ pub fn promote_member(message: v1::PromoteMemberRequest) -> Result<(NodeId, Term
 }
 
 /// Reads a RemoveMember request: the member and the options.
-pub fn remove_member(message: v1::RemoveMemberRequest) -> Result<(NodeId, Terms), Rejection> {
+pub fn remove_member(message: v1::RemoveMemberRequest) -> Result<(NodeId, MembershipChangeOptions), Rejection> {
     // RemoveMember has the same fields as PromoteMember.
     promote_member(v1::PromoteMemberRequest {
         node_id: message.node_id,
@@ -89,7 +89,7 @@ pub struct ReplaceMember {
     /// The addresses of the new member.
     pub addresses: v1::MemberAddresses,
     /// The options of the membership change.
-    pub terms: Terms,
+    pub terms: MembershipChangeOptions,
 }
 
 /// Parses and validates a ReplaceMember request.
@@ -124,7 +124,7 @@ pub fn replace_member(message: v1::ReplaceMemberRequest) -> Result<ReplaceMember
 /// Reads a SetMemberAddresses request: the member, its addresses and the options.
 pub fn set_member_addresses(
     message: v1::SetMemberAddressesRequest,
-) -> Result<(NodeId, v1::MemberAddresses, Terms), Rejection> {
+) -> Result<(NodeId, v1::MemberAddresses, MembershipChangeOptions), Rejection> {
     // SetMemberAddresses has the same fields as AddLearner.
     add_learner(v1::AddLearnerRequest {
         node_id: message.node_id,
@@ -169,7 +169,7 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
 
 /// Which of the checks before a cluster bootstrap may be skipped if their target is unreachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct BootstrapSkips {
+pub struct SkippableBootstrapChecks {
     /// Bootstrap even if the backup location is unreachable.
     pub place: bool,
     /// Bootstrap even if the nodes in `cluster.join` are unreachable.
@@ -177,10 +177,10 @@ pub struct BootstrapSkips {
 }
 
 /// Parses and validates an InitCluster request.
-pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(BootstrapSkips, Actor), Rejection> {
+pub fn init_cluster(message: v1::InitClusterRequest) -> Result<(SkippableBootstrapChecks, Actor), Rejection> {
     let mut check = Check::new();
     let actor = check.actor(message.context);
-    let excused = BootstrapSkips {
+    let excused = SkippableBootstrapChecks {
         place: message.without_asking_backups,
         nodes: message.without_silent_nodes,
     };

@@ -3,7 +3,7 @@
 //! An import without `restore` reads only the state and the legal holds, and refuses an account
 //! whose deletion, suspension or holds would be lost.
 
-use holdfast_accounts::Past;
+use holdfast_accounts::RestoredAccountHistory;
 use holdfast_types::{AccountId, Deletion, Millis};
 use prost_types::Timestamp;
 
@@ -67,7 +67,7 @@ pub(super) fn check_patch_state(check: &mut Check, path: &str, account: &v1::Acc
 }
 
 /// Reads the account's times and its deletion.
-pub(super) fn read_timestamps(check: &mut Check, path: &str, account: &v1::Account) -> Past {
+pub(super) fn read_timestamps(check: &mut Check, path: &str, account: &v1::Account) -> RestoredAccountHistory {
     let deletion = read_deletion(check, path, account);
     let mut since = |field: String, timestamp: Option<Timestamp>| {
         let timestamp = timestamp?;
@@ -98,7 +98,7 @@ pub(super) fn read_timestamps(check: &mut Check, path: &str, account: &v1::Accou
         .filter(|restriction| !restriction.actor.is_empty())
         .map(|restriction| (restriction.code.clone(), restriction.actor.clone()))
         .collect();
-    Past {
+    RestoredAccountHistory {
         create_time,
         deletion,
         identifier_times,

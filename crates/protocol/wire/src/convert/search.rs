@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_accounts::{Search, Wanted, search_field, searched_text};
+use holdfast_accounts::{Search, SearchPredicate, search_field, searched_text};
 use holdfast_types::{AccountState, RealmId, Rejection, SearchField};
 
 use super::accounts::read_states;
@@ -75,11 +75,11 @@ pub fn search_accounts(message: v1::SearchAccountsRequest) -> Result<SearchAccou
     }))
 }
 
-fn read_query(check: &mut Check, field: &SearchField, query: Option<Query>) -> Option<Wanted> {
+fn read_query(check: &mut Check, field: &SearchField, query: Option<Query>) -> Option<SearchPredicate> {
     match query {
-        None => Some(Wanted::All),
-        Some(Query::Prefix(typed)) => read_text(check, field, "prefix", &typed).map(Wanted::Prefix),
-        Some(Query::Value(typed)) => read_text(check, field, "value", &typed).map(Wanted::Text),
+        None => Some(SearchPredicate::All),
+        Some(Query::Prefix(typed)) => read_text(check, field, "prefix", &typed).map(SearchPredicate::Prefix),
+        Some(Query::Value(typed)) => read_text(check, field, "value", &typed).map(SearchPredicate::Text),
         Some(Query::Time(range)) => read_time_range(check, field, range),
     }
 }
@@ -94,7 +94,7 @@ fn read_text(check: &mut Check, field: &SearchField, name: &str, typed: &str) ->
     Some(text)
 }
 
-fn read_time_range(check: &mut Check, field: &SearchField, range: v1::TimeRange) -> Option<Wanted> {
+fn read_time_range(check: &mut Check, field: &SearchField, range: v1::TimeRange) -> Option<SearchPredicate> {
     let has_times = matches!(
         field,
         SearchField::CreateTime | SearchField::UpdateTime | SearchField::Attribute(_)
@@ -119,7 +119,7 @@ fn read_time_range(check: &mut Check, field: &SearchField, range: v1::TimeRange)
     if from.zip(until).is_some_and(|(from, until)| from >= until) {
         check.wrong("time.end_time", "must be after start_time");
     }
-    Some(Wanted::Times { from, until })
+    Some(SearchPredicate::Times { from, until })
 }
 
 /// The requested states. Purged accounts are in no index, so they cannot be requested.
@@ -147,16 +147,16 @@ fn digest(realm: &RealmId, search: &Search) -> [u8; 8] {
         part(state.name().as_bytes());
     }
     match &search.wanted {
-        Wanted::All => part(b"all"),
-        Wanted::Prefix(text) => {
+        SearchPredicate::All => part(b"all"),
+        SearchPredicate::Prefix(text) => {
             part(b"prefix");
             part(text.as_bytes());
         }
-        Wanted::Text(text) => {
+        SearchPredicate::Text(text) => {
             part(b"text");
             part(text.as_bytes());
         }
-        Wanted::Times { from, until } => {
+        SearchPredicate::Times { from, until } => {
             part(b"times");
             for time in [from, until] {
                 part(&time.map(i64::to_be_bytes).unwrap_or_default());
@@ -213,18 +213,18 @@ mod tests {
     #[test]
     fn a_search_is_read_as_its_index_is_written() {
         let read = search_accounts(request("display_name", prefix(" MÜL"))).unwrap();
-        assert_eq!(read.search.wanted, Wanted::Prefix("mul".into()));
+        assert_eq!(read.search.wanted, SearchPredicate::Prefix("mul".into()));
         assert_eq!(read.search.states.len(), 4);
         assert_eq!(read.page_size, 50);
         let read = search_accounts(request("create_time", time_range(-1, 2))).unwrap();
-        let wanted = Wanted::Times {
+        let wanted = SearchPredicate::Times {
             from: Some(-1_000),
             until: Some(2_000),
         };
         assert_eq!(read.search.wanted, wanted);
         assert_eq!(
             search_accounts(request("email", None)).unwrap().search.wanted,
-            Wanted::All
+            SearchPredicate::All
         );
     }
 

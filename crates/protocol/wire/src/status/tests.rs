@@ -60,7 +60,7 @@ fn the_reference_lists_the_reasons_that_settle_a_request_id() {
         .collect();
     listed.sort_unstable();
     let mut settling: Vec<&str> = all_reasons()
-        .filter(|reason| settles(*reason))
+        .filter(|reason| reason_is_final_for_request_id(*reason))
         .map(reason_name)
         .collect();
     settling.sort_unstable();
@@ -73,7 +73,7 @@ fn an_earlier_call_is_not_denied() {
         let problem = Problem::new(reason, "why").of_request_id();
         let status = problem.to_status();
         let view = ErrorView::of(&status).unwrap();
-        let outcome = if settles(reason) {
+        let outcome = if reason_is_final_for_request_id(reason) {
             OutcomeView::NotApplied
         } else {
             OutcomeView::Unknown

@@ -65,7 +65,7 @@ impl<'v> ChangeLog<'v> {
     }
 
     /// The earliest time since which all changes are retained.
-    pub fn complete_from(&self) -> Result<Millis, EngineError> {
+    pub fn retained_since(&self) -> Result<Millis, EngineError> {
         let floor = self.state.change_floor;
         if floor == 0 {
             return Ok(Millis(0));
@@ -138,7 +138,7 @@ impl<'v> ChangeLog<'v> {
 
     /// The oldest log index from which the changes take at most about `bytes_max` bytes. The size
     /// is estimated from samples, because reading the whole log would take long.
-    pub fn newest_within(&self, bytes_max: u64) -> Result<u64, EngineError> {
+    pub fn oldest_index_within_bytes(&self, bytes_max: u64) -> Result<u64, EngineError> {
         let kept = self.kept();
         let width = (kept.end - kept.start) / SIZE_ESTIMATE_RANGES + 1;
         let mut bytes = 0;
@@ -438,9 +438,9 @@ mod tests {
         let log = ChangeLog::open(&*view, SHARD, 6_400).unwrap();
         let row = log.rows(1..2, Direction::Forward).next().unwrap().unwrap();
         let bytes = (row.0.len() + row.1.len()) as u64;
-        let kept = 6_401 - log.newest_within(bytes * 1_000).unwrap();
+        let kept = 6_401 - log.oldest_index_within_bytes(bytes * 1_000).unwrap();
         assert!((850..=1_000).contains(&kept), "{kept}");
-        assert_eq!(log.newest_within(u64::MAX).unwrap(), 1);
-        assert_eq!(log.newest_within(0).unwrap(), 6_401);
+        assert_eq!(log.oldest_index_within_bytes(u64::MAX).unwrap(), 1);
+        assert_eq!(log.oldest_index_within_bytes(0).unwrap(), 6_401);
     }
 }

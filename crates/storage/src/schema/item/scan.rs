@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use holdfast_accounts::{ItemKey, Tidy, View as _, item_bytes, kind, needs_cleanup};
+use holdfast_accounts::{ItemKey, ItemCleanupStep, View as _, item_bytes, kind, needs_cleanup};
 use holdfast_keys::Keyring;
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
-use holdfast_types::{AccountId, Inventory, Item, ItemPlace, Millis, Moving, Realm, RowKind, SessionId};
+use holdfast_types::{AccountId, Inventory, Item, ItemPlace, Millis, ItemTransfer, Realm, RowKind, SessionId};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
 use crate::engine::{Direction, EngineError, View};
@@ -187,7 +187,7 @@ pub fn find_session(
 
 /// The collections in which accounts have items.
 #[derive(Debug, Clone, Default)]
-pub struct Census {
+pub struct CollectionsInUse {
     /// All collections with items.
     pub used: BTreeSet<String>,
     /// The collections with items whose keys are not in the uniqueness index.
@@ -196,13 +196,14 @@ pub struct Census {
     pub unstamped: BTreeSet<String>,
 }
 
-/// Reads the item inventories of the next accounts, and adds their collections to the [`Census`].
-/// Returns the position after which the next step begins, unless this was the last.
-pub fn census_step(
+/// Reads the item inventories of the next accounts, and adds their collections to the
+/// [`CollectionsInUse`]. Returns the position after which the next step begins, unless this was the
+/// last.
+pub fn scan_collections_in_use(
     view: &dyn View,
     realm: &Realm,
     after: Option<Bytes>,
-    census: &mut Census,
+    census: &mut CollectionsInUse,
 ) -> Result<Option<Bytes>, EngineError> {
     const ROWS_MAX: usize = 2_048;
     let mut read_bytes = 0;
@@ -269,11 +270,11 @@ pub fn cleanup_step(
     realm: &Realm,
     account: &AccountId,
     log_clock: Millis,
-) -> Result<Option<Tidy>, EngineError> {
+) -> Result<Option<ItemCleanupStep>, EngineError> {
     let Some(inventory) = inventory(view, realm, account)? else {
         return Ok(None);
     };
-    let mut step = Tidy {
+    let mut step = ItemCleanupStep {
         revision: inventory.revision,
         after: inventory.visited.clone(),
         through: None,
@@ -316,12 +317,12 @@ pub fn next_move(
     keys: &Keyring,
     account: &AccountId,
     log_clock: Millis,
-) -> Result<Option<(AccountId, Tidy)>, EngineError> {
+) -> Result<Option<(AccountId, ItemCleanupStep)>, EngineError> {
     let from = match rows
         .get::<kind::Inventory>(account)?
         .and_then(|row| row.value.moving)
     {
-        Some(Moving::ArrivingFrom(other)) => other,
+        Some(ItemTransfer::ArrivingFrom(other)) => other,
         Some(_) => account.clone(),
         None => return Ok(None),
     };

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{Outcome, Plan, Row, RowKey, Search, View as _, Wanted};
+use holdfast_accounts::{Outcome, Plan, Row, RowKey, Search, View as _, SearchPredicate};
 use holdfast_machine::{Body, Command, Reply, State, apply};
 use holdfast_types::{Account, AccountState, Deletion, Millis, SearchField, ShardEpoch, ShardId};
 
 use super::*;
 use crate::engine::{self, Direction};
 use crate::memory_store::MemoryStore;
-use crate::overlay::Staged;
+use crate::overlay::StagedWrites;
 use crate::schema::arbitrary::{self, hex};
 use crate::schema::{RowView, encode_plan, index};
 
@@ -27,7 +27,7 @@ impl Replica {
             engine: MemoryStore::default(),
             state: State::new(ShardId(0)),
         };
-        assert!(replica.apply(realm::mutation(&arbitrary::realm(1), Expect::Absent)));
+        assert!(replica.apply(realm::mutation(&arbitrary::realm(1), ExpectedRowState::Absent)));
         replica
     }
 
@@ -40,7 +40,7 @@ impl Replica {
             body: Body::Mutate(mutation),
         };
         let view = self.engine.view();
-        let mut staged = Staged::new(&*view);
+        let mut staged = StagedWrites::new(&*view);
         let reply = apply(&mut self.state, &mut staged, 1, &command).unwrap();
         self.engine.write(staged.into_batch());
         matches!(reply, Reply::Applied { .. })
@@ -67,7 +67,7 @@ impl Replica {
         let rows = RowView::new(self.view(), Arc::new(self.realm()));
         let name = RowKey::Account(account.id.clone());
         let stored = rows.account(&account.id).unwrap();
-        let expect = stored.map_or(Expect::Absent, |row| Expect::Stamp(row.stamp));
+        let expect = stored.map_or(ExpectedRowState::Absent, |row| ExpectedRowState::Stamp(row.stamp));
         let plan = Plan {
             credentials_ignored: 0,
             guards: vec![(name.clone(), expect)],
@@ -96,7 +96,7 @@ impl Replica {
     }
 
     /// The next round of index building, with only one batch of accounts.
-    fn round(&self) -> Option<Round> {
+    fn round(&self) -> Option<IndexSweepBatch> {
         round_with_limit(&*self.view(), REALM, 1).unwrap()
     }
 
@@ -108,7 +108,7 @@ impl Replica {
     }
 
     /// Applies the round's steps in reverse order, and then the mutation that ends the round.
-    fn run_round(&mut self, round: Round) {
+    fn run_round(&mut self, round: IndexSweepBatch) {
         for portion in round.portions.iter().rev() {
             let mut rest = &portion[..];
             while !rest.is_empty() {
@@ -142,7 +142,7 @@ impl Replica {
         let search = Search {
             field: SearchField::DisplayName,
             states: [AccountState::Active, AccountState::PendingDeletion].into(),
-            wanted: Wanted::Prefix(prefix.into()),
+            wanted: SearchPredicate::Prefix(prefix.into()),
         };
         let view = self.view();
         let found = index::find(&*view, REALM, &search, None);

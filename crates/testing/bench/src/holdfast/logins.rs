@@ -11,7 +11,7 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 use tonic::Code;
 
 use crate::messages;
-use crate::target::{Extension, LoggedIn, Login};
+use crate::target::{Extension, LoginResponseSummary, Login};
 
 const LOGIN_METHOD: &str = "password";
 const SESSION_TTL_S: i64 = 86_400;
@@ -100,7 +100,7 @@ impl Sessions {
         parent: &str,
         login: Login,
         options: &CallOptions,
-    ) -> Result<Option<LoggedIn>, ClientError> {
+    ) -> Result<Option<LoginResponseSummary>, ClientError> {
         let request = messages::login_record(parent, &login.email);
         let record = client.get_login_record(request, options).await?;
         let Some(request) = self.completion(record, login) else {
@@ -111,7 +111,7 @@ impl Sessions {
         // An etag that is not a number gives version 0, so later attempts to extend the session
         // fail.
         let version = etag.parse().unwrap_or_default();
-        Ok(id.map(|account| LoggedIn { account, version }))
+        Ok(id.map(|account| LoginResponseSummary { account, version }))
     }
 
     /// The CompleteLogin request, which is the second call of a login. `None`: the account has

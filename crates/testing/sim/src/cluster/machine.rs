@@ -84,7 +84,7 @@ impl ProcessContext {
     /// Reports the errors of the disk to the fail-stop judge, and signals when a write is blocked.
     pub(super) fn watch_disk(self: &Arc<Self>) {
         let inside = Arc::downgrade(self);
-        self.disk().witness(move |error| {
+        self.disk().set_failure_callback(move |error| {
             if let Some(inside) = inside.upgrade() {
                 let incarnation = inside.state().incarnation;
                 inside

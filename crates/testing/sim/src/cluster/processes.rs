@@ -53,18 +53,19 @@ impl Cluster {
     pub(crate) fn retire_machine(&self, id: NodeId) {
         trace::event("retire", &format!("node={id}"));
         self.membership_changes().gone.insert(id);
-        self.hold_down(id);
+        self.block_restart(id);
         self.machine(id).kill_process(&self.handle);
     }
 
-    /// Keeps the process from being started until [`release_hold`](Self::release_hold) has been
-    /// called as often as `hold_down`.
-    pub fn hold_down(&self, id: NodeId) {
+    /// Keeps the process from being started until [`unblock_restart`](Self::unblock_restart) has
+    /// been called as often as `block_restart`.
+    pub fn block_restart(&self, id: NodeId) {
         self.machine(id).inside.state().held_down += 1;
     }
 
-    /// Undoes one [`hold_down`](Self::hold_down). Starts the process if no other hold remains.
-    pub fn release_hold(&self, id: NodeId) {
+    /// Undoes one [`block_restart`](Self::block_restart). Starts the process if no other hold
+    /// remains.
+    pub fn unblock_restart(&self, id: NodeId) {
         let start = {
             let machine = self.machine(id);
             let mut state = machine.inside.state();
@@ -121,8 +122,8 @@ impl Cluster {
         self.machine(id).inside.state().pauses > 0
     }
 
-    /// Undoes every `hold_down` and `pause` of a node, and starts the node unless it was switched
-    /// off permanently. It starts even if its last error ruled out a restart.
+    /// Undoes every `block_restart` and `pause` of a node, and starts the node unless it was
+    /// switched off permanently. It starts even if its last error ruled out a restart.
     pub(crate) fn clear_process_faults(&self, id: NodeId) {
         if self.is_retired(id) {
             return;

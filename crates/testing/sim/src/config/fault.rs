@@ -394,7 +394,7 @@ impl Fault {
 impl Fault {
     /// The name of the fault's kind, plus details such as the crash point. Reports count faults by
     /// this name.
-    pub fn variety(&self) -> String {
+    pub fn report_label(&self) -> String {
         let kind = self.kind();
         match self {
             Fault::CutPowerAt { point, .. } | Fault::ResetAt { point, .. } => format!("{kind} {point}"),

@@ -167,9 +167,9 @@ pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
         }
         // The task that armed the fault restarts the node later. If that task no longer waits, the
         // node is released immediately and keeps its power.
-        cluster.hold_down(id);
+        cluster.block_restart(id);
         if armed.tell.send(id).is_err() {
-            cluster.release_hold(id);
+            cluster.unblock_restart(id);
             return false;
         }
         cluster.cut_power(id);
@@ -190,7 +190,7 @@ pub(super) async fn cut_power_at(run: &FaultContext, point: &str, passes: u64, d
     };
     sleep(POWER_OFF_DURATION).await;
     sleep_until(until).await;
-    run.cluster.release_hold(id);
+    run.cluster.unblock_restart(id);
     true
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_storage::engine::Stall;
+use holdfast_storage::engine::WriteStallState;
 use holdfast_storage_testing::faulty::Faults;
 use holdfast_types::{Family, NodeId, SplitMix64};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -66,7 +66,7 @@ pub(super) async fn block_writes(run: &FaultContext, target: Target, duration: D
     let ends = Instant::now() + duration;
     run.cluster
         .disk(id)
-        .configure(|faults| faults.stall = Stall::Stopped);
+        .configure(|faults| faults.stall = WriteStallState::Stopped);
     tokio::select! {
         biased;
         () = run.cluster.wait_blocked_write(id) => {
@@ -126,7 +126,7 @@ pub(super) async fn inject_bit_flip(
     if !run.cluster.try_mark_lost(id) {
         return false;
     }
-    run.cluster.hold_down(id);
+    run.cluster.block_restart(id);
     run.cluster.cut_power(id);
     let disk = run.cluster.disk(id);
     let flipped = match part {
@@ -146,7 +146,7 @@ pub(super) async fn inject_bit_flip(
         disk.flip_bit();
     }
     sleep(POWER_OFF_DURATION).await;
-    run.cluster.release_hold(id);
+    run.cluster.unblock_restart(id);
     sleep(duration / 2).await;
     operators::replace_by_new_node(run, id, duration / 2).await;
     flipped
@@ -176,11 +176,11 @@ pub(super) async fn wipe(run: &FaultContext, target: Target, told: bool, duratio
     if !run.cluster.try_mark_lost(id) {
         return false;
     }
-    run.cluster.hold_down(id);
+    run.cluster.block_restart(id);
     run.cluster.cut_power(id);
     sleep(POWER_OFF_DURATION).await;
     run.cluster.wipe_disk(id);
-    run.cluster.release_hold(id);
+    run.cluster.unblock_restart(id);
     if !told {
         network::isolate_machine(run, run.cluster.machine_id(id), ISOLATION_DURATION).await;
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use holdfast_types::SplitMix64;
 
 pub use self::regions::draw_regions;
-use crate::config::{DamagedPart, Ending, Fault, FoundingCrash, IdentityPart, Node, Scheduled, Target};
+use crate::config::{DamagedPart, PermanentFault, Fault, BootstrapCrash, IdentityPart, Node, ScheduledFault, Target};
 
 /// No faults happen in this time at the start, so that there is data to lose.
 const WARM_UP_MS: u64 = 3_000;
@@ -190,9 +190,9 @@ const MULTI_STEP_FAULTS: &[FaultKind] = &[
     kind(|_, _| Fault::SnapshotPause, (2_500, 4_500), 1),
 ];
 
-/// The names under which reports count faults (see `Fault::variety`), for every fault that can be
-/// drawn.
-pub fn varieties() -> BTreeSet<String> {
+/// The names under which reports count faults (see `Fault::report_label`), for every fault that can
+/// be drawn.
+pub fn fault_report_labels() -> BTreeSet<String> {
     let points = super::crash_points::POWER_CUT_POINTS
         .iter()
         .map(|point| Fault::CutPowerAt {
@@ -226,18 +226,18 @@ pub fn varieties() -> BTreeSet<String> {
     let founding = super::crash_points::BOOTSTRAP_CRASH_POINTS.iter();
     let founding = founding.map(|point| format!("founding-crash {point}"));
     let named = points.chain(disk_points).chain(resets).chain(flips);
-    let unnamed = kinds.filter(|fault| fault.variety() == fault.kind());
-    let drawn = named.chain(unnamed).map(|fault| fault.variety());
+    let unnamed = kinds.filter(|fault| fault.report_label() == fault.kind());
+    let drawn = named.chain(unnamed).map(|fault| fault.report_label());
     drawn.chain(founding).collect()
 }
 
 /// Draws whether the power of an initial member is cut during the bootstrap, and at which crash
 /// point.
-pub fn draw_bootstrap_crash(choices: &mut SplitMix64) -> Option<FoundingCrash> {
+pub fn draw_bootstrap_crash(choices: &mut SplitMix64) -> Option<BootstrapCrash> {
     let points = super::crash_points::BOOTSTRAP_CRASH_POINTS;
     let point = points[choices.below(points.len() as u64) as usize];
     let passes = choices.below(3);
-    (choices.below(8) == 0).then(|| FoundingCrash {
+    (choices.below(8) == 0).then(|| BootstrapCrash {
         point: point.to_owned(),
         passes,
     })
@@ -245,7 +245,7 @@ pub fn draw_bootstrap_crash(choices: &mut SplitMix64) -> Option<FoundingCrash> {
 
 /// The faults of a run with `nodes` initial members, ordered by time, and the fault that stays in
 /// effect after them.
-pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Scheduled>, Ending) {
+pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<ScheduledFault>, PermanentFault) {
     let chosen: Vec<&FaultKind> = match choices.below(16) {
         0 => Vec::new(),
         1 | 2 => vec![&KINDS[choices.below(KINDS.len() as u64) as usize]],
@@ -271,16 +271,16 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
     add_trigger_faults(choices, &mut faults, nodes);
     faults.sort_by_key(|scheduled| scheduled.at_ms);
     let ending = match choices.below(6) {
-        0 => Ending::MinorityDown,
-        1 => Ending::OneWayLink,
-        _ => Ending::Healed,
+        0 => PermanentFault::MinorityDown,
+        1 => PermanentFault::OneWayLink,
+        _ => PermanentFault::Healed,
     };
     (faults, ending)
 }
 
 /// In one of twelve runs, replaces the faults by a story (a multi-step fault). Faults of the links
 /// between clients and nodes are kept.
-pub fn draw_multi_step_fault(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64, safety_ms: u64) {
+pub fn draw_multi_step_fault(choices: &mut SplitMix64, faults: &mut Vec<ScheduledFault>, nodes: u64, safety_ms: u64) {
     if choices.below(12) > 0 {
         return;
     }
@@ -292,7 +292,7 @@ pub fn draw_multi_step_fault(choices: &mut SplitMix64, faults: &mut Vec<Schedule
 }
 
 /// Whether a fault affects only the links between clients and nodes.
-fn is_client_link_fault(scheduled: &Scheduled) -> bool {
+fn is_client_link_fault(scheduled: &ScheduledFault) -> bool {
     matches!(
         scheduled.fault,
         Fault::LoseAnswers { .. } | Fault::LoseRequests { .. }
@@ -301,7 +301,7 @@ fn is_client_link_fault(scheduled: &Scheduled) -> bool {
 
 /// A fault at a crash point happens only if a node passes that point while the fault waits. This
 /// adds other faults that make nodes pass it, shortly after the waiting begins.
-fn add_trigger_faults(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nodes: u64) {
+fn add_trigger_faults(choices: &mut SplitMix64, faults: &mut Vec<ScheduledFault>, nodes: u64) {
     let mut provocations = Vec::new();
     for scheduled in &*faults {
         if let Fault::CutPowerAt { point, .. }
@@ -310,7 +310,7 @@ fn add_trigger_faults(choices: &mut SplitMix64, faults: &mut Vec<Scheduled>, nod
         {
             for (number, fault) in faults_reaching_crash_point(point, choices, nodes).into_iter().enumerate() {
                 let after_ms = 200 + TRIGGER_FAULT_INTERVAL_MS * number as u64;
-                provocations.push(Scheduled {
+                provocations.push(ScheduledFault {
                     at_ms: scheduled.at_ms + after_ms,
                     for_ms: scheduled.for_ms.saturating_sub(after_ms),
                     fault,
@@ -328,7 +328,7 @@ fn schedule_fault(
     kind: &FaultKind,
     nodes: u64,
     safety_ms: u64,
-) -> Option<Scheduled> {
+) -> Option<ScheduledFault> {
     let room = safety_ms.checked_sub(WARM_UP_MS)?;
     let (least, most) = kind.lasts_ms;
     let most = most.min(room);
@@ -336,7 +336,7 @@ fn schedule_fault(
         return None;
     }
     let for_ms = least + choices.below(most - least + 1);
-    Some(Scheduled {
+    Some(ScheduledFault {
         at_ms: WARM_UP_MS + choices.below(room - for_ms + 1),
         for_ms,
         fault: (kind.make)(choices, nodes),

@@ -205,7 +205,7 @@ pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, dur
     let spare = run.cluster.add_machine_for_joining();
     let cluster = run.cluster.clone();
     on_operators_machine(run, async move { ensure_learner(&cluster, spare, until).await }).await;
-    run.cluster.hold_down(id);
+    run.cluster.block_restart(id);
     run.cluster.kill(id);
     sleep_until(until).await;
     let cluster = run.cluster.clone();
@@ -220,7 +220,7 @@ pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, dur
     } else {
         // After all faults, `heal` makes the standby a voter.
         run.cluster.membership_changes().joining.insert(spare);
-        run.cluster.release_hold(id);
+        run.cluster.unblock_restart(id);
     }
     is_replaced
 }

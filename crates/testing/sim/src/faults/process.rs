@@ -17,10 +17,10 @@ pub(super) async fn kill(run: &FaultContext, target: Target, duration: Duration)
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    run.cluster.hold_down(id);
+    run.cluster.block_restart(id);
     run.cluster.kill(id);
     sleep(duration).await;
-    run.cluster.release_hold(id);
+    run.cluster.unblock_restart(id);
     true
 }
 
@@ -29,10 +29,10 @@ pub(super) async fn cut_power(run: &FaultContext, target: Target, duration: Dura
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    run.cluster.hold_down(id);
+    run.cluster.block_restart(id);
     run.cluster.cut_power(id);
     sleep(duration).await;
-    run.cluster.release_hold(id);
+    run.cluster.unblock_restart(id);
     true
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn stop(run: &FaultContext, target: Target, duration: Duration)
         return false;
     };
     let began = Instant::now();
-    run.cluster.hold_down(id);
+    run.cluster.block_restart(id);
     run.cluster.stop(id);
     while run.cluster.node(id).is_some() && began.elapsed() < SHUTDOWN_TIMEOUT {
         sleep(POLL_INTERVAL).await;
@@ -51,7 +51,7 @@ pub(super) async fn stop(run: &FaultContext, target: Target, duration: Duration)
         run.cluster.kill(id);
     }
     sleep_until(began + duration).await;
-    run.cluster.release_hold(id);
+    run.cluster.unblock_restart(id);
     true
 }
 
@@ -95,12 +95,12 @@ pub(super) async fn power_off(run: &FaultContext, chosen: impl Fn(Node) -> bool,
     let mut ids = run.cluster.ids();
     ids.retain(|id| !run.cluster.is_retired(*id) && chosen(*id));
     for id in &ids {
-        run.cluster.hold_down(*id);
+        run.cluster.block_restart(*id);
         run.cluster.cut_power(*id);
     }
     sleep(duration).await;
     for id in &ids {
-        run.cluster.release_hold(*id);
+        run.cluster.unblock_restart(*id);
     }
     !ids.is_empty()
 }
@@ -116,7 +116,7 @@ pub(super) async fn stop_until_log_purged(run: &FaultContext, target: Target, du
         .node(id)
         .and_then(|node| node.group().status().last_log);
     let until = Instant::now() + duration;
-    run.cluster.hold_down(id);
+    run.cluster.block_restart(id);
     run.cluster.kill(id);
     let mut purged_it = false;
     while Instant::now() < until && !purged_it {
@@ -125,6 +125,6 @@ pub(super) async fn stop_until_log_purged(run: &FaultContext, target: Target, du
         purged_it = purged.map(|log| log.index) > last.map(|log| log.index);
         sleep(POLL_INTERVAL).await;
     }
-    run.cluster.release_hold(id);
+    run.cluster.unblock_restart(id);
     purged_it
 }

@@ -45,16 +45,16 @@ pub(super) async fn corrupt_state(
     let followers = voters.iter().filter(|id| **id != damaged && Some(**id) != leader);
     let absent: Vec<NodeId> = followers.copied().take((voters.len() - 1) / 2).collect();
     for id in &absent {
-        cluster.hold_down(*id);
+        cluster.block_restart(*id);
         cluster.kill(*id);
     }
     sleep(DOWNTIME_BEFORE_DAMAGE).await;
-    cluster.hold_down(damaged);
+    cluster.block_restart(damaged);
     cluster.kill(damaged);
     trace::event("wrong_state", &format!("node={damaged} absent={absent:?}"));
     cluster.suspects().record_damage(damaged);
     corrupt_digest(&cluster.disk(damaged)).await;
-    cluster.release_hold(damaged);
+    cluster.unblock_restart(damaged);
     sleep(duration / 2).await;
     if restart {
         for id in voters.iter().filter(|id| !absent.contains(id)) {
@@ -64,7 +64,7 @@ pub(super) async fn corrupt_state(
     }
     sleep(duration / 2).await;
     for id in &absent {
-        cluster.release_hold(*id);
+        cluster.unblock_restart(*id);
     }
     let give_up = Instant::now() + DETECTION_TIMEOUT;
     while !was_outvoted(cluster, damaged) {

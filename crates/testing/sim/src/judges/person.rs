@@ -18,7 +18,7 @@ pub const SECOND_ACCOUNT: usize = 1;
 
 /// A credential, item or purpose key of an account. No name is used twice.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Possession {
+pub enum OwnedRecord {
     /// A credential, by its id.
     Credential(String),
     /// An item, by its key.
@@ -27,9 +27,9 @@ pub enum Possession {
     Key(Vec<u8>),
 }
 
-impl Possession {
+impl OwnedRecord {
     fn is_key(&self) -> bool {
-        matches!(self, Possession::Key(_))
+        matches!(self, OwnedRecord::Key(_))
     }
 }
 
@@ -55,7 +55,7 @@ pub struct Account {
     pub is_held: bool,
     /// The account's credentials, items and keys. They can be read only while the account is
     /// active.
-    pub things: BTreeSet<Possession>,
+    pub things: BTreeSet<OwnedRecord>,
 }
 
 /// The effect of a successful request on an account.
@@ -64,9 +64,9 @@ pub enum Effect {
     /// The account was created, or its deletion was undone.
     Activated,
     /// The account got a credential, an item or a key.
-    Added(Possession),
+    Added(OwnedRecord),
     /// An item was taken, or a credential was revoked.
-    Removed(Possession),
+    Removed(OwnedRecord),
     /// The person withdrew consent, which destroys the account's purpose keys.
     Withdrew,
     /// The deletion was requested.
@@ -94,10 +94,10 @@ pub struct Person {
     pub is_merged: bool,
     due_ms: [u64; 2],
     has_withdrawn: bool,
-    destroyed_keys: BTreeSet<Possession>,
+    destroyed_keys: BTreeSet<OwnedRecord>,
     /// Purpose keys (encryption keys tied to a consent) that an account merge may have destroyed. A
     /// restore need not bring them back.
-    doubted_keys: BTreeSet<Possession>,
+    doubted_keys: BTreeSet<OwnedRecord>,
     /// Whether the accounts may be either merged or separate after a restore. The model adopts what
     /// the next read shows. `is_hold_open` does the same for each legal hold.
     is_merge_open: bool,
@@ -135,7 +135,7 @@ impl Person {
     }
 
     /// The possessions of an account, including those of an account that was merged into it.
-    pub fn possessions(&self, side: usize) -> BTreeSet<Possession> {
+    pub fn possessions(&self, side: usize) -> BTreeSet<OwnedRecord> {
         let parts = [FIRST_ACCOUNT, SECOND_ACCOUNT]
             .into_iter()
             .filter(|part| self.surviving_account_index(*part) == side);
@@ -163,7 +163,7 @@ impl Person {
                 let keys: Vec<_> = self
                     .possessions(side)
                     .into_iter()
-                    .filter(Possession::is_key)
+                    .filter(OwnedRecord::is_key)
                     .collect();
                 self.remove_possessions(|one| keys.contains(one));
                 self.destroyed_keys.extend(keys);
@@ -184,7 +184,7 @@ impl Person {
         }
     }
 
-    fn remove_possessions(&mut self, is_chosen: impl Fn(&Possession) -> bool) {
+    fn remove_possessions(&mut self, is_chosen: impl Fn(&OwnedRecord) -> bool) {
         for account in &mut self.accounts {
             account.things.retain(|thing| !is_chosen(thing));
         }
@@ -197,7 +197,7 @@ impl Person {
         if self.has_withdrawn {
             let all = self.accounts.iter().flat_map(|account| &account.things);
             self.doubted_keys.extend(all.filter(|one| one.is_key()).cloned());
-            self.remove_possessions(Possession::is_key);
+            self.remove_possessions(OwnedRecord::is_key);
         }
     }
 
@@ -286,11 +286,11 @@ impl Person {
     /// # Errors
     /// What is wrong with the account.
     pub fn judge_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
-        let found: BTreeSet<_> = keys.iter().map(|id| Possession::Key(id.to_vec())).collect();
+        let found: BTreeSet<_> = keys.iter().map(|id| OwnedRecord::Key(id.to_vec())).collect();
         let has_lost_key = self.accounts[side]
             .things
             .difference(&found)
-            .any(Possession::is_key);
+            .any(OwnedRecord::is_key);
         match (self.stage(side) == ErasureStage::Gone, is_gone) {
             (true, false) => Err("is back"),
             (false, true) => Err("is purged"),
@@ -357,8 +357,8 @@ type JudgeFinding = (&'static str, String);
 mod tests {
     use super::*;
 
-    fn item(key: &str) -> Possession {
-        Possession::Item(key.into())
+    fn item(key: &str) -> OwnedRecord {
+        OwnedRecord::Item(key.into())
     }
 
     /// A person with two active accounts, after these requests about the first.
@@ -372,7 +372,7 @@ mod tests {
 
     /// The judge that reports a violation if the first account is read like this at time 10, and
     /// the second is active.
-    fn objecting_judge(person: &Person, stage: ErasureStage, things: &[Possession]) -> String {
+    fn objecting_judge(person: &Person, stage: ErasureStage, things: &[OwnedRecord]) -> String {
         let mut read = person_after(&[]).accounts;
         read[FIRST_ACCOUNT].stage = stage;
         read[FIRST_ACCOUNT].things.extend(things.iter().cloned());
@@ -405,7 +405,7 @@ mod tests {
 
     #[test]
     fn a_restore_keeps_purges_deletions_and_withdrawals() {
-        let key = [Possession::Key(vec![1])];
+        let key = [OwnedRecord::Key(vec![1])];
         let then = person_after(&[Effect::Added(key[0].clone())]);
         for (deed, stage) in [
             (Effect::Purged, ErasureStage::Gone),
@@ -451,7 +451,7 @@ mod tests {
     fn person_with_keys(deeds: &[Effect]) -> Person {
         let mut person = person_after(&[]);
         for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
-            person.apply(side, Effect::Added(Possession::Key(KEYS[side].to_vec())));
+            person.apply(side, Effect::Added(OwnedRecord::Key(KEYS[side].to_vec())));
         }
         for deed in deeds {
             person.apply(FIRST_ACCOUNT, deed.clone());

@@ -46,14 +46,14 @@ impl LifeContext<'_> {
                 .for_each(|id| self.cluster.clock(*id).set_offset_ms(offset_ms))
         };
         for id in nodes.iter().filter(|_| restarts) {
-            self.cluster.hold_down(*id);
+            self.cluster.block_restart(*id);
             self.cluster.cut_power(*id);
         }
         set(by_ms);
         nodes
             .iter()
             .filter(|_| restarts)
-            .for_each(|id| self.cluster.release_hold(*id));
+            .for_each(|id| self.cluster.unblock_restart(*id));
         self.count_fault("wrong clocks");
 
         let (began, ttl_ms) = (Instant::now(), for_ms + TTL_AFTER_CORRECTION_MS);

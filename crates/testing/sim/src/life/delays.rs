@@ -50,11 +50,11 @@ impl LifeContext<'_> {
         );
         let down = || nodes.iter().copied().filter(|id| Some(*id) != stays);
         for id in down() {
-            self.cluster.hold_down(id);
+            self.cluster.block_restart(id);
             self.cluster.cut_power(id);
         }
         sleep(OUTAGE_DURATION).await;
-        down().for_each(|id| self.cluster.release_hold(id));
+        down().for_each(|id| self.cluster.unblock_restart(id));
         self.count_fault("outage");
         try_join_all(nodes.iter().map(|id| self.check_session_expired(*id)))
             .await

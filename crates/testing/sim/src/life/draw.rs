@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use crate::config::{Chapter, Configuration, Ending, Fault, Life, RealmRules, Regions, Target, Workload};
+use crate::config::{Chapter, Configuration, PermanentFault, Fault, Life, RealmRules, Regions, Target, Workload};
 use crate::workload::dice::Dice;
 
 /// The id of this module's random number stream, which keeps its choices independent of other
@@ -85,7 +85,7 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
         },
         founding: None,
         faults: Vec::new(),
-        ending: Ending::Healed,
+        ending: PermanentFault::Healed,
         life: Some(Life {
             founds_on_command: dice.percent_chance(50),
             log_entries: if dice.percent_chance(50) { 1_000 } else { 200_000 },

@@ -75,7 +75,7 @@ impl LifeContext<'_> {
             .await?;
         self.dice.borrow_mut().shuffle(&mut nodes);
         for id in &nodes {
-            self.cluster.hold_down(*id);
+            self.cluster.block_restart(*id);
             self.cluster.stop(*id);
             sleep(POLL_INTERVAL * self.random_below(10) as u32).await;
         }
@@ -86,7 +86,7 @@ impl LifeContext<'_> {
         require_restored_changes(&*engine, &targets, done)?;
         for id in &nodes {
             self.set_archive_interval(*id, 1);
-            self.cluster.release_hold(*id);
+            self.cluster.unblock_restart(*id);
         }
         self.require_writes_fenced().await?;
         self.lift_fence(&options).await

@@ -7,7 +7,7 @@ use super::calls::{call, import_result};
 use super::{JudgeResult, LifeContext, CLIENT_WORK_DURATION};
 use crate::config::Fault;
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Possession};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord};
 use crate::privacy::REALM;
 use crate::trace;
 use crate::workload::request::request_id;
@@ -59,7 +59,7 @@ impl LifeContext<'_> {
         let credentials = &mut new.secrets.get_or_insert_default().credentials;
         let gone = credentials
             .drain(..)
-            .map(|one| Effect::Removed(Possession::Credential(one.credential_id)));
+            .map(|one| Effect::Removed(OwnedRecord::Credential(one.credential_id)));
         let mut deeds: Vec<_> = gone.collect();
         if self.random_below(4) == 0 {
             new.set_source_row(v1::SourceRow::Absent);
@@ -68,7 +68,7 @@ impl LifeContext<'_> {
             });
         } else {
             let credential_id = self.request_id();
-            deeds.push(Effect::Added(Possession::Credential(credential_id.clone())));
+            deeds.push(Effect::Added(OwnedRecord::Credential(credential_id.clone())));
             credentials.push(v1::Credential {
                 credential_id,
                 ..self.new_passkey()

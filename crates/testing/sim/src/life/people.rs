@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::calls::{change, item_name};
 use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person, Possession, SECOND_ACCOUNT};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person, OwnedRecord, SECOND_ACCOUNT};
 use crate::privacy::{PURPOSE, REALM, account_name, marker};
 use crate::trace;
 
@@ -216,7 +216,7 @@ impl LifeContext<'_> {
                 value: Some(value)
             }
         );
-        Ok(put.map(|_| Effect::Added(Possession::Item(key))))
+        Ok(put.map(|_| Effect::Added(OwnedRecord::Item(key))))
     }
 
     pub(super) fn new_passkey(&self) -> v1::Credential {
@@ -243,14 +243,14 @@ impl LifeContext<'_> {
             }
         );
         let added = added.and_then(|added| added.credential);
-        Ok(added.map(|added| Effect::Added(Possession::Credential(added.credential_id))))
+        Ok(added.map(|added| Effect::Added(OwnedRecord::Credential(added.credential_id))))
     }
 
     async fn remove_possession(&self, person: &Person, side: usize) -> JudgeResult<Option<Effect>> {
         let (id, things) = (&person.ids[side], Vec::from_iter(person.possessions(side)));
         let thing = self.dice.borrow_mut().pick(&things).cloned();
         let is_done = match &thing {
-            Some(Possession::Item(key)) => change!(
+            Some(OwnedRecord::Item(key)) => change!(
                 self,
                 take_item,
                 TakeItemRequest {
@@ -258,7 +258,7 @@ impl LifeContext<'_> {
                 }
             )
             .is_some(),
-            Some(Possession::Credential(one)) => change!(
+            Some(OwnedRecord::Credential(one)) => change!(
                 self,
                 revoke_credential,
                 RevokeCredentialRequest {
@@ -267,7 +267,7 @@ impl LifeContext<'_> {
                 }
             )
             .is_some(),
-            Some(Possession::Key(_)) | None => false,
+            Some(OwnedRecord::Key(_)) | None => false,
         };
         Ok(thing.filter(|_| is_done).map(Effect::Removed))
     }
@@ -292,7 +292,7 @@ impl LifeContext<'_> {
             .into_iter()
             .find(|key| !key.decrypt_only)
         {
-            Some(key) => Ok(Some(Effect::Added(Possession::Key(key.id.into())))),
+            Some(key) => Ok(Some(Effect::Added(OwnedRecord::Key(key.id.into())))),
             None => Err(Violation::new(
                 "nothing lost",
                 format!("{id} has consented, but has no key"),

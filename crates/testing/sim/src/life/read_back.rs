@@ -5,7 +5,7 @@ use holdfast_client::v1;
 
 use super::calls::{call, collection_name};
 use super::{JudgeResult, LifeContext, wait_until_or_report};
-use crate::judges::person::{Account, ErasureStage, Person, Possession};
+use crate::judges::person::{Account, ErasureStage, Person, OwnedRecord};
 use crate::privacy::{PURPOSE, REALM, account_name};
 use crate::trace;
 
@@ -68,7 +68,7 @@ impl LifeContext<'_> {
             let keys = self.read_purpose_keys(id).await?.into_iter();
             account
                 .things
-                .extend(keys.map(|key| Possession::Key(key.id.into())));
+                .extend(keys.map(|key| OwnedRecord::Key(key.id.into())));
             let listed = call!(
                 self,
                 list_credentials,
@@ -79,13 +79,13 @@ impl LifeContext<'_> {
             let credentials = listed.unwrap_or_default().credentials.into_iter();
             account
                 .things
-                .extend(credentials.map(|one| Possession::Credential(one.credential_id)));
+                .extend(credentials.map(|one| OwnedRecord::Credential(one.credential_id)));
             account.things.extend(self.read_items(id).await?);
         }
         Ok((account, found.state() == v1::AccountState::Merged))
     }
 
-    async fn read_items(&self, id: &str) -> JudgeResult<Vec<Possession>> {
+    async fn read_items(&self, id: &str) -> JudgeResult<Vec<OwnedRecord>> {
         let (mut items, mut token) = (Vec::new(), String::new());
         loop {
             let page = call!(
@@ -101,9 +101,9 @@ impl LifeContext<'_> {
             // decryption.
             items.extend(page.items.into_iter().map(|item| match item.value {
                 Some(v1::item::Value::Data(value)) => {
-                    Possession::Item(String::from_utf8_lossy(&value).into())
+                    OwnedRecord::Item(String::from_utf8_lossy(&value).into())
                 }
-                other => Possession::Item(format!("{other:?}")),
+                other => OwnedRecord::Item(format!("{other:?}")),
             }));
             token = page.next_page_token;
             if token.is_empty() {

@@ -7,7 +7,7 @@ use super::calls::{call, change, import_result};
 use super::{JudgeResult, LifeContext};
 use crate::config::Fault;
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Possession};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord};
 use crate::privacy::{REALM, account_name};
 use crate::trace;
 use crate::workload::request::request_id;
@@ -47,7 +47,7 @@ impl LifeContext<'_> {
         let Some(added) = self.add_passkey_with_etag(id, &first).await? else {
             return violation_if(self.etag_of(id).await? == first, id, "refused its current etag");
         };
-        let thing = Possession::Credential(added.clone());
+        let thing = OwnedRecord::Credential(added.clone());
         self.people.borrow_mut()[who].apply(FIRST_ACCOUNT, Effect::Added(thing.clone()));
         let is_changed = self.add_passkey_with_etag(id, &first).await?.is_some()
             || self.revoke_with_etag(id, &added, &first).await?

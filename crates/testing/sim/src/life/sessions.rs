@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::calls::{PROBE_ACCOUNT, change};
 use super::{JudgeResult, LifeContext};
 use crate::history::{EndScope, SessionFact};
-use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Possession, SECOND_ACCOUNT};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord, SECOND_ACCOUNT};
 use crate::judges::{self, Violation};
 use crate::privacy::{REALM, account_name};
 use crate::trace;
@@ -55,7 +55,7 @@ impl LifeContext<'_> {
     /// person's sessions it ends.
     pub(super) fn record_effect(&self, who: usize, side: usize, invoked: u64, deed: Effect) {
         let ended: &[usize] = match deed {
-            Effect::Removed(Possession::Credential(_)) | Effect::Deleted { .. } | Effect::Purged => &[side],
+            Effect::Removed(OwnedRecord::Credential(_)) | Effect::Deleted { .. } | Effect::Purged => &[side],
             Effect::Merged(true) => &[SECOND_ACCOUNT],
             Effect::Merged(false) => &[FIRST_ACCOUNT, SECOND_ACCOUNT],
             _ => &[],

@@ -113,9 +113,9 @@ impl PrivacyWorkload {
             let client = self.cluster.operators_client();
             let rotated = Box::pin(client.rotate_keys(request, &self.options())).await;
             trace::event("keys", &format!("version={version} rotated={}", rotated.is_ok()));
-            simulated::set_down(MAIN_KEY_SOURCE, dice.percent_chance(30));
+            simulated::set_outage(MAIN_KEY_SOURCE, dice.percent_chance(30));
             wait(dice.between(0, 4_000)).await;
-            simulated::set_down(MAIN_KEY_SOURCE, false);
+            simulated::set_outage(MAIN_KEY_SOURCE, false);
             simulated::set(LAGGING_KEY_SOURCE, &versions);
             LAGGING_ROOT_KEY_VERSION.set(version);
             while rotated.is_ok() && Instant::now() < until {

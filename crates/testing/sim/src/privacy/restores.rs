@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use holdfast_accounts::{View as _, find_final_survivor, kind};
 use holdfast_backup::{
-    BackupError, ChosenBackup, Generations, Keys, LaterErasures, Ledger, Lineage, Manifest, Place,
+    BackupError, ChosenBackup, Generations, Keys, LaterErasures, Ledger, ErasureLineage, Manifest, Place,
 };
 use holdfast_consensus::{NewCluster, PeerAddresses, PointInTime};
-use holdfast_restore::{Origin, Preflight, Report, RestoreHost, RestoreOptions, Scratch};
+use holdfast_restore::{Origin, Preflight, Report, RestoreHost, RestoreOptions, ScratchStore};
 use holdfast_storage::engine::{Engine, View};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_storage_testing::faulty::FaultyDisk;
@@ -36,8 +36,8 @@ impl RestoreHost for OperatorMachine {
         SkewedClock::default().now()
     }
 
-    fn scratch(&mut self) -> Result<Scratch, BackupError> {
-        Ok(Scratch {
+    fn scratch(&mut self) -> Result<ScratchStore, BackupError> {
+        Ok(ScratchStore {
             engine: Arc::new(FaultyDisk::new(0).open()?),
             guard: Box::new(()),
         })
@@ -88,7 +88,7 @@ pub(crate) async fn restore_cluster(
     ))
     .await?;
     let prepared = Box::pin(asked.prepare(&mut OperatorMachine)).await?;
-    Ok(Box::pin(prepared.carry_out(engine, &mut OperatorMachine)).await?)
+    Ok(Box::pin(prepared.execute_restore(engine, &mut OperatorMachine)).await?)
 }
 
 /// The rows in `view` that belong to the privacy workload's realm.
@@ -98,7 +98,7 @@ pub(crate) fn realm_rows(view: &Arc<dyn View>) -> Result<RowView, BoxError> {
         .into_iter()
         .find(|realm| REALM.ends_with(realm.value.id.as_str()));
     let rows = RowView::new(view.clone(), Arc::new(realm.ok_or("the realm is missing")?));
-    Ok(rows.opening(&keys::read_keyring(&**view)?))
+    Ok(rows.with_decryption_keys(&keys::read_keyring(&**view)?))
 }
 
 impl PrivacyWorkload {
@@ -119,9 +119,9 @@ impl PrivacyWorkload {
         Dice::new(self.configuration.seed, RNG_STREAM).shuffle(&mut moments);
         moments.splice(..0, self.notes.lock().before_a_merge);
         moments.retain(|moment| *moment >= first);
-        let lineage = Lineage {
+        let lineage = ErasureLineage {
             cluster_id: manifest.cluster_id.clone(),
-            ..Lineage::default()
+            ..ErasureLineage::default()
         };
         for moment in moments.into_iter().take(2) {
             Box::pin(self.check_restore_at(&manifest, moment)).await?;

@@ -12,7 +12,7 @@ use super::{
     purpose_keys, retry_until, set_retention,
 };
 use crate::history::PERSON_ID_PREFIX;
-use crate::judges::person::{Effect, FIRST_ACCOUNT, Person, Possession, SECOND_ACCOUNT};
+use crate::judges::person::{Effect, FIRST_ACCOUNT, Person, OwnedRecord, SECOND_ACCOUNT};
 use crate::trace;
 use crate::workload::convert::token_index;
 use crate::workload::dice::Dice;
@@ -158,7 +158,7 @@ impl ErasureScenario<'_> {
             progress: Vec::new(),
         });
         subject.person.apply(side, Effect::Activated);
-        subject.person.apply(side, Effect::Added(Possession::Key(key)));
+        subject.person.apply(side, Effect::Added(OwnedRecord::Key(key)));
         subject.progress.push(ErasureProgress {
             complete_at,
             number: None,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::regressions::StoredRun;
 use super::{ErrorMessage, child};
-use crate::config::{Configuration, Ending};
+use crate::config::{Configuration, PermanentFault};
 
 /// An upper bound for the number of calls that clients make in any run.
 const CALLS_MAX: u64 = 16_384;
@@ -110,7 +110,7 @@ impl Shrinker<'_> {
         let simpler: [fn(&mut Configuration); 13] = [
             |smaller| smaller.founding = None,
             |smaller| smaller.upgrade_final_after_s = None,
-            |smaller| smaller.ending = Ending::Healed,
+            |smaller| smaller.ending = PermanentFault::Healed,
             |smaller| smaller.workload.clients = (smaller.workload.clients / 2).max(1),
             |smaller| smaller.workload.consumers /= 2,
             |smaller| smaller.workload.roles = false,

@@ -9,13 +9,13 @@ use super::Subject;
 use super::requirements::{get, pairs, put, rows, write};
 use super::staging::ingest_rows;
 use holdfast_storage::engine::Batch;
-use holdfast_storage::rewriting::{Obstacle, Pass, Progress};
+use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactionPass, Progress};
 
 /// The prefix of the texts that these tests search for.
 pub const SEARCH_TEXT_PREFIX: &str = "personal-";
 
 /// Runs steps until the compaction is complete or is blocked indefinitely. Returns the obstacle.
-pub async fn run(pass: &mut Pass) -> Option<Obstacle> {
+pub async fn run(pass: &mut ErasureCompactionPass) -> Option<CompactionBlocker> {
     let mut done_before = 0;
     for _ in 0..3_000 {
         match pass.step().await.expect("a healthy engine takes a step")? {
@@ -26,7 +26,7 @@ pub async fn run(pass: &mut Pass) -> Option<Obstacle> {
                 assert!((done_before..=total_bytes).contains(&done_bytes));
                 done_before = done_bytes;
             }
-            Progress::Waiting(Obstacle::ObsoleteFiles) => tokio::time::sleep(Duration::from_millis(20)).await,
+            Progress::Waiting(CompactionBlocker::ObsoleteFiles) => tokio::time::sleep(Duration::from_millis(20)).await,
             Progress::Waiting(obstacle) => return Some(obstacle),
         }
     }
@@ -69,7 +69,7 @@ pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
     for text in gone {
         assert!(subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")), "{text} before");
     }
-    assert_eq!(run(&mut Pass::begin(engine).expect("it begins")).await, None);
+    assert_eq!(run(&mut ErasureCompactionPass::begin(engine).expect("it begins")).await, None);
     for _ in 0..2 {
         for text in gone.iter().chain(&["cleared"]) {
             assert!(!subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")), "{text} after");
@@ -96,15 +96,15 @@ pub async fn a_pass_waits_for_earlier_copies<S: Subject>(subject: S) {
     batch.delete(Family::Account, "a");
     write(&*engine, batch);
 
-    let mut pass = Pass::begin(engine.clone()).expect("it begins");
+    let mut pass = ErasureCompactionPass::begin(engine.clone()).expect("it begins");
     let _later = engine.view();
-    assert_eq!(run(&mut pass).await, Some(Obstacle::OpenView));
+    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::OpenView));
     assert!(get(&*view, "a").is_some());
     drop(view);
-    assert_eq!(run(&mut pass).await, Some(Obstacle::KeptView("monday".into())));
+    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::KeptView("monday".into())));
     assert!(get(&*monday, "a").is_some());
     kept.release("monday").await.expect("it is released");
-    assert_eq!(run(&mut pass).await, Some(Obstacle::StagedTables));
+    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::StagedTables));
     assert!(subject.has_text("personal-text"));
     let _tuesday = kept.keep("tuesday").await.expect("it is kept");
     staging.discard(0).await.expect("they are deleted");
@@ -118,9 +118,9 @@ pub async fn a_pass_waits_for_a_view_that_is_kept_during_it<S: Subject>(subject:
     write(&*engine, put("a", "personal-text"));
     engine.flush().await.expect("a healthy engine flushes");
     write(&*engine, put("a", "new"));
-    let mut pass = Pass::begin(engine.clone()).expect("it begins");
+    let mut pass = ErasureCompactionPass::begin(engine.clone()).expect("it begins");
     drop(engine.kept_views().keep("monday").await.expect("it is kept"));
-    assert_eq!(run(&mut pass).await, Some(Obstacle::KeptView("monday".into())));
+    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::KeptView("monday".into())));
     assert!(subject.has_text("personal-text"));
     let released = engine.kept_views().release("monday").await;
     released.expect("it is released");

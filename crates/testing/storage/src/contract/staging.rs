@@ -1,4 +1,4 @@
-//! The requirements on [`Staging`](holdfast_storage::staging::Staging).
+//! The requirements on [`TableStaging`](holdfast_storage::staging::TableStaging).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::faulty::{FaultyDisk, FaultyEngine};
-use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, WriteStallState, Usage, View};
 use holdfast_storage::kept::KeptViews;
-use holdfast_storage::rewriting::Rewriting;
-use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
+use holdfast_storage::rewriting::ErasureCompactor;
+use holdfast_storage::staging::{StagedTable, TableStaging, StagingLimits};
 
 /// The bug planted in an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,11 +80,11 @@ impl Engine for BuggyEngine {
         self.0.view()
     }
 
-    fn staging(&self) -> &dyn Staging {
+    fn staging(&self) -> &dyn TableStaging {
         if self.1 == Bug::LazyIngest { self } else { &self.0 }
     }
 
-    fn rewriting(&self) -> &dyn Rewriting {
+    fn rewriting(&self) -> &dyn ErasureCompactor {
         self.0.rewriting()
     }
 
@@ -104,14 +104,14 @@ impl Engine for BuggyEngine {
         self.0.usage()
     }
 
-    fn stall(&self) -> Stall {
+    fn stall(&self) -> WriteStallState {
         self.0.stall()
     }
 }
 
 /// [`Bug::LazyIngest`]: collects the rows in a batch.
 #[async_trait]
-impl Staging for BuggyEngine {
+impl TableStaging for BuggyEngine {
     fn limits(&self) -> StagingLimits {
         self.0.limits()
     }
@@ -173,7 +173,7 @@ impl Factory for Stores {
     async fn fresh(&self) -> Store {
         let disk = FaultyDisk::new(self.seed.fetch_add(1, Ordering::SeqCst));
         disk.configure(|faults| faults.sync_delay = Duration::from_micros(10));
-        disk.keep_remnants_with(rewriting::SEARCH_TEXT_PREFIX.as_bytes());
+        disk.retain_deleted_rows_containing(rewriting::SEARCH_TEXT_PREFIX.as_bytes());
         let mut store = Store {
             bug: self.bug,
             disk,

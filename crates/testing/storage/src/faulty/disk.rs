@@ -18,7 +18,7 @@ use super::image::Image;
 use super::kept::KeptViewMap;
 use super::remnants::{OldRowTracker, row_contains};
 use super::staging::StoredTable;
-use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Stall, View};
+use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, WriteStallState, View};
 
 /// The current faults of a disk. The default is a healthy disk. [`FaultyDisk::configure`] changes
 /// the faults while the disk is in use.
@@ -45,7 +45,7 @@ pub struct Faults {
     pub capacity_bytes: Option<u64>,
     /// The value of [`holdfast_storage::engine::Engine::stall`]. While writes are stopped, a write
     /// blocks its caller's thread, as in RocksDB.
-    pub stall: Stall,
+    pub stall: WriteStallState,
 }
 
 impl Default for Faults {
@@ -60,7 +60,7 @@ impl Default for Faults {
             read_delay: Duration::ZERO,
             reads_stalled: false,
             capacity_bytes: None,
-            stall: Stall::None,
+            stall: WriteStallState::None,
         }
     }
 }
@@ -284,7 +284,7 @@ impl FaultyDisk {
     /// Sets a function that is called for each failure at the moment an engine or a view of this
     /// disk reports it. The checkers of a simulation use it to check that the node stops. Only the
     /// first call of this method has an effect.
-    pub fn witness(&self, witness: impl Fn(&EngineError) + Send + Sync + 'static) {
+    pub fn set_failure_callback(&self, witness: impl Fn(&EngineError) + Send + Sync + 'static) {
         let _ = self.shared.witness.set(Box::new(witness));
     }
 
@@ -297,7 +297,7 @@ impl FaultyDisk {
     }
 
     /// The number of writes that are blocked because writes are stopped.
-    pub fn held_up(&self) -> usize {
+    pub fn blocked_write_count(&self) -> usize {
         self.lock().held_up
     }
 
@@ -355,7 +355,7 @@ impl FaultyDisk {
     /// From now on, rows whose key or value contains this text stay on the disk until an erasure
     /// compaction removes them, as in real files. That includes rows that are replaced, deleted,
     /// cleared, or lost in a power cut. Other rows cost no memory.
-    pub fn keep_remnants_with(&self, text: &'static [u8]) {
+    pub fn retain_deleted_rows_containing(&self, text: &'static [u8]) {
         let disk = &mut *self.lock();
         disk.remnants.track_rows_with(text, &disk.current);
     }
@@ -412,7 +412,7 @@ impl Shared {
         }
         let generation = disk.generation;
         disk.held_up += 1;
-        while disk.faults.stall == Stall::Stopped && disk.generation == generation {
+        while disk.faults.stall == WriteStallState::Stopped && disk.generation == generation {
             self.woken.wait(&mut disk);
         }
         disk.held_up -= 1;

@@ -15,11 +15,11 @@ use super::disk::{Disk, FlippedRows, Shared};
 use super::image::Image;
 use super::slow_reads;
 use holdfast_storage::engine::{
-    Batch, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, Stall, Usage, View,
+    Batch, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, WriteStallState, Usage, View,
 };
 use holdfast_storage::kept::KeptViews;
-use holdfast_storage::rewriting::Rewriting;
-use holdfast_storage::staging::Staging;
+use holdfast_storage::rewriting::ErasureCompactor;
+use holdfast_storage::staging::TableStaging;
 
 /// An engine on a [`FaultyDisk`](super::FaultyDisk).
 pub struct FaultyEngine {
@@ -153,7 +153,7 @@ impl FaultyEngine {
 impl Engine for FaultyEngine {
     fn write(&self, batch: Batch) -> Result<Seq, EngineError> {
         let mut disk = self.disk()?;
-        if disk.faults.stall == Stall::Stopped {
+        if disk.faults.stall == WriteStallState::Stopped {
             self.shared.wait_for_stall_end(disk);
             // Lock the disk again, and fail if the power was cut while this write was stalled.
             disk = self.disk()?;
@@ -181,11 +181,11 @@ impl Engine for FaultyEngine {
         }
     }
 
-    fn staging(&self) -> &dyn Staging {
+    fn staging(&self) -> &dyn TableStaging {
         self
     }
 
-    fn rewriting(&self) -> &dyn Rewriting {
+    fn rewriting(&self) -> &dyn ErasureCompactor {
         self
     }
 
@@ -234,9 +234,9 @@ impl Engine for FaultyEngine {
         Ok(usage)
     }
 
-    fn stall(&self) -> Stall {
+    fn stall(&self) -> WriteStallState {
         // A dead engine does not block writes, but rejects them.
-        self.disk().map_or(Stall::None, |disk| disk.faults.stall)
+        self.disk().map_or(WriteStallState::None, |disk| disk.faults.stall)
     }
 }
 

@@ -19,8 +19,9 @@
 //!   After such a read, every open fails until [`FaultyDisk::forget_damage`] is called;
 //! - while writes are stopped, a write blocks its caller's thread, as in RocksDB. A simulation has
 //!   only one thread, so it calls [`FaultyDisk::set_stall_callback`] to pause the caller instead;
-//! - after [`FaultyDisk::keep_remnants_with`], deleted rows stay on the disk until an [erasure
-//!   compaction](holdfast_storage::rewriting) removes them, and [`FaultyDisk::find`] finds them;
+//! - after [`FaultyDisk::retain_deleted_rows_containing`], deleted rows stay on the disk until an
+//!   [erasure compaction](holdfast_storage::rewriting) removes them, and [`FaultyDisk::find`] finds
+//!   them;
 //! - dropping an engine writes and syncs nothing.
 //!
 //! Its random choices depend only on the seed, and its only clock is the runtime's. So the same

@@ -12,7 +12,7 @@ use holdfast_types::Family;
 use super::FaultyEngine;
 use super::remnants::RowVersion;
 use holdfast_storage::engine::{Engine, EngineError};
-use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
+use holdfast_storage::rewriting::{CompactionBlocker, Progress, Rewrite, ErasureCompactor};
 
 /// How long a compaction step takes, in addition to its flush.
 const STEP_DURATION: Duration = Duration::from_millis(10);
@@ -32,7 +32,7 @@ struct FaultyRewrite {
     ended: u64,
 }
 
-impl Rewriting for FaultyEngine {
+impl ErasureCompactor for FaultyEngine {
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
         let mut disk = self.disk()?;
         let sizes = Family::ALL.map(|family| (family, disk.current.table(family).bytes));
@@ -58,7 +58,7 @@ impl Rewrite for FaultyRewrite {
             return Ok(None);
         };
         if self.engine.disk()?.check_room(bytes.min(STEP_BYTES_MAX)).is_err() {
-            return Ok(Some(Progress::Waiting(Obstacle::NoRoom)));
+            return Ok(Some(Progress::Waiting(CompactionBlocker::NoRoom)));
         }
         self.engine.flush().await?;
         tokio::time::sleep(STEP_DURATION).await;
@@ -88,8 +88,8 @@ impl Rewrite for FaultyRewrite {
         Ok(self.engine.disk()?.kept.view_kept_through_round(self.ended))
     }
 
-    async fn leftover(&self) -> Result<Option<Obstacle>, EngineError> {
+    async fn leftover(&self) -> Result<Option<CompactionBlocker>, EngineError> {
         let has_tables = !self.engine.disk()?.staged.is_empty();
-        Ok(has_tables.then_some(Obstacle::StagedTables))
+        Ok(has_tables.then_some(CompactionBlocker::StagedTables))
     }
 }

@@ -10,7 +10,7 @@ use holdfast_types::Family;
 use super::FaultyEngine;
 use super::remnants::row_contains;
 use holdfast_storage::engine::{EngineError, Row};
-use holdfast_storage::staging::{StagedTable, Staging, StagingLimits};
+use holdfast_storage::staging::{StagedTable, TableStaging, StagingLimits};
 
 /// A staged table with its rows.
 pub(super) struct StoredTable {
@@ -51,7 +51,7 @@ impl FaultyEngine {
 }
 
 #[async_trait]
-impl Staging for FaultyEngine {
+impl TableStaging for FaultyEngine {
     fn limits(&self) -> StagingLimits {
         // Small limits, so that even the small states of tests need several tables.
         StagingLimits {

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use holdfast_types::Family;
 
 use super::*;
-use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Seq, Stall};
-use holdfast_storage::rewriting::{Obstacle, Progress, Rewriting};
-use holdfast_storage::staging::Staging;
+use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Seq, WriteStallState};
+use holdfast_storage::rewriting::{CompactionBlocker, Progress, ErasureCompactor};
+use holdfast_storage::staging::TableStaging;
 
 fn put(key: u64, value: &'static str) -> Batch {
     let mut batch = Batch::default();
@@ -260,24 +260,24 @@ async fn views_of_a_large_store_are_cheap() {
 fn a_write_holds_its_thread_up_while_writes_are_stopped() {
     let disk = FaultyDisk::new(1);
     let engine = Arc::new(disk.open().unwrap());
-    disk.configure(|faults| faults.stall = Stall::Stopped);
+    disk.configure(|faults| faults.stall = WriteStallState::Stopped);
     let write = |key| {
         let engine = engine.clone();
         std::thread::spawn(move || engine.write(put(key, "x")))
     };
     let first = write(1);
-    while disk.held_up() == 0 {
+    while disk.blocked_write_count() == 0 {
         std::thread::yield_now();
     }
     assert_eq!(get(&engine, 1), None);
-    disk.configure(|faults| faults.stall = Stall::None);
+    disk.configure(|faults| faults.stall = WriteStallState::None);
     first.join().unwrap().unwrap();
     assert!(get(&engine, 1).is_some());
 
     // A power failure also ends the wait.
-    disk.configure(|faults| faults.stall = Stall::Stopped);
+    disk.configure(|faults| faults.stall = WriteStallState::Stopped);
     let second = write(2);
-    while disk.held_up() == 0 {
+    while disk.blocked_write_count() == 0 {
         std::thread::yield_now();
     }
     disk.crash();
@@ -289,7 +289,7 @@ async fn remnants_stay_until_a_step_ends_without_an_earlier_view() {
     let disk = FaultyDisk::new(1);
     let engine = disk.open().unwrap();
     engine.write(put(1, "marked early")).unwrap();
-    disk.keep_remnants_with(b"marked");
+    disk.retain_deleted_rows_containing(b"marked");
     engine.write(put(1, "other")).unwrap();
     engine.write(put(1, "new")).unwrap();
     let synced = engine.sync().await.unwrap();
@@ -308,7 +308,7 @@ async fn remnants_stay_until_a_step_ends_without_an_earlier_view() {
     let mut rewrite = engine.begin().unwrap();
     let used_bytes = disk.used_bytes();
     disk.configure(|faults| faults.capacity_bytes = Some(used_bytes));
-    let no_room = Some(Progress::Waiting(Obstacle::NoRoom));
+    let no_room = Some(Progress::Waiting(CompactionBlocker::NoRoom));
     while Some(rewrite.rewrite_some().await.unwrap().unwrap()) != no_room {}
     disk.configure(|faults| faults.capacity_bytes = None);
     let (step, _) = tokio::join!(biased; rewrite.rewrite_some(), async { disk.crash() });

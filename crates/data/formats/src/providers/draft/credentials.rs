@@ -296,7 +296,7 @@ impl AccountDraft {
             .map(str::to_owned);
         match parts.build_hash(&self.mapping.hash) {
             Ok(hash) => {
-                let labelled = text.filter(|text| hash::unlabelled(text) == hash);
+                let labelled = text.filter(|text| hash::strip_scheme_label(text) == hash);
                 self.add_password_hash(&field, labelled.unwrap_or(hash));
                 self.rest.password_field = Some(field);
             }

@@ -14,7 +14,7 @@ fn view(mapping: &Mapping, columns: &str, issuer: &str) -> Result<View, Error> {
 }
 
 /// Converts a row whose columns have the names of their meanings.
-fn convert(cells: &[(&str, &str)], issuer: &str) -> Result<Converted, String> {
+fn convert(cells: &[(&str, &str)], issuer: &str) -> Result<ConvertedSourceRow, String> {
     let cells = [("account_id", "7")].iter().chain(cells);
     let (names, row): (Vec<_>, Vec<_>) = cells.map(|(name, text)| (*name, Some(*text))).unzip();
     let lines: Vec<String> = names.iter().map(|name| format!("'{name}' = '{name}'")).collect();
@@ -108,7 +108,7 @@ fn times_and_lists_are_kept() {
         ("credentials", &credentials),
         ("consents", &consents),
     ];
-    let Converted {
+    let ConvertedSourceRow {
         item, losses, claims, ..
     } = convert(&row, "").unwrap();
     let (account, secrets) = (item.account.unwrap(), item.secrets.unwrap());
@@ -195,7 +195,7 @@ fn a_draft_has_counts_but_no_values_and_is_read_back() {
     let text = text.replace("= \"undecided\"", "= \"ignore\"");
     let mapping = Mapping::parse("m", &text).unwrap();
     // A column that the drafted mapping ignores gets no remark.
-    let without_remarks = |user| Converted {
+    let without_remarks = |user| ConvertedSourceRow {
         remarks: Vec::new(),
         ..user
     };

@@ -8,7 +8,7 @@ use holdfast_types::{
 
 use super::steps::{self, StepResults};
 use crate::draft::{OpResult, PlanDraft};
-use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, SessionAction, StepPath, View};
+use crate::{Expiry, ItemAction, ItemKey, ItemStep, RequiredRight, SessionAction, StepPath, View};
 
 /// The live sessions that a transaction has deleted so far, by account and collection. For each of
 /// them, the transaction may create one replacement session without presenting the account's
@@ -59,7 +59,7 @@ pub(super) fn authorize_write<V: View>(
     // eviction order.
     let has_limits = || collection_rules(draft, &key.place).session_rules != SessionRules::default();
     if old.is_none() || (stamp.is_some() && has_limits()) {
-        draft.add_required_right(Right::LetIn);
+        draft.add_required_right(RequiredRight::LetIn);
     }
     let session = if let Some(stamp) = stamp {
         let account = draft
@@ -211,7 +211,7 @@ fn rotate_session_key<V: View>(
     reached!("sessions.rotated-by-one-call");
     // Rotation needs the right to grant access, because the caller chooses the new key and so knows
     // the session's token.
-    draft.add_required_right(Right::LetIn);
+    draft.add_required_right(RequiredRight::LetIn);
     let mut new = extend_session(draft, &to.place, old, draft.ctx.now);
     if let Some(value) = value {
         (new.value, new.payer) = (value.clone(), steps::caller_charged_for_quota(draft));

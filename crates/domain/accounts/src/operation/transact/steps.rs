@@ -8,7 +8,7 @@ use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Milli
 
 use super::sessions;
 use crate::draft::{OpResult, PlanDraft};
-use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemStepResults, Right, StepPath, View};
+use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemStepResults, RequiredRight, StepPath, View};
 
 /// What a transaction's steps have done so far.
 #[derive(Default)]
@@ -198,7 +198,7 @@ impl ItemExpiry {
                 };
             }
             Expiry::After(ms) => Some(ms),
-            Expiry::Default => rules.and_then(|rules| rules.usual_ttl_ms()),
+            Expiry::Default => rules.and_then(|rules| rules.effective_default_ttl_ms()),
             Expiry::Never => None,
         };
         ItemExpiry {
@@ -249,7 +249,7 @@ fn put_item<V: View>(
 /// The request's caller, if its values count against a quota.
 pub(super) fn caller_charged_for_quota<V: View>(draft: &PlanDraft<'_, V>) -> Option<String> {
     let caller = draft.request.caller.as_str();
-    let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
+    let has_limit = draft.ctx.realm.config.limits_of_caller(caller).stored_bytes_max > 0;
     has_limit.then(|| caller.to_owned())
 }
 
@@ -305,7 +305,7 @@ pub(super) fn check_limits<V: View>(
         if let (Expiry::At(time), Some(limit)) = (expiry, rules.ttl_max_ms())
             && *time > draft.ctx.now.plus(limit)
         {
-            draft.add_required_right(Right::Exceed {
+            draft.add_required_right(RequiredRight::Exceed {
                 what: "ttl_ms",
                 limit,
                 actual: time.0 - draft.ctx.now.0,
@@ -313,14 +313,14 @@ pub(super) fn check_limits<V: View>(
         }
         let (limit, actual) = (u64::from(rules.value_bytes_max), value.as_bytes().len() as u64);
         if actual > limit {
-            draft.add_required_right(Right::Exceed {
+            draft.add_required_right(RequiredRight::Exceed {
                 what: "value_bytes",
                 limit,
                 actual,
             });
         }
         if after > before.max(rules.items_max) {
-            draft.add_required_right(Right::Exceed {
+            draft.add_required_right(RequiredRight::Exceed {
                 what: "items",
                 limit: rules.items_max,
                 actual: after,

@@ -9,7 +9,7 @@ use super::AccountSelection;
 use crate::forwardable::Forwardable;
 
 /// A request whose response may disclose accounts.
-pub trait Discloses: Forwardable {
+pub trait DisclosesAccounts: Forwardable {
     /// How the request selects its accounts.
     fn selection(&self) -> AccountSelection;
 
@@ -26,7 +26,7 @@ macro_rules! discloses {
     };
     ($selection:expr, $disclosed_accounts:expr, $redact:expr; $($request:ident,)+) => {
         $(
-            impl Discloses for v1::$request {
+            impl DisclosesAccounts for v1::$request {
                 fn selection(&self) -> AccountSelection {
                     let selection: fn(&Self) -> AccountSelection = $selection;
                     selection(self)

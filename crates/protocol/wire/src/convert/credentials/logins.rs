@@ -1,6 +1,6 @@
 //! Converts RecordLogin and CompleteLogin.
 
-use holdfast_accounts::{Login, Operation, Use, UsedCredential};
+use holdfast_accounts::{Login, Operation, ConsumedLoginProof, UsedCredential};
 use holdfast_types::Rejection;
 
 use super::credential_id;
@@ -88,7 +88,7 @@ fn read_login(
 fn read_used_credential(check: &mut Check, used: Used) -> Option<UsedCredential> {
     let (path, id, expected, what) = match used {
         Used::Passkey(used) => {
-            let what = Use::Passkey {
+            let what = ConsumedLoginProof::Passkey {
                 sign_count: used.sign_count,
                 backup_state: used.backup_state,
                 user_verified: used.user_verified,
@@ -96,12 +96,12 @@ fn read_used_credential(check: &mut Check, used: Used) -> Option<UsedCredential>
             ("passkey", used.credential_id, used.etag, what)
         }
         Used::RecoveryCode(used) => {
-            let what = Use::RecoveryCode { index: used.index };
+            let what = ConsumedLoginProof::RecoveryCode { index: used.index };
             ("recovery_code", used.credential_id, used.etag, what)
         }
-        Used::Password(used) => ("password", used.credential_id, used.etag, Use::Password),
+        Used::Password(used) => ("password", used.credential_id, used.etag, ConsumedLoginProof::Password),
         Used::Totp(used) => {
-            let what = Use::Totp {
+            let what = ConsumedLoginProof::Totp {
                 time_step: used.time_step,
             };
             ("totp", used.credential_id, used.etag, what)

@@ -4,7 +4,7 @@ use holdfast_types::SplitMix64;
 
 use super::{FaultKind, WARM_UP_MS, is_client_link_fault, kind, schedule_fault, target};
 use crate::cluster::ZONES;
-use crate::config::{Configuration, Fault, Regions, Scheduled, Target};
+use crate::config::{Configuration, Fault, Regions, ScheduledFault, Target};
 
 /// The faults that only a run with regions has. The first region always has a replica.
 pub(super) const KINDS: &[FaultKind] = &[
@@ -32,7 +32,7 @@ pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
 /// a multi-step fault replaces the drawn faults. A cluster admits no read replica while it has only
 /// the features of release 0.1.0.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
-    let is_story = |one: &Scheduled| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
+    let is_story = |one: &ScheduledFault| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
     if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.starts_at_feature_level_1() {
         return;
     }
@@ -57,7 +57,7 @@ pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
             }
         }
     }
-    let at = |at_ms, fault| Scheduled {
+    let at = |at_ms, fault| ScheduledFault {
         at_ms,
         for_ms: 0,
         fault,
