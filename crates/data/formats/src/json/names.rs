@@ -78,7 +78,7 @@ pub fn change_kind(text: &str) -> Result<v1::ChangeKind, String> {
     })
 }
 
-/// Parses `VERIFIED` or `UNVERIFIED_CALLER_PREFIX`.
+/// Parses `VERIFIED` or `UNVERIFIED`.
 pub(super) fn parse_verification(text: &str) -> Result<v1::VerificationState, String> {
     match strip_enum_prefix(text, "VERIFICATION_STATE_").as_str() {
         "VERIFIED" => Ok(v1::VerificationState::Verified),
