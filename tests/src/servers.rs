@@ -335,7 +335,8 @@ fn copy_empty_database(programs: &Path, data: &Path) -> Result<(), String> {
 }
 
 fn give_to_postgres(path: &Path) -> Result<(), String> {
-    postgres::chown_to_server_user(path).map_err(|why| format!("cannot change the owner of {}: {why}", path.display()))
+    postgres::chown_to_server_user(path)
+        .map_err(|why| format!("cannot change the owner of {}: {why}", path.display()))
 }
 
 /// Runs a command and returns its standard output.

@@ -6,7 +6,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, anyhow};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_bench::{
-    ExistingAccountPolicy, Extension, Failure, Holdfast, Login, Population, Session, Sessions, Shape, Store, messages,
+    ExistingAccountPolicy, Extension, Failure, Holdfast, Login, Population, Session, Sessions, Shape, Store,
+    messages,
 };
 use holdfast_client::{CallOptions, Client, v1};
 

@@ -282,7 +282,11 @@ impl<D: Driver> Session for AsAccounts<D> {
         Err(Failure::new(Class::Unsupported, "items have no email"))
     }
 
-    async fn import(&mut self, records: Vec<Record>, _existing: ExistingAccountPolicy) -> Result<(), Failure> {
+    async fn import(
+        &mut self,
+        records: Vec<Record>,
+        _existing: ExistingAccountPolicy,
+    ) -> Result<(), Failure> {
         let this = &*self;
         if let Some(limit) = self.items.limit() {
             let keys = records.into_iter().map(|record| record.id).collect();

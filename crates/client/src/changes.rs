@@ -141,7 +141,12 @@ impl Watch {
                     self.stream = None;
                     let mut error = ClientError::from_status(&status);
                     error.outcome = Outcome::NotApplied;
-                    if !self.client.shared.followers.identity().clear_token_if_expired(&error)
+                    if !self
+                        .client
+                        .shared
+                        .followers
+                        .identity()
+                        .clear_token_if_expired(&error)
                         && !error.is_retryable()
                     {
                         return Err(error);

@@ -14,11 +14,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{
-    Batch, RowCheckResult, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, WriteStallState, Usage, View, Written,
+    Batch, Direction, Engine, EngineError, NonBlockingRead, Row, RowCheckResult, Seq, Usage, View,
+    WriteStallState, Written,
 };
 use holdfast_storage::kept::KeptViews;
-use holdfast_storage::rewriting::{CompactionBlocker, Progress, Rewrite, ErasureCompactor};
-use holdfast_storage::staging::{StagedTable, TableStaging, StagingLimits};
+use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactor, Progress, Rewrite};
+use holdfast_storage::staging::{StagedTable, StagingLimits, TableStaging};
 use holdfast_types::Family;
 
 use crate::fatal::FatalSink;
@@ -124,7 +125,12 @@ impl Engine for FailStop {
         self.engine.checkpoint(directory).await
     }
 
-    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<RowCheckResult, EngineError> {
+    async fn check_rows(
+        &self,
+        family: Family,
+        from: Bytes,
+        bytes_max: u64,
+    ) -> Result<RowCheckResult, EngineError> {
         self.check_not_failed()?;
         report_error(&self.fatal, self.engine.check_rows(family, from, bytes_max).await)
     }

@@ -13,7 +13,7 @@ use holdfast_consensus::{
 };
 use holdfast_machine::{Body, Command, Mutation, Write};
 use holdfast_storage::command;
-use holdfast_storage::engine::{Batch, Engine, EngineError, Seq, WriteStallState, Usage, View};
+use holdfast_storage::engine::{Batch, Engine, EngineError, Seq, Usage, View, WriteStallState};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::ErasureCompactor;
 use holdfast_storage::staging::TableStaging;

@@ -126,7 +126,9 @@ async fn check_traced_requests(log: &Log) {
     }
 
     let read = cluster.group(follower).read_barrier(soon());
-    with_trace_parent(trace_parent(READ_TRACE_ID), read).await.unwrap();
+    with_trace_parent(trace_parent(READ_TRACE_ID), read)
+        .await
+        .unwrap();
     log.wait_for(&[
         READ_TRACE_ID,
         "read_index",
@@ -137,7 +139,9 @@ async fn check_traced_requests(log: &Log) {
     let transfer = cluster
         .group(leader)
         .transfer_leadership(Some(follower), &[], soon());
-    with_trace_parent(trace_parent(TRANSFER_TRACE_ID), transfer).await.unwrap();
+    with_trace_parent(trace_parent(TRANSFER_TRACE_ID), transfer)
+        .await
+        .unwrap();
     log.wait_for(&[
         TRANSFER_TRACE_ID,
         "transfer_leader",

@@ -120,7 +120,10 @@ pub(crate) fn clear(core: &SharedDatabase, family: Family) -> Result<(), EngineE
     }
     core.db
         .recreate(family, &core.tuning.family_options(family))
-        .map_err(|error| core.failure_state.stop_on_rocks_error("clearing a family", &error))
+        .map_err(|error| {
+            core.failure_state
+                .stop_on_rocks_error("clearing a family", &error)
+        })
 }
 
 /// Restores a missing table from the copy that a failed ingest left behind. Returns whether there

@@ -14,7 +14,9 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{Family, counted};
 use rocksdb::{ErrorKind, LiveFile, properties};
 
-use crate::errors::{DAMAGE_REMEDY, damage_error, io_error, read_damage_error, with_remedy, strip_repeated_text};
+use crate::errors::{
+    DAMAGE_REMEDY, damage_error, io_error, read_damage_error, strip_repeated_text, with_remedy,
+};
 use crate::families::Db;
 
 /// Whether `db` contains a store, as far as that is visible before RocksDB opens it.

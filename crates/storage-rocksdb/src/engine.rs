@@ -11,10 +11,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_storage::engine::{Batch, RowCheckResult, Engine, EngineError, Seq, WriteStallState, Usage, View, Written};
+use holdfast_storage::engine::{
+    Batch, Engine, EngineError, RowCheckResult, Seq, Usage, View, WriteStallState, Written,
+};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::ErasureCompactor;
-use holdfast_storage::staging::{TableStaging, StagingLimits};
+use holdfast_storage::staging::{StagingLimits, TableStaging};
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
@@ -285,7 +287,12 @@ impl Engine for RocksEngine {
         .await
     }
 
-    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<RowCheckResult, EngineError> {
+    async fn check_rows(
+        &self,
+        family: Family,
+        from: Bytes,
+        bytes_max: u64,
+    ) -> Result<RowCheckResult, EngineError> {
         self.run_blocking_task("checking stored rows", move |core| {
             scrub::check_rows(core, family, &from, bytes_max)
         })

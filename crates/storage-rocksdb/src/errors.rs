@@ -46,7 +46,9 @@ pub(crate) fn damage_error(path: &Path, what: &str) -> EngineError {
 /// Converts an error of RocksDB.
 pub(crate) fn rocks_error(operation: &'static str, error: &rocksdb::Error) -> EngineError {
     match error.kind() {
-        ErrorKind::Corruption => read_damage_error(&format!("{operation}: {}", strip_repeated_text(error.as_ref()))),
+        ErrorKind::Corruption => {
+            read_damage_error(&format!("{operation}: {}", strip_repeated_text(error.as_ref())))
+        }
         _ => EngineError::Io {
             operation,
             message: with_remedy(strip_repeated_text(error.as_ref())),

@@ -97,7 +97,13 @@ pub(crate) fn check_no_recorded_damage(damage_record_path: &Path) -> Result<(), 
     let damage = match fs::read(damage_record_path) {
         Ok(damage) => damage,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(io_error("reading the record of damage", damage_record_path, &error)),
+        Err(error) => {
+            return Err(io_error(
+                "reading the record of damage",
+                damage_record_path,
+                &error,
+            ));
+        }
     };
     let path = damage_record_path.display();
     let message = match String::from_utf8_lossy(&damage).trim() {

@@ -240,7 +240,9 @@ impl KeptView {
         if self.is_released.load(Ordering::SeqCst) || error.as_ref().contains("No such file") {
             return released();
         }
-        self.core.failure_state.stop_on_rocks_error("reading a kept view", error)
+        self.core
+            .failure_state
+            .stop_on_rocks_error("reading a kept view", error)
     }
 }
 

@@ -139,7 +139,11 @@ impl<'v> Scan<'v> {
     /// the scan.
     fn scan_item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
         self.is_over = !matches!(step, Ok(Some(_)));
-        let failed = |error| self.core.failure_state.stop_on_rocks_error("scanning rows", &error);
+        let failed = |error| {
+            self.core
+                .failure_state
+                .stop_on_rocks_error("scanning rows", &error)
+        };
         step.map_err(failed).transpose()
     }
 

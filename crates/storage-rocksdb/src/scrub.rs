@@ -1,6 +1,6 @@
 //! Reads stored rows to find damage. RocksDB verifies the checksum of each block that it reads.
 
-use holdfast_storage::engine::{RowCheckResult, EngineError};
+use holdfast_storage::engine::{EngineError, RowCheckResult};
 use holdfast_types::Family;
 use rocksdb::ReadOptions;
 
@@ -33,7 +33,9 @@ pub(crate) fn check_rows(
         rows.next();
     }
     // The iterator also ends after a failure, so check its status.
-    rows.status()
-        .map_err(|error| core.failure_state.stop_on_rocks_error("checking stored rows", &error))?;
+    rows.status().map_err(|error| {
+        core.failure_state
+            .stop_on_rocks_error("checking stored rows", &error)
+    })?;
     Ok(RowCheckResult { bytes, next: None })
 }

@@ -13,7 +13,7 @@ use std::thread::available_parallelism;
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_storage::engine::{EngineError, Row};
-use holdfast_storage::staging::{StagedTable, TableStaging, StagingLimits};
+use holdfast_storage::staging::{StagedTable, StagingLimits, TableStaging};
 use holdfast_types::Family;
 use rocksdb::SstFileWriter;
 
@@ -60,7 +60,12 @@ impl TableStaging for RocksEngine {
         note: Bytes,
     ) -> Result<(), EngineError> {
         self.run_blocking_task("staging a table", move |core| {
-            build_table(core, &staged_file_path(core, number, TABLE_EXTENSION), family, rows)?;
+            build_table(
+                core,
+                &staged_file_path(core, number, TABLE_EXTENSION),
+                family,
+                rows,
+            )?;
             in_staging_directory(core, "staging a table", |directory| {
                 let content = [&[family as u8], &note[..]].concat();
                 let mut file = File::create(staged_file_path(core, number, METADATA_EXTENSION))?;
@@ -124,7 +129,9 @@ impl TableStaging for RocksEngine {
 }
 
 fn staged_file_path(core: &SharedDatabase, number: u64, extension: &str) -> PathBuf {
-    core.layout.staged_directory().join(format!("{number}.{extension}"))
+    core.layout
+        .staged_directory()
+        .join(format!("{number}.{extension}"))
 }
 
 /// Does work in the directory of the staged tables. A failure stops the engine.
@@ -210,7 +217,11 @@ mod tests {
         // The stored form must never change.
         let stored = b"\xdd\x5b\x74\xd5\x04note";
         fs::write(&path, stored).unwrap();
-        assert_eq!(read_table_metadata(7, &path).unwrap(), None, "the table is missing");
+        assert_eq!(
+            read_table_metadata(7, &path).unwrap(),
+            None,
+            "the table is missing"
+        );
         fs::write(path.with_extension(TABLE_EXTENSION), "rows").unwrap();
         let table = StagedTable {
             number: 7,
@@ -265,7 +276,12 @@ mod tests {
             .map(|table| table.level)
             .collect();
         assert_eq!(levels, [6, 6]);
-        assert_eq!(fs::metadata(staged_file_path(core, 0, TABLE_EXTENSION)).unwrap().nlink(), 2);
+        assert_eq!(
+            fs::metadata(staged_file_path(core, 0, TABLE_EXTENSION))
+                .unwrap()
+                .nlink(),
+            2
+        );
     }
 
     #[test]

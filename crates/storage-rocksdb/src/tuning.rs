@@ -98,11 +98,7 @@ pub(crate) const STALL_THRESHOLDS: [(&CStr, u64, u64); 3] = [
         LEVEL_0_COMPACTION_TRIGGER as u64 + 8,
         LEVEL_0_SLOWDOWN_TRIGGER as u64 - 4,
     ),
-    (
-        c"rocksdb.num-immutable-mem-table",
-        2,
-        MEMTABLES_MAX as u64 - 3,
-    ),
+    (c"rocksdb.num-immutable-mem-table", 2, MEMTABLES_MAX as u64 - 3),
     (c"rocksdb.estimate-pending-compaction-bytes", 24 << 30, 56 << 30),
 ];
 

@@ -4,7 +4,7 @@ use std::ffi::CStr;
 use std::fs;
 use std::sync::atomic::Ordering;
 
-use holdfast_storage::engine::{EngineError, WriteStallState, Usage};
+use holdfast_storage::engine::{EngineError, Usage, WriteStallState};
 use holdfast_types::Family;
 use metrics::gauge;
 use rocksdb::properties;

@@ -102,7 +102,14 @@ impl RocksView {
         let ReadSnapshot {
             snapshot, families, ..
         } = self.snapshot();
-        Scan::new(self.database(), snapshot, families.get(family), from, to, direction)
+        Scan::new(
+            self.database(),
+            snapshot,
+            families.get(family),
+            from,
+            to,
+            direction,
+        )
     }
 
     fn scan_unless_stopped<'v>(
@@ -119,7 +126,11 @@ impl RocksView {
     fn read_blocking(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.database().failure_state.check()?;
         let found = self.read(family, key, &self.snapshot().options);
-        found.map_err(|error| self.database().failure_state.stop_on_rocks_error("reading a row", &error))
+        found.map_err(|error| {
+            self.database()
+                .failure_state
+                .stop_on_rocks_error("reading a row", &error)
+        })
     }
 }
 

@@ -5,7 +5,9 @@
 //! every unknown part is an error, and the error is fatal.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_machine::{Body, Command, SequencedChange, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, SequencedWrites, Write};
+use holdfast_machine::{
+    Body, Command, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, SequencedChange, SequencedWrites, Write,
+};
 use holdfast_types::{Bucket, Era, Family, Millis, ShardEpoch, Stamp};
 use prost::Message;
 
@@ -335,7 +337,9 @@ mod tests {
         (arbitrary_family(), arbitrary_bytes(), any::<Option<u64>>()).prop_map(|(family, key, stamp)| Guard {
             family,
             key,
-            expect: stamp.map_or(ExpectedRowState::Absent, |stamp| ExpectedRowState::Stamp(Stamp(stamp))),
+            expect: stamp.map_or(ExpectedRowState::Absent, |stamp| {
+                ExpectedRowState::Stamp(Stamp(stamp))
+            }),
         })
     }
 

@@ -277,7 +277,12 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Scrubs a family: reads about `bytes_max` bytes of rows, starting at the key `from`, only to
     /// detect damage. Damage stops the engine, as in any other read. The engine's cache is not
     /// affected.
-    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<RowCheckResult, EngineError> {
+    async fn check_rows(
+        &self,
+        family: Family,
+        from: Bytes,
+        bytes_max: u64,
+    ) -> Result<RowCheckResult, EngineError> {
         let view = self.view();
         let from = Bound::Included(&from[..]);
         let mut bytes = 0;

@@ -56,7 +56,8 @@ pub fn released() -> EngineError {
 /// need. It examines every file, so it is called only if the disk is nearly full.
 pub fn must_release_view(idle: Duration, usage: &Usage, pinned_bytes: impl FnOnce() -> u64) -> bool {
     let disk = usage.disk_free_bytes.zip(usage.disk_total_bytes);
-    idle >= KEPT_VIEW_IDLE_MAX || disk.is_some_and(|(free, total)| free < total / 6 && pinned_bytes() > free / 10)
+    idle >= KEPT_VIEW_IDLE_MAX
+        || disk.is_some_and(|(free, total)| free < total / 6 && pinned_bytes() > free / 10)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use holdfast_markers::reached;
 use holdfast_types::Family;
 use parking_lot::Mutex;
 
-use crate::engine::{Direction, EngineError, ReadFootprint, NonBlockingRead, Row, View};
+use crate::engine::{Direction, EngineError, NonBlockingRead, ReadFootprint, Row, View};
 
 /// Number of computations whose rows are fetched in one batch. Each row may be up to 1 MiB.
 pub const FETCH_BATCH: usize = 32;

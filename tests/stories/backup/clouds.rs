@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use holdfast_backup::{Place, EnvironmentVariables};
+use holdfast_backup::{EnvironmentVariables, Place};
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::servers::{AZURE_ACCOUNT, AZURE_KEY, Server};

@@ -14,7 +14,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use holdfast_local::{BASE_PORT_MAX, LocalCluster, LocalError, free_base_port, find_occupied_port};
+use holdfast_local::{BASE_PORT_MAX, LocalCluster, LocalError, find_occupied_port, free_base_port};
 use uuid::Uuid;
 
 use self::supervisor::Supervisor;

@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::backup::{
-    RenderedReport, RestoreArgs, TerminalRestoreHost, backup_failure, open_engine, read_keys, with_disk_full_hint,
+    RenderedReport, RestoreArgs, TerminalRestoreHost, backup_failure, open_engine, read_keys,
+    with_disk_full_hint,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
@@ -166,7 +167,11 @@ fn report_json(survivor: &Survivor) -> Value {
 
 /// Whether `--lost` names all other members. Without `--lost`, the user wants only the report.
 /// Fails if another member may still run, or if `--lost` names the wrong members.
-async fn is_member_loss_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> Result<bool, Failure> {
+async fn is_member_loss_confirmed(
+    recover: &Recover,
+    survivor: &Survivor,
+    report: &str,
+) -> Result<bool, Failure> {
     require_other_members_stopped(survivor).await?;
     let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
     let named: BTreeSet<u64> = recover.lost.iter().copied().collect();

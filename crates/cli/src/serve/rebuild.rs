@@ -17,7 +17,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage_rocksdb::{QuarantinedData, RocksEngine, strip_replacement_advice};
 use holdfast_types::{NodeId, REBUILD_STEP};
 
-use super::{engine_options, cannot_continue_failure};
+use super::{cannot_continue_failure, engine_options};
 use crate::terminal::exit::{Exit, Failure};
 
 /// How often the size of the damaged data is measured.

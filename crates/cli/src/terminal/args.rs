@@ -12,8 +12,8 @@ use holdfast_client::{CallOptions, Client, ClientConfig, Near, TlsOptions, Token
 use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
-    duration, duration_with_unit, field_name, not_empty, pair, parse_time_or_age, parse_time_of_day, token_text,
-    collect_unique_pairs,
+    collect_unique_pairs, duration, duration_with_unit, field_name, not_empty, pair, parse_time_of_day,
+    parse_time_or_age, token_text,
 };
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;

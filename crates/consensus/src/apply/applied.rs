@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use holdfast_machine::{ApplyError, FEATURE_LEVEL, State, layout};
 use holdfast_markers::{crash_point, planted};
 use holdfast_metrics::handle;
-use holdfast_storage::engine::{Batch, Engine, EngineError, WriteStallState, Usage, View};
+use holdfast_storage::engine::{Batch, Engine, EngineError, Usage, View, WriteStallState};
 use holdfast_types::{Family, Feature, Millis, ShardId};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;

@@ -19,7 +19,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::sizes::HOT_ROW_MARKS;
 use holdfast_markers::{planted, reached, unlucky};
-use holdfast_storage::engine::{Batch, Direction, EngineError, ReadFootprint, NonBlockingRead, Op, Row, View};
+use holdfast_storage::engine::{
+    Batch, Direction, EngineError, NonBlockingRead, Op, ReadFootprint, Row, View,
+};
 use holdfast_storage::schema::claim;
 use holdfast_types::{Family, RowKind};
 use parking_lot::Mutex;
@@ -218,7 +220,8 @@ impl HotRows {
     pub(crate) fn evict_families(&self, families: &[Family], generation: u64) {
         let _locks = self.locks.each_ref().map(Mutex::lock);
         for family in families {
-            self.invalidation_generation(*family).store(generation, Ordering::Release);
+            self.invalidation_generation(*family)
+                .store(generation, Ordering::Release);
         }
         if families.iter().copied().any(is_cached) {
             self.rows.clear();

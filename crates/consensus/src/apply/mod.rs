@@ -226,7 +226,11 @@ impl StateMachine {
         };
         let apart = planted!("applied-id-written-apart");
         if !apart {
-            batch.put(Family::Meta, keys::last_applied_key(self.shard), codec::encode(&applied));
+            batch.put(
+                Family::Meta,
+                keys::last_applied_key(self.shard),
+                codec::encode(&applied),
+            );
         }
         self.log.wait_written(last.index).await?;
         wait_for_stall_end(&*self.engine).await;
@@ -247,7 +251,11 @@ impl StateMachine {
         self.engine.write(batch).map_err(io::Error::other)?;
         if apart {
             let mut id = Batch::default();
-            id.put(Family::Meta, keys::last_applied_key(self.shard), codec::encode(&applied));
+            id.put(
+                Family::Meta,
+                keys::last_applied_key(self.shard),
+                codec::encode(&applied),
+            );
             self.shared.before_write(&id);
             self.engine.write(id).map_err(io::Error::other)?;
         }

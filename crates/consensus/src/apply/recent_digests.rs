@@ -96,7 +96,10 @@ mod tests {
         assert_eq!(recent.digest_after(last), Some(digest(last)));
         assert_eq!(recent.digest_after(last + 1), None);
         recent.add(last + 10, digest(1));
-        assert_eq!([last, last + 9].map(|index| recent.digest_after(index)), [None; 2]);
+        assert_eq!(
+            [last, last + 9].map(|index| recent.digest_after(index)),
+            [None; 2]
+        );
         assert_eq!(recent.digest_after(last + 10), Some(digest(1)));
     }
 

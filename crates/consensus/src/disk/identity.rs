@@ -305,7 +305,11 @@ impl DataDirectoryIds {
     ///
     /// The rows are written but not synced. They are durable before any part of the log is, because
     /// both are in one write-ahead log.
-    pub(crate) fn learn_founders(&self, told: &[wire::Founder], joined: bool) -> Result<(), FounderListError> {
+    pub(crate) fn learn_founders(
+        &self,
+        told: &[wire::Founder],
+        joined: bool,
+    ) -> Result<(), FounderListError> {
         let nothing_new = || {
             let known = self.lock();
             told.is_empty() || known.told == told || (joined && !known.founders.is_empty())
@@ -387,7 +391,10 @@ mod tests {
         let learner = open();
         learner.learn_founders(&first.wire_founders(), true).unwrap();
         learner.learn_founders(&other.wire_founders(), true).unwrap();
-        assert_eq!((learner.directory_of(2), learner.directory_of(3)), (Some([2; 16]), None));
+        assert_eq!(
+            (learner.directory_of(2), learner.directory_of(3)),
+            (Some([2; 16]), None)
+        );
         learner.learn_founders(&[], false).unwrap();
         let mut broken = other.wire_founders();
         broken[0].directory.truncate(3);

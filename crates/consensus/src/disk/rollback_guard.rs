@@ -86,7 +86,10 @@ impl RollbackGuard {
     /// Reads the stored log positions of the members.
     pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
         let mut held = BTreeMap::new();
-        let (from, to) = (keys::held_index_key(shard, 0), keys::held_index_key(shard, NodeId::MAX));
+        let (from, to) = (
+            keys::held_index_key(shard, 0),
+            keys::held_index_key(shard, NodeId::MAX),
+        );
         let view = engine.view();
         let rows = view.scan(
             Family::RaftMeta,
@@ -306,7 +309,10 @@ mod tests {
             !known.majority_has_matched(3, &[2, 3].into(), 10),
             "one of two is no majority"
         );
-        assert!(!known.majority_has_matched(2, &[2].into(), 10) && !known.majority_has_matched(3, &[2].into(), 11));
+        assert!(
+            !known.majority_has_matched(2, &[2].into(), 10)
+                && !known.majority_has_matched(3, &[2].into(), 11)
+        );
 
         known.note_committed(3, 7);
         assert_eq!(known.index_held_by(2), Some(7));

@@ -68,7 +68,9 @@ fn is_log_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
     let (state, log) = (size_of(&Family::STATE), size_of(&[Family::RaftLog]));
     // The required free space grows with the state. The disk reserve, below which the node refuses
     // new accounts, grows in the same way.
-    let free_min = config.log_disk_free_bytes_min.max(state / (2 * STATE_TO_LOG_RATIO));
+    let free_min = config
+        .log_disk_free_bytes_min
+        .max(state / (2 * STATE_TO_LOG_RATIO));
     let has_space = usage.disk_free_bytes.is_none_or(|free| free >= free_min);
     state > LARGE_STATE_BYTES && log < state / STATE_TO_LOG_RATIO && has_space
 }

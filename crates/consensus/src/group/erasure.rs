@@ -57,7 +57,9 @@ struct PurgeRequest {
 
 impl ErasureState {
     pub(super) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
-        let stored = engine.view().get(Family::RaftMeta, &keys::compacted_erasure_key(shard))?;
+        let stored = engine
+            .view()
+            .get(Family::RaftMeta, &keys::compacted_erasure_key(shard))?;
         let stored = stored
             .map(|bytes| codec::decode::<LastCompactedErasure>(&bytes))
             .transpose();

@@ -30,7 +30,9 @@ pub(crate) async fn flush_after_snapshots(raft: Raft, peers: Arc<Peers>, pause: 
     loop {
         tokio::time::sleep(pause).await;
         let snapshot = metrics.borrow_watched().snapshot;
-        if snapshot == before && snapshot > peers.applied.last_flushed() && flush(&peers, snapshot).await.is_err()
+        if snapshot == before
+            && snapshot > peers.applied.last_flushed()
+            && flush(&peers, snapshot).await.is_err()
         {
             return;
         }

@@ -24,7 +24,7 @@ use crate::fatal::FatalSink;
 use crate::log::change_count::ChangeCount;
 use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
-use crate::members::quorum::{members_heard_since, is_majority, probe};
+use crate::members::quorum::{is_majority, members_heard_since, probe};
 use crate::members::{best_successor, caught_up, quorum_timeout};
 use crate::metric_definitions::{
     LEADER_CHANGES_TOTAL, RAFT_IS_LEADER, RAFT_SLOW_DISK_HANDOVERS_TOTAL, RAFT_TERM,
@@ -324,7 +324,10 @@ impl Maintenance {
             .index_before_newest(self.config.log_entries_kept, applied);
         let patience = Duration::from_millis(self.config.snapshot_install_ms_max);
         let replicated = |node| matched?.get(&node).map(|id| index(*id));
-        let mut catching_up = self.peers.deliveries.log_retention_points(replicated, recent, patience);
+        let mut catching_up = self
+            .peers
+            .deliveries
+            .log_retention_points(replicated, recent, patience);
         let lately = Duration::from_millis(self.config.election_timeout_ms_max) * 4;
         if let Some(since) = Instant::now().checked_sub(lately).filter(|_| matched.is_some()) {
             // A member that needs entries which are already purged will get a snapshot, so no log
@@ -396,7 +399,9 @@ impl Maintenance {
             .as_ref()
             .and_then(|replication| replication.get(&metrics.id).copied().flatten());
         if let Some(own) = own {
-            self.peers.rollback_guard.note_matched(term, metrics.id, own.index);
+            self.peers
+                .rollback_guard
+                .note_matched(term, metrics.id, own.index);
         }
     }
 
@@ -470,7 +475,10 @@ impl Maintenance {
                     // Leaving joint consensus cannot be reverted, so first check that a majority of
                     // the new voters answers.
                     let enough = |holders: &BTreeSet<NodeId>| is_majority(&after, holders);
-                    if probe(&raft, &fatal, JOINT_CONSENSUS_TIMEOUT / 2, enough).await.is_err() {
+                    if probe(&raft, &fatal, JOINT_CONSENSUS_TIMEOUT / 2, enough)
+                        .await
+                        .is_err()
+                    {
                         tracing::warn!(
                             voters = ?after,
                             "a half-done membership change cannot finish, because no majority of its new voters answers; \
@@ -555,7 +563,12 @@ fn log_retention_point(
 /// The index up to which the log may be purged now, if that removes enough changes to be worth a
 /// write. The log keeps what [others need](log_retention_point), plus a reserve for members after a
 /// short absence.
-fn log_purge_index(at: &LogPositions, config: &ConsensusConfig, kept: u64, changes: &ChangeCount) -> Option<u64> {
+fn log_purge_index(
+    at: &LogPositions,
+    config: &ConsensusConfig,
+    kept: u64,
+    changes: &ChangeCount,
+) -> Option<u64> {
     let index_before_newest = |count| changes.index_before_newest(count, at.applied);
     if at
         .needed
@@ -593,7 +606,9 @@ impl CachedDiskSpaceCheck {
         config: &ConsensusConfig,
         usage: impl FnOnce() -> Usage,
     ) -> u64 {
-        let reserve = config.log_entries_kept_max.saturating_mul(CATCH_UP_RETENTION_FACTOR);
+        let reserve = config
+            .log_entries_kept_max
+            .saturating_mul(CATCH_UP_RETENTION_FACTOR);
         if lacking <= reserve {
             return reserve;
         }
@@ -720,7 +735,12 @@ mod tests {
                 ..Usage::default()
             };
             let one_each = ChangeCount::default();
-            let kept = CachedDiskSpaceCheck::default().retained_changes_max(&at, at.missing_changes(&one_each), &config, usage);
+            let kept = CachedDiskSpaceCheck::default().retained_changes_max(
+                &at,
+                at.missing_changes(&one_each),
+                &config,
+                usage,
+            );
             log_purge_index(&at, &config, kept, &one_each)
         };
         let enough = config.log_disk_free_bytes_min;

@@ -372,7 +372,10 @@ impl Group {
     /// this is an estimate.
     pub fn index_before_newest(&self, changes: u64) -> u64 {
         let applied = self.applied_index();
-        self.inner.applied.event_counts().index_before_newest(changes, applied)
+        self.inner
+            .applied
+            .event_counts()
+            .index_before_newest(changes, applied)
     }
 
     /// How many changes were applied after the entry at `index`. An entry may have many changes, so
@@ -380,7 +383,9 @@ impl Group {
     pub fn changes_after(&self, index: u64) -> u64 {
         let applied = self.applied_index();
         let changes = self.inner.applied.event_counts();
-        changes.changes_up_to(applied).saturating_sub(changes.changes_up_to(index))
+        changes
+            .changes_up_to(applied)
+            .saturating_sub(changes.changes_up_to(index))
     }
 
     /// The shard's state and the index of the last entry that it includes. Two replicas at the same
@@ -455,7 +460,9 @@ impl Group {
 
     /// The random ID of another node's data directory, if it is known.
     pub fn directory_of(&self, node: NodeId) -> Option<Directory> {
-        let joined_with = self.with_member_addresses(node, |member| member.directory).flatten();
+        let joined_with = self
+            .with_member_addresses(node, |member| member.directory)
+            .flatten();
         joined_with.or_else(|| self.inner.directories.directory_of(node))
     }
 
@@ -623,7 +630,9 @@ impl Group {
         joins: Option<NodeId>,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
-        self.begin_membership_change(None, deadline)?.check_quorum(leaves, joins).await
+        self.begin_membership_change(None, deadline)?
+            .check_quorum(leaves, joins)
+            .await
     }
 
     fn begin_membership_change(

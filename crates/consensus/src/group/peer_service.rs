@@ -126,7 +126,9 @@ impl PeerService {
     /// concern another cluster.
     fn check_bootstrap(&self, header: &wire::PeerHeader) -> Result<(), Status> {
         let (node, directories) = (Some(header.from_node), &self.inner.peers.directories);
-        let own = directories.bootstrap_id().filter(|_| self.inner.log.has_joined_cluster());
+        let own = directories
+            .bootstrap_id()
+            .filter(|_| self.inner.log.has_joined_cluster());
         let Some(other) = BootstrapId::from_founders(&header.founders).filter(|other| Some(*other) != own)
         else {
             return Ok(());
@@ -181,7 +183,9 @@ impl PeerService {
         // it might be compared with one left over from a bootstrap that never completed.
         match directories.learn_founders(&header.founders, self.inner.log.has_joined_cluster()) {
             Ok(()) => {}
-            Err(error @ FounderListError::Unreadable) => return Err(Status::invalid_argument(error.to_string())),
+            Err(error @ FounderListError::Unreadable) => {
+                return Err(Status::invalid_argument(error.to_string()));
+            }
             Err(FounderListError::Engine(error)) => {
                 fatal.report(format!("storing the founders' directories failed: {error}"));
                 return Err(Status::unavailable(error.to_string()));
@@ -628,8 +632,7 @@ impl peer_service_server::PeerService for PeerService {
         let peers = &self.inner.peers;
         let view = peers.applied.view_at();
         let (view, applied) = view.map_err(|error| Status::unavailable(error.to_string()))?;
-        let mut rehearsal =
-            DryRun::begin(&*view, applied, peers.config.shard).map_err(dry_run_status)?;
+        let mut rehearsal = DryRun::begin(&*view, applied, peers.config.shard).map_err(dry_run_status)?;
         let mut next = Some(first);
         while let Some(request) = next {
             for stored in &request.entries {

@@ -135,12 +135,7 @@ impl Group {
         });
         let client = peers.client(&member.peer, ChannelKind::Common);
         let mut client = client.map_err(|status| failed(&status))?;
-        let reply = match timeout(
-            DRY_RUN_TIMEOUT,
-            client.rehearse(futures::stream::iter(requests)),
-        )
-        .await
-        {
+        let reply = match timeout(DRY_RUN_TIMEOUT, client.rehearse(futures::stream::iter(requests))).await {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) if matches!(status.code(), Code::Unimplemented | Code::ResourceExhausted) => {
                 return Err(DryRunError::NeedsLeader);

@@ -131,7 +131,10 @@ mod tests {
             count.advance(index, index);
         }
         for index in [0, 99, 100, 777, 4_999, 6_000] {
-            assert_eq!((count.changes_up_to(index), count.index_at_count(index)), (index, index));
+            assert_eq!(
+                (count.changes_up_to(index), count.index_at_count(index)),
+                (index, index)
+            );
         }
         assert!(count.marks.len() < 30, "{}", count.marks.len());
     }

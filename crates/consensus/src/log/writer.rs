@@ -110,7 +110,11 @@ impl LogWriter {
     }
 
     /// Like [`start`](Self::start), with another maximum of bytes in one sync.
-    pub(crate) fn start_with_sync_limit(engine: Arc<dyn Engine>, fatal: FatalSink, sync_bytes_max: usize) -> Self {
+    pub(crate) fn start_with_sync_limit(
+        engine: Arc<dyn Engine>,
+        fatal: FatalSink,
+        sync_bytes_max: usize,
+    ) -> Self {
         let (queue, requests) = mpsc::unbounded_channel();
         let (progress_sender, progress) = watch::channel(Progress {
             written: 0,

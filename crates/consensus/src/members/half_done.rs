@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use crate::apply::Raft;
 use crate::error::MembershipError;
-use crate::members::quorum::{format_nodes, members_heard_since, is_majority};
+use crate::members::quorum::{format_nodes, is_majority, members_heard_since};
 use crate::network::peers::Peers;
 use crate::network::stand_ins::LostMemberStandIn;
 use crate::runtime::{timeout, timeout_at};

@@ -540,7 +540,10 @@ fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Resu
 }
 
 /// Checks that the membership is the `expected` one, if the caller named one.
-fn check_expected_membership(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
+fn check_expected_membership(
+    metrics: &RaftMetrics<TypeConfig>,
+    expected: Option<&str>,
+) -> Result<(), MembershipError> {
     let Some(expected) = expected else { return Ok(()) };
     let found = format_id(metrics.membership_config.log_id().as_ref());
     // Parse and reformat the ID before comparing, so that "03-1" equals "3-1".

@@ -72,7 +72,9 @@ impl Network {
         self.heartbeats.0.lock().unanswered = Some(sent);
         let (answer, answered) = oneshot::channel();
         tokio::spawn(async move {
-            let result = network.append_with_timeout(request, network.stream_timeout()).await;
+            let result = network
+                .append_with_timeout(request, network.stream_timeout())
+                .await;
             let mut beats = network.heartbeats.0.lock();
             beats.unanswered.take_if(|newest| *newest == sent);
             // Keep a late answer for a later heartbeat, unless it is a log conflict, which applies

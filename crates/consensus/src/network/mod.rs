@@ -161,7 +161,11 @@ impl Network {
                 reached!("network.refused-by-peer");
                 // A rejection is not transient, so it is logged at once. Raft soon sends the next
                 // message, so later rejections are logged only once a minute.
-                if self.peers.refusal_log_throttle.should_log(self.target, Instant::now()) {
+                if self
+                    .peers
+                    .refusal_log_throttle
+                    .should_log(self.target, Instant::now())
+                {
                     tracing::warn!(why = message, "a peer rejects this node");
                 }
                 RPCError::Unreachable(Unreachable::from_string(message))
@@ -203,7 +207,11 @@ impl Network {
     }
 
     /// Sends one request outside the stream.
-    async fn append_with_timeout(&self, rpc: AppendEntriesRequest<TypeConfig>, ttl: Duration) -> AppendResult {
+    async fn append_with_timeout(
+        &self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        ttl: Duration,
+    ) -> AppendResult {
         let term = rpc.vote.leader_id.term;
         note_commit_index(&self.peers, &rpc);
         let request = convert::append_to_wire(rpc, Some(self.header(ttl)));

@@ -194,7 +194,10 @@ impl Peers {
     }
 
     /// Keeps the peer addresses of the members in the newest membership.
-    pub(crate) fn set_member_addresses<'a>(&self, members: impl Iterator<Item = (&'a NodeId, &'a PeerAddresses)>) {
+    pub(crate) fn set_member_addresses<'a>(
+        &self,
+        members: impl Iterator<Item = (&'a NodeId, &'a PeerAddresses)>,
+    ) {
         let addresses = members.map(|(node, member)| (*node, member.peer.clone()));
         *self.addresses.lock() = addresses.collect();
     }

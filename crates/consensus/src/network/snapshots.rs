@@ -65,7 +65,12 @@ impl Network {
             if status.code() == Code::ResourceExhausted {
                 reached!("snapshot.no-room");
                 self.peers.deliveries.note_refusal(self.target, status.message());
-            } else if self.peers.snapshot_log_throttle.should_log(self.target, Instant::now()) || had_begun {
+            } else if self
+                .peers
+                .snapshot_log_throttle
+                .should_log(self.target, Instant::now())
+                || had_begun
+            {
                 tracing::info!(node = self.target, %error, "sending a snapshot to a member failed");
             }
             error
@@ -134,7 +139,8 @@ impl Network {
                 Ok(answer) if answer.applied_next > last && rows_sent > 0 => return Ok(None),
                 Ok(answer) => {
                     let start = start_chunk(self.header(Duration::ZERO), vote, meta, answer.last_row);
-                    let failure = match Box::pin(self.send_attempt(outgoing.begin_attempt(start), last)).await {
+                    let failure = match Box::pin(self.send_attempt(outgoing.begin_attempt(start), last)).await
+                    {
                         Ok(reply) => return Ok(reply),
                         Err(failure) => failure,
                     };

@@ -223,7 +223,10 @@ impl Barrier {
     /// An upper bound on the age of this node's state: the time since the start of the newest
     /// ReadIndex round whose read index is applied here.
     pub(crate) fn staleness(&self) -> Option<Duration> {
-        let newest = self.points.lock().newest_applied_round_start(self.applied.next_index());
+        let newest = self
+            .points
+            .lock()
+            .newest_applied_round_start(self.applied.next_index());
         newest.map(|began| began.elapsed())
     }
 }
@@ -511,7 +514,10 @@ async fn wait_leader_change(raft: Raft, leader: NodeId) {
 fn attempt_timeout(remaining: Duration, config: &ConsensusConfig) -> Duration {
     let least = Duration::from_millis(config.heartbeat_interval_ms * 2);
     let most = Duration::from_millis(config.election_timeout_ms_max);
-    (remaining / ATTEMPT_TIMEOUT_DIVISOR).max(least).min(most).min(remaining)
+    (remaining / ATTEMPT_TIMEOUT_DIVISOR)
+        .max(least)
+        .min(most)
+        .min(remaining)
 }
 
 #[cfg(test)]
@@ -603,7 +609,11 @@ mod tests {
         assert_eq!(points.newest_applied_round_start(5), None, "it is not applied");
         for number in 1..=1_000 {
             points.record(began(number), 5 + number, 6);
-            assert_eq!(points.newest_applied_round_start(6), Some(first), "round {number}");
+            assert_eq!(
+                points.newest_applied_round_start(6),
+                Some(first),
+                "round {number}"
+            );
         }
         assert_eq!(points.0.len(), ROUNDS_KEPT_MAX);
         let newest = points.newest_applied_round_start(1_006).unwrap();

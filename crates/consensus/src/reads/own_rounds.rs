@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::group_parts::GroupParts;
 use crate::log::store::LogStore;
 use crate::network::peers::Peers;
-use crate::reads::leader_rounds::{QuorumRounds, CONCURRENT_READ_ROUNDS};
+use crate::reads::leader_rounds::{CONCURRENT_READ_ROUNDS, QuorumRounds};
 use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
 use crate::status::ReadPoint;
 
@@ -82,7 +82,11 @@ impl LocalReadRounds {
     /// This leader's Raft state. Its term and voters were current at some time during this call,
     /// but its commit index may be older.
     async fn leader_state(&self) -> Result<LeaderState, LeaderError> {
-        let (term, memberships, asked) = (self.log.voted_term(), self.log.membership_entry_count(), Instant::now());
+        let (term, memberships, asked) = (
+            self.log.voted_term(),
+            self.log.membership_entry_count(),
+            Instant::now(),
+        );
         let holds = |known: &&CachedState| {
             known.standing.is_settled
                 && (known.standing.term, known.memberships) == (term, memberships)

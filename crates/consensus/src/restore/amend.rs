@@ -70,7 +70,10 @@ impl AmendableState {
             let decode = |row: Result<(_, _), _>| {
                 entry::decode(&row.map_err(io::Error::other)?.1).map_err(io::Error::other)
             };
-            let entries: Vec<LogEntry> = rows.take(APPLY_BATCH_ENTRIES).map(decode).collect::<Result<_, _>>()?;
+            let entries: Vec<LogEntry> = rows
+                .take(APPLY_BATCH_ENTRIES)
+                .map(decode)
+                .collect::<Result<_, _>>()?;
             if entries.is_empty() {
                 return Ok(amending);
             }

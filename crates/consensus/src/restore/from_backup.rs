@@ -34,7 +34,7 @@ use crate::disk::codec::{self, Identity};
 use crate::disk::identity::FORMAT_UNFINISHED;
 use crate::disk::keys;
 use crate::restore::amend::{self, AmendableState};
-use crate::restore::bookmark::{RowStreamBookmark, RowsSummary, parse_full_row_key, full_row_key};
+use crate::restore::bookmark::{RowStreamBookmark, RowsSummary, full_row_key, parse_full_row_key};
 use crate::restore::new_cluster::NewCluster;
 use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_from_wire};
 use crate::snapshot::staging::{self, NotEnoughDiskSpace, Stager};
@@ -406,13 +406,21 @@ impl RestoredBackupState {
         batch.delete_range(Family::Meta, from, to);
         // Delete the old cluster's backup record, because the new cluster has no backup yet.
         batch.delete(Family::Meta, backup::key());
-        batch.put(Family::Meta, keys::last_applied_key(self.shard), codec::encode(&last));
+        batch.put(
+            Family::Meta,
+            keys::last_applied_key(self.shard),
+            codec::encode(&last),
+        );
         batch.put(
             Family::Meta,
             keys::membership(self.shard),
             codec::encode(&membership),
         );
-        batch.put(Family::RaftMeta, keys::last_purged_key(self.shard), codec::encode(&last));
+        batch.put(
+            Family::RaftMeta,
+            keys::last_purged_key(self.shard),
+            codec::encode(&last),
+        );
         self.engine.write(batch)?;
         self.engine.sync().await.map(drop)
     }
@@ -493,7 +501,8 @@ mod tests {
                 .written()
                 .get(Family::RaftMeta, &RestoreProgressRow::key(SHARD))
                 .unwrap()?;
-            let bookmark = RowStreamBookmark::from_stored(&RestoreProgressRow::decode(mark).unwrap().read_back)?;
+            let bookmark =
+                RowStreamBookmark::from_stored(&RestoreProgressRow::decode(mark).unwrap().read_back)?;
             Some(bookmark.summary().rows)
         };
         for rows in [5, 10] {

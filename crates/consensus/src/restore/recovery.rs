@@ -147,7 +147,10 @@ fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> i
     let of_members = [
         (keys::peer_directory(0), keys::peer_directory(NodeId::MAX)),
         (keys::founder_key(0), keys::founder_key(NodeId::MAX)),
-        (keys::held_index_key(shard, 0), keys::held_index_key(shard, NodeId::MAX)),
+        (
+            keys::held_index_key(shard, 0),
+            keys::held_index_key(shard, NodeId::MAX),
+        ),
         keys::dispute_range(shard),
     ];
     for (from, to) in of_members {
@@ -155,7 +158,11 @@ fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> i
     }
     let (first, unapplied) = (keys::log(shard, 0), keys::log(shard, log.applied.index + 1));
     batch.delete_range(Family::RaftLog, first, unapplied);
-    batch.put(Family::RaftMeta, keys::last_purged_key(shard), codec::encode(&log.applied));
+    batch.put(
+        Family::RaftMeta,
+        keys::last_purged_key(shard),
+        codec::encode(&log.applied),
+    );
     for (index, payload) in (log.last.index + 1..).zip(appended) {
         let entry = LogEntry::new(log_id(term, index), payload);
         batch.put(Family::RaftLog, keys::log(shard, index), entry::encode(&entry));

@@ -102,7 +102,11 @@ impl Replay {
     /// Begins a replay on the state of a backup. `position` is the last log entry that the backup
     /// includes. An [earlier replay](RestoredBackupState::replayed) must not have passed the
     /// target.
-    pub fn begin(restored: RestoredBackupState, position: LogPosition, until: PointInTime) -> Result<Self, ReplayError> {
+    pub fn begin(
+        restored: RestoredBackupState,
+        position: LogPosition,
+        until: PointInTime,
+    ) -> Result<Self, ReplayError> {
         let (engine, shard) = (restored.engine.clone(), restored.shard);
         let compared = position.index;
         let position = restored.replayed.unwrap_or(position);

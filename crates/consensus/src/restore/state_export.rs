@@ -22,7 +22,7 @@ use tonic::Status;
 
 use crate::apply::applied::StoredState;
 use crate::disk::keys;
-use crate::restore::bookmark::{RowStreamBookmark, RowsSummary, parse_full_row_key, full_row_key};
+use crate::restore::bookmark::{RowStreamBookmark, RowsSummary, full_row_key, parse_full_row_key};
 use crate::snapshot::ChunkedRowScan;
 use crate::snapshot::stream::{ChunkVerifier, Chunks};
 use crate::status::LogPosition;
@@ -62,8 +62,12 @@ impl StateExport {
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
             let (family, key) = parse_full_row_key(last_row)?;
-            self.chunks =
-                Chunks::without_start(ChunkedRowScan::resume_after(self.view.clone(), self.shard, family, key));
+            self.chunks = Chunks::without_start(ChunkedRowScan::resume_after(
+                self.view.clone(),
+                self.shard,
+                family,
+                key,
+            ));
         }
         Some(self)
     }
@@ -177,7 +181,10 @@ impl ExportVerifier {
     /// Creates a verifier for an export that [resumes](StateExport::after) after this bookmark.
     pub fn after(bookmark: RowStreamBookmark) -> Self {
         ExportVerifier {
-            checks: Box::new(ChunkVerifier::resume_after(0, parse_full_row_key(bookmark.last_row()))),
+            checks: Box::new(ChunkVerifier::resume_after(
+                0,
+                parse_full_row_key(bookmark.last_row()),
+            )),
             bookmark,
             has_ended: false,
         }
@@ -239,7 +246,11 @@ mod tests {
     fn export() -> StateExport {
         let engine = FaultyDisk::new(1).open().unwrap();
         let mut batch = Batch::default();
-        batch.put(Family::Meta, keys::last_applied_key(SHARD), codec::encode(&log_id(3, 40)));
+        batch.put(
+            Family::Meta,
+            keys::last_applied_key(SHARD),
+            codec::encode(&log_id(3, 40)),
+        );
         for n in 0..5_u8 {
             batch.put(Family::Account, vec![n], vec![n; 300_000]);
         }

@@ -166,7 +166,8 @@ impl IncomingSnapshot {
         if !self.may_have_tables.load(Ordering::Relaxed) {
             return;
         }
-        let is_needed = move |source: &str| parse_source_index(source).is_some_and(|last| last >= applied_next);
+        let is_needed =
+            move |source: &str| parse_source_index(source).is_some_and(|last| last >= applied_next);
         let turn = self.stager.clone().try_lock_owned().ok();
         let Some(mut turn) = turn.filter(|turn| !turn.as_ref().is_some_and(|load| is_needed(load.source())))
         else {

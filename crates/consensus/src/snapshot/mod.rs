@@ -166,7 +166,12 @@ impl ChunkedRowScan {
 
     /// A scan that resumes after this row. If the row ended a chunk, the next chunks are the same
     /// as in an uninterrupted scan.
-    pub(crate) fn resume_after(view: impl Into<Arc<dyn View>>, shard: ShardId, family: Family, key: Bytes) -> Self {
+    pub(crate) fn resume_after(
+        view: impl Into<Arc<dyn View>>,
+        shard: ShardId,
+        family: Family,
+        key: Bytes,
+    ) -> Self {
         let later = Family::STATE.into_iter().filter(|other| *other > family);
         ChunkedRowScan {
             families: later.collect::<Vec<_>>().into_iter(),

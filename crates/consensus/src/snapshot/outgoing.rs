@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use crate::runtime::run_blocking;
 use crate::snapshot::stream::{Chunks, row_key_from_wire};
-use crate::snapshot::{ChunkedRowScan, CHUNKS_PER_SCAN};
+use crate::snapshot::{CHUNKS_PER_SCAN, ChunkedRowScan};
 
 /// A snapshot, for all attempts to send it to one member.
 pub(crate) struct OutgoingSnapshot {
@@ -171,7 +171,9 @@ mod tests {
         let (mut checks, mut chunks) = (ChunkVerifier::default(), 0);
         loop {
             match second.next().await.unwrap().unwrap() {
-                Part::Start(start) if start.after.is_some() => checks = ChunkVerifier::resume_after(kept, None),
+                Part::Start(start) if start.after.is_some() => {
+                    checks = ChunkVerifier::resume_after(kept, None)
+                }
                 Part::Start(_) => {}
                 Part::Rows(rows) => chunks += checks.rows(&rows).map(|_| 1).unwrap(),
                 Part::End(end) => return checks.end(&end).ok().map(|()| chunks),

@@ -155,7 +155,11 @@ mod tests {
             (Some(1 << 20), 896),
         ];
         for (change_bytes, every) in intervals {
-            assert_eq!(changes_between_snapshots(&config, change_bytes), every, "{change_bytes:?}");
+            assert_eq!(
+                changes_between_snapshots(&config, change_bytes),
+                every,
+                "{change_bytes:?}"
+            );
         }
         let short = ConsensusConfig {
             log_entries_kept: 1,

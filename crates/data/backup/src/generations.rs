@@ -95,7 +95,9 @@ struct FenceAttempt {
 impl FenceAttempt {
     /// The successor, if its fence is in force.
     fn active_fence(&self) -> Option<&Provenance> {
-        self.ready.trusted_value().filter(|_| self.lift.trusted_value().is_none())
+        self.ready
+            .trusted_value()
+            .filter(|_| self.lift.trusted_value().is_none())
     }
 
     /// Why this attempt's `ready` file cannot be trusted, so that it is unknown whether its fence
@@ -323,7 +325,10 @@ impl Generations {
 
     /// What a cluster was restored from, according to an authenticated file.
     pub fn provenance(&self, cluster_id: &str) -> Option<&Provenance> {
-        let own = self.members.get(cluster_id).and_then(|one| one.origin.trusted_value());
+        let own = self
+            .members
+            .get(cluster_id)
+            .and_then(|one| one.origin.trusted_value());
         own.or_else(|| self.fencing_successors().find(|one| one.cluster_id == cluster_id))
     }
 
@@ -341,7 +346,8 @@ impl Generations {
     /// The number of a cluster's generation.
     pub fn generation(&self, cluster_id: &str) -> u64 {
         let own = self.members.get(cluster_id).and_then(|one| one.origin.value());
-        own.or(self.provenance(cluster_id)).map_or(1, |one| one.generation)
+        own.or(self.provenance(cluster_id))
+            .map_or(1, |one| one.generation)
     }
 
     /// The clusters that this cluster is a test copy of. A successor whose fence was lifted counts
@@ -369,7 +375,9 @@ impl Generations {
             .flat_map(GenerationFiles::lifted_successors)
             .map(|(id, _)| id);
         let all = self.members.keys().chain(lifted);
-        all.filter(|id| self.originals_of_copy(id).is_some()).cloned().collect()
+        all.filter(|id| self.originals_of_copy(id).is_some())
+            .cloned()
+            .collect()
     }
 
     /// Follows the chain of successors from this cluster, into other backup locations if necessary.

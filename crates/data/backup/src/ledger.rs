@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::copier::LedgerCopier;
 pub use self::history::LedgerHistory;
-pub use self::later::{LaterErasures, LedgerProblem, ErasureLineage, StateScope};
+pub use self::later::{ErasureLineage, LaterErasures, LedgerProblem, StateScope};
 pub use self::oldest_data::OldestBackupTimes;
 pub use self::predecessors::RelatedLedgerCursors;
 use crate::log_archive::{LogArchive, LogFile};
@@ -106,7 +106,10 @@ fn entry_stamp(view: &dyn View, number: u64) -> Result<u64, BackupError> {
 
 /// Whether the state's ledger has exactly this entry.
 fn has_entry(view: &dyn View, entry: &Entry) -> Result<bool, BackupError> {
-    Ok(ledger::entry(view, entry.number).map_err(state_read_error)?.as_ref() == Some(entry))
+    Ok(ledger::entry(view, entry.number)
+        .map_err(state_read_error)?
+        .as_ref()
+        == Some(entry))
 }
 
 fn state_read_error(error: EngineError) -> BackupError {

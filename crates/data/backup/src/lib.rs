@@ -64,7 +64,7 @@ pub use generations::{
 };
 pub use key::{Key, Keys};
 pub use ledger::{
-    LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, ErasureLineage, OldestBackupTimes,
+    ErasureLineage, LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, OldestBackupTimes,
     RelatedLedgerCursors, StateScope,
 };
 pub use log_archive::{ContiguousLogSuffix, KeyCheckMark, LogArchive, LogContent, LogFile};
@@ -79,7 +79,7 @@ pub use rows::Rows;
 pub use search::{KeyPrefix, head, search};
 pub use start::{StartRecord, StartWriter};
 pub use stops::{StopRecord, StopRecords};
-pub use store::{Clock, RetryPolicy, EnvironmentVariables};
+pub use store::{Clock, EnvironmentVariables, RetryPolicy};
 pub use time::{parse_time, scheduled_name, time_text};
 pub use workers::{Work, Workers, spawn_eager};
 pub use write::{Source, Writer};

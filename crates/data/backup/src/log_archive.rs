@@ -190,7 +190,9 @@ impl LogArchive {
         known: Option<&LogFile>,
         applied: u64,
     ) -> Result<Option<LogFile>, BackupError> {
-        let near = applied.checked_sub(ARCHIVE_LAG_ENTRIES_MAX).map(|first| format!("{first:020}"));
+        let near = applied
+            .checked_sub(ARCHIVE_LAG_ENTRIES_MAX)
+            .map(|first| format!("{first:020}"));
         let after = known.map(LogFile::name).or(near);
         let mut found = self.list(after.as_deref(), |_| true).await?;
         found.extend(known.cloned());
@@ -285,7 +287,9 @@ impl LogArchive {
         let mut entries = frames::split_parts(decryptor.open(0, 0, rest)?).ok_or_else(cut_off)?;
         let format = Format::from_number(header.format);
         if format != Format::Plain {
-            let plain = format.unpack(&entries).map_err(|why| self.damage_error(file, &why))?;
+            let plain = format
+                .unpack(&entries)
+                .map_err(|why| self.damage_error(file, &why))?;
             entries = frames::split_parts(plain).ok_or_else(cut_off)?;
         }
         let digest = header.state_digest.as_deref();
@@ -304,7 +308,9 @@ impl LogArchive {
         let name = file.name();
         let store = &self.place.store;
         let start = store.read(&self.directory, &name, Some(HEADER_BYTES_MAX));
-        let mut start = start.await?.ok_or_else(|| self.damage_error(file, "it is missing"))?;
+        let mut start = start
+            .await?
+            .ok_or_else(|| self.damage_error(file, "it is missing"))?;
         Ok(self.split_header(file, &mut start)?.encryption)
     }
 

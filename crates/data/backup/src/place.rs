@@ -12,7 +12,7 @@ use crate::BackupError;
 use crate::format::FORMAT_MAX;
 use crate::log_archive::KEY_CHECK_FILE;
 use crate::manifest::Manifest;
-use crate::store::{self, RetryPolicy, Store, EnvironmentVariables};
+use crate::store::{self, EnvironmentVariables, RetryPolicy, Store};
 use crate::time::parse_time;
 use crate::workers::Workers;
 

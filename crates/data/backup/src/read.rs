@@ -103,7 +103,8 @@ impl Reader {
             .0
             .decryptor
             .open(number as u32, file.nonce.unwrap_or(0), content)?;
-        frames::split_parts(content).ok_or_else(|| self.damage_error("a file ends in the middle of a chunk".into()))
+        frames::split_parts(content)
+            .ok_or_else(|| self.damage_error("a file ends in the middle of a chunk".into()))
     }
 
     /// Decompresses a stored chunk.

@@ -24,7 +24,10 @@ pub fn parse_time(text: &str) -> Option<Millis> {
 
 /// The name of a scheduled backup that begins at this time, which has whole seconds.
 pub fn scheduled_name(time: Millis) -> String {
-    format!("{SCHEDULED_BACKUP_PREFIX}{}", time_text(time).replace(['-', ':'], ""))
+    format!(
+        "{SCHEDULED_BACKUP_PREFIX}{}",
+        time_text(time).replace(['-', ':'], "")
+    )
 }
 
 /// When the scheduled backup with this name was begun. `None` if the name does not say it.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
-use holdfast_consensus::{RowStreamBookmark, ExportVerifier, RowsSummary};
+use holdfast_consensus::{ExportVerifier, RowStreamBookmark, RowsSummary};
 use holdfast_markers::{crash_point, planted, reached, unlucky};
 
 use crate::format::{Format, PARTS_AT_ONCE};
@@ -181,7 +181,8 @@ impl<'r> Writer<'r> {
             }
             let files = &mut self.progress.manifest.shards[0].files;
             files.push(file.content);
-            if self.progress.kept_state.is_some() && (files.len() - recorded) * PROGRESS_SAVE_DIVISOR >= files.len()
+            if self.progress.kept_state.is_some()
+                && (files.len() - recorded) * PROGRESS_SAVE_DIVISOR >= files.len()
             {
                 recorded = files.len();
                 self.save_progress().await?;
@@ -221,7 +222,11 @@ impl<'r> Writer<'r> {
         if self.progress.kept_state().is_some() {
             // The credentials may not allow deleting. The progress file is then deleted with the
             // backup.
-            let _ = place.store.fail_fast().delete(name, &[PROGRESS_FILE.into()]).await;
+            let _ = place
+                .store
+                .fail_fast()
+                .delete(name, &[PROGRESS_FILE.into()])
+                .await;
         }
         Ok(manifest)
     }
@@ -242,7 +247,12 @@ fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
         };
         while let Some(content) = chunks.try_next().await? {
             let chunk = content.clone();
-            let check = move || (checks.add(chunk).map(Option::<&RowStreamBookmark>::cloned), checks);
+            let check = move || {
+                (
+                    checks.add(chunk).map(Option::<&RowStreamBookmark>::cloned),
+                    checks,
+                )
+            };
             let found;
             (found, checks) = workers.run(check).await;
             if let Some(end) = found.map_err(BackupError::from)?.map(PieceEnd::At) {

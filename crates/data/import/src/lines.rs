@@ -138,8 +138,8 @@ impl ConversionSettings {
     /// such a user, in order.
     pub fn repeated_user_check(&self) -> impl FnMut(ConvertedRecord) -> ConvertedRecord + use<> {
         let mode = self.mode;
-        let mut first_rows =
-            (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign).then(DuplicateUserDetector::default);
+        let mut first_rows = (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign)
+            .then(DuplicateUserDetector::default);
         move |read| match &mut first_rows {
             Some(first_rows) => check_repeated_user(read, first_rows, mode),
             None => read,

@@ -55,7 +55,10 @@ impl DuplicateUserDetector {
                 return None;
             }
         };
-        let common = own.iter().filter(|one| self.restriction_credential_hashes.contains(one)).count();
+        let common = own
+            .iter()
+            .filter(|one| self.restriction_credential_hashes.contains(one))
+            .count();
         let what = match replaces {
             true if common < count => "replacing it would lift a restriction",
             false if common < own.len() => "a restriction or credential of this row is not imported",

@@ -13,7 +13,7 @@ use holdfast_machine::{FEATURE_LEVEL, State, Write};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{RowView, encode_changes, keys, ledger};
 use holdfast_types::{
-    Caller, ClockUncertainty, Millis, UsageOwner, Realm, Refusal, Secret, ShardId, Stamp, Usage,
+    Caller, ClockUncertainty, Millis, Realm, Refusal, Secret, ShardId, Stamp, Usage, UsageOwner,
 };
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::status::Problem;

@@ -17,7 +17,7 @@ use holdfast_wire::convert::realms;
 use parking_lot::Mutex;
 
 use self::digest::{InputDigest, InputPrefix, VerifyingReader};
-use crate::load::{LoadDirectory, Load, ResumeParameters};
+use crate::load::{Load, LoadDirectory, ResumeParameters};
 use crate::reading::{Batch, Line};
 use crate::sorter::Sorter;
 use crate::{Error, LoadParams, Result, Stage, blocks};
@@ -47,7 +47,11 @@ pub fn from_file(
         ..v1::ImportOptions::default()
     };
     let written = size_and_mtime(input_options, &input);
-    let load = directory.begin(resume_parameters(input_options, &input)?, options, input.source.bytes())?;
+    let load = directory.begin(
+        resume_parameters(input_options, &input)?,
+        options,
+        input.source.bytes(),
+    )?;
     load.finish(|| {
         let import_id = load.evaluator.options.import_id;
         let saved = SavedProgress::open(import_id, &[]);
@@ -111,7 +115,10 @@ fn resume_parameters(input_options: &InputOptions, input: &Input) -> Result<Resu
         ("the input", format!("{content:?}")),
         (
             "--mode, --restore or --encoding",
-            format!("{:?}", (input_options.mode, input_options.restore, input_options.encoding)),
+            format!(
+                "{:?}",
+                (input_options.mode, input_options.restore, input_options.encoding)
+            ),
         ),
         (
             "the mapping or another option for files of other programs",

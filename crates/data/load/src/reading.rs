@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::initial_state::InitialState;
 use crate::journal::{self, Entry};
-use crate::load::{Load, InputPosition};
+use crate::load::{InputPosition, Load};
 use crate::spill::JOURNAL_FILE_NUMBER;
 use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};

@@ -6,7 +6,7 @@ use holdfast_accounts::Versioned;
 use holdfast_client::v1;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{inhabited, usage};
-use holdfast_types::{Family, UsageOwner, Realm, Usage};
+use holdfast_types::{Family, Realm, Usage, UsageOwner};
 
 use crate::comparing::Collisions;
 use crate::journal::{self, Entry};

@@ -9,7 +9,7 @@ use holdfast_wire::convert::realms;
 use serde_json::json;
 
 use crate::evaluator::CALLER;
-use crate::load::{LoadDirectory, Load};
+use crate::load::{Load, LoadDirectory};
 use crate::reading::{Batch, Line};
 use crate::{LoadParams, Result, blocks};
 
@@ -35,8 +35,11 @@ pub fn from_view(mut params: LoadParams, moving: &Move, confirm: &str) -> Result
         mirror_generation: generation,
         ..v1::ImportOptions::default()
     };
-    let load =
-        LoadDirectory::open(&params)?.begin(loader.facts.clone(), options, Some(loader.estimate * USER_BYTES))?;
+    let load = LoadDirectory::open(&params)?.begin(
+        loader.facts.clone(),
+        options,
+        Some(loader.estimate * USER_BYTES),
+    )?;
     let id = load.evaluator.options.import_id.to_string();
     match load.checkpoint.lock().read.bookmark {
         None => runtime.block_on(loader.begin_load(&id, confirm))?,
@@ -67,7 +70,10 @@ fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
     };
     let mut units = read.units;
     let pages = std::iter::from_fn(|| {
-        let page = load.params.runtime.block_on(loader.read_page(after.take()?.as_deref()));
+        let page = load
+            .params
+            .runtime
+            .block_on(loader.read_page(after.take()?.as_deref()));
         Some(page.map_err(Into::into).map(|(rows, last)| {
             let before = units;
             (after, units) = (last.map(Some), units + rows.count());

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_client::v1;
 use holdfast_formats::providers::ConvertedSourceRow;
 
-use crate::put_back::{self, PutBackArguments, PutBack};
+use crate::put_back::{self, PutBack, PutBackArguments};
 use crate::restrictions::{
-    BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH, active_bans, ban_codes, end_ms, is_lockout, restrictions_of_row,
+    BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH, active_bans, ban_codes, end_ms, is_lockout,
+    restrictions_of_row,
 };
 use crate::session::Session;
 use crate::{RetryableResult, message_with_hint};
@@ -161,15 +162,27 @@ mod tests {
                 ("unconfirmed fraud", "unconfirmed banned", &[BAN_CODE_PATH]),
                 ("fraud=50 login_failures=20", "banned=50", &[BAN_CODE_PATH]),
                 ("fraud=50", "banned", &[BAN_CODE_PATH, BAN_EXPIRY_PATH]),
-                ("unconfirmed spam=50", "unconfirmed banned", &[BAN_CODE_PATH, BAN_EXPIRY_PATH]),
+                (
+                    "unconfirmed spam=50",
+                    "unconfirmed banned",
+                    &[BAN_CODE_PATH, BAN_EXPIRY_PATH],
+                ),
                 ("unconfirmed fraud", "unconfirmed", &[RESTRICTIONS_PATH]),
                 ("unconfirmed fraud", "unconfirmed banned=50", &[RESTRICTIONS_PATH]),
-                ("unconfirmed login_failures=20", "unconfirmed banned", &[RESTRICTIONS_PATH]),
+                (
+                    "unconfirmed login_failures=20",
+                    "unconfirmed banned",
+                    &[RESTRICTIONS_PATH],
+                ),
                 ("fraud", "unconfirmed", &[RESTRICTIONS_PATH]),
                 ("fraud", "unconfirmed banned", &[RESTRICTIONS_PATH]),
                 ("fraud", "banned=50", &[RESTRICTIONS_PATH]),
                 ("fraud spam=50", "spam=50", &[RESTRICTIONS_PATH]),
-                ("fraud login_failures=20", "login_failures=20", &[RESTRICTIONS_PATH]),
+                (
+                    "fraud login_failures=20",
+                    "login_failures=20",
+                    &[RESTRICTIONS_PATH],
+                ),
                 ("login_failures=20", "banned", &[RESTRICTIONS_PATH]),
                 ("login_failures", "", &[RESTRICTIONS_PATH]),
                 ("expired=5", "banned", &[RESTRICTIONS_PATH]),

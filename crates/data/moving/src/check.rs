@@ -21,7 +21,7 @@ use self::collisions::CollisionFinder;
 use crate::ids::IdCheck;
 use crate::put_back::PutBack;
 use crate::session::Session;
-use crate::view::{self, ViewColumns, User, View};
+use crate::view::{self, User, View, ViewColumns};
 use crate::{
     Move, Progress, RetryableResult, catalog, encoding, message_with_hint, problems, realm, timeline,
     without_retry,
@@ -198,7 +198,11 @@ impl Move {
 
 impl Session<'_> {
     /// Lets the cluster validate each user, through an import that only compares.
-    async fn check_users(&self, checked: &mut MoveCheckReport, progress: Progress<'_>) -> RetryableResult<()> {
+    async fn check_users(
+        &self,
+        checked: &mut MoveCheckReport,
+        progress: Progress<'_>,
+    ) -> RetryableResult<()> {
         let Session { db, view, .. } = self;
         let on_disk = |error| Error::io("a temporary file", &error).hint("TMPDIR names another directory");
         let mut collisions = CollisionFinder::new().map_err(on_disk)?;
@@ -250,7 +254,11 @@ impl Session<'_> {
 
     /// Rereads each pair of users that seem to share an identifier, in one query. The identifier
     /// may only have passed from one user to the other during the scan.
-    async fn confirm_collisions(&self, pairs: &[String], checked: &mut MoveCheckReport) -> RetryableResult<()> {
+    async fn confirm_collisions(
+        &self,
+        pairs: &[String],
+        checked: &mut MoveCheckReport,
+    ) -> RetryableResult<()> {
         let ids = pairs.iter().flat_map(|pair| pair.split(' ')).map(str::to_owned);
         let users = self.view.users(self.db, &ids.collect()).await?;
         for (one, other) in pairs.iter().filter_map(|pair| pair.split_once(' ')) {

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use futures::{Stream, TryStreamExt, stream};
 
 use crate::RetryableResult;
-use crate::importer::{Importer, ImportResults};
+use crate::importer::{ImportResults, Importer};
 use crate::session::Session;
 use crate::view::Users;
 
@@ -23,7 +23,9 @@ impl Session<'_> {
     /// Between two pages, the caller must not query this connection. That would deadlock: the
     /// response would wait behind the rows of a later page, which are read only while the stream is
     /// polled.
-    pub(crate) fn compared_pages(&self) -> impl Stream<Item = RetryableResult<(Users, ImportResults)>> + Unpin {
+    pub(crate) fn compared_pages(
+        &self,
+    ) -> impl Stream<Item = RetryableResult<(Users, ImportResults)>> + Unpin {
         let Session {
             db, view, migration, ..
         } = self;

@@ -67,7 +67,7 @@ use holdfast_client::{CallOptions, Client};
 use holdfast_sinks::{AttemptError, Error, ErrorKind, Notify, PostgresServer};
 use parking_lot::Mutex;
 
-pub use self::check::{MoveCheckReport, Finding};
+pub use self::check::{Finding, MoveCheckReport};
 pub use self::force::ForcedRollbackReport;
 pub use self::loader::Loader;
 pub use self::problems::Problem;

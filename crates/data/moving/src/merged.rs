@@ -11,7 +11,7 @@ use holdfast_client::v1::AccountState::{Deleted, Merged};
 use tokio_postgres::Client;
 
 use crate::RetryableResult;
-use crate::problems::{ProblemCause, Problem, ProblemColumns, UNREADABLE};
+use crate::problems::{Problem, ProblemCause, ProblemColumns, UNREADABLE};
 use crate::session::Session;
 
 const MERGED_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
@@ -20,7 +20,9 @@ const MERGED_DETAIL: &str = "its account is merged into another, which `switch` 
 /// Makes the operator accept the migration problems of merged accounts again. An import cannot
 /// write a merged account, so undoing the merge later would not restore the row's bans.
 pub(crate) async fn withdraw_acceptance(db: &Client) -> RetryableResult<()> {
-    let is_merged = ProblemColumns::detect(db).await?.has_cause_sql(ProblemCause::Merged);
+    let is_merged = ProblemColumns::detect(db)
+        .await?
+        .has_cause_sql(ProblemCause::Merged);
     let sql = format!("UPDATE holdfast_move.problems SET accepted = false WHERE {is_merged}");
     Ok(db.batch_execute(&sql).await?)
 }
@@ -63,7 +65,9 @@ impl Session<'_> {
         let merges = withheld.iter().filter(|change| has_state(change, Merged));
         let mut ids: BTreeSet<String> = merges.map(|change| self.source_user_id(change)).collect();
         if changes.iter().any(|change| has_state(change, Deleted)) {
-            let is_merged = ProblemColumns::detect(self.db).await?.has_cause_sql(ProblemCause::Merged);
+            let is_merged = ProblemColumns::detect(self.db)
+                .await?
+                .has_cause_sql(ProblemCause::Merged);
             let sql = format!("SELECT user_id FROM holdfast_move.problems WHERE {is_merged}");
             let rows = self.db.query(&sql, &[]).await?;
             ids.extend(rows.iter().map(|row| row.get(0)));

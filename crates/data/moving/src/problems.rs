@@ -101,7 +101,8 @@ pub(crate) fn from_results(users: &Users, results: &ImportResults) -> Vec<Proble
                 ..new(DIFFERS, detail_with_losses(Some(differing_paths(result)), user))
             },
             (User::Present(user), Some(result)) => Problem {
-                cause: (result.reason() == v1::Reason::CredentialExists).then_some(ProblemCause::PasskeyTaken),
+                cause: (result.reason() == v1::Reason::CredentialExists)
+                    .then_some(ProblemCause::PasskeyTaken),
                 ..new(
                     kind_of_rejection(result),
                     detail_with_losses(Some(result.message.clone()), user),
@@ -206,7 +207,10 @@ pub(crate) async fn store(
         ],
         false => [""; 3],
     };
-    let (was_uncopied, is_uncopied) = (facts.is_uncopied_sql(), ProblemColumns::for_current_setup().is_uncopied_sql());
+    let (was_uncopied, is_uncopied) = (
+        facts.is_uncopied_sql(),
+        ProblemColumns::for_current_setup().is_uncopied_sql(),
+    );
     let sql = format!(
         "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2)
                          AND NOT (user_id = ANY ($6) AND (kind = '{PURGED}' OR {was_uncopied} AND NOT $5)))
@@ -224,7 +228,10 @@ pub(crate) async fn store(
     // A soft-deleted row compares equal to any deleted account. That proves nothing, so the user's
     // stored problem is not cleared.
     let marked: Vec<&String> = users.keys().filter(|id| users[*id].is_soft_deleted()).collect();
-    let causes: Vec<_> = problems.iter().map(|one| one.cause.map(ProblemCause::name)).collect();
+    let causes: Vec<_> = problems
+        .iter()
+        .map(|one| one.cause.map(ProblemCause::name))
+        .collect();
     let paths: Vec<_> = problems.iter().map(|one| &one.paths).collect();
     let mut encoding = EncodingSupport::default();
     let (mut ids, mut kinds, mut details) = (Vec::new(), Vec::new(), Vec::new());
@@ -285,7 +292,11 @@ pub(crate) async fn store_stray_problems(db: &Client, ids: &[String]) -> Retryab
 
 /// Records that `run` has refused to delete these accounts, because too many users (`count`)
 /// disappeared from the view within a minute. Returns the problem's detail.
-pub(crate) async fn store_vanished_problems(db: &Client, ids: &[&String], count: usize) -> RetryableResult<String> {
+pub(crate) async fn store_vanished_problems(
+    db: &Client,
+    ids: &[&String],
+    count: usize,
+) -> RetryableResult<String> {
     let [column, value, update] = match SetupVersion::detect(db).await? {
         SetupVersion::Current => [
             ", vanished".to_owned(),
@@ -321,7 +332,9 @@ pub(crate) async fn queue_retries(db: &Client) -> RetryableResult<()> {
         "INSERT INTO holdfast_move.queue (user_id)
          SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
          AND NOT {} AND try_time < {NO_RETRY} ORDER BY try_time LIMIT 50",
-        ProblemColumns::detect(db).await?.has_cause_sql(ProblemCause::ViewFails)
+        ProblemColumns::detect(db)
+            .await?
+            .has_cause_sql(ProblemCause::ViewFails)
     );
     Ok(db.batch_execute(&sql).await?)
 }

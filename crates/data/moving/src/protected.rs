@@ -32,7 +32,11 @@ pub(crate) enum ProtectionReason {
 }
 
 impl ProtectionReason {
-    const ALL: [ProtectionReason; 3] = [ProtectionReason::SoftDeleted, ProtectionReason::Uncopied, ProtectionReason::Inherited];
+    const ALL: [ProtectionReason; 3] = [
+        ProtectionReason::SoftDeleted,
+        ProtectionReason::Uncopied,
+        ProtectionReason::Inherited,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -126,8 +130,12 @@ impl Session<'_> {
     /// left `epoch`.
     pub(crate) async fn protect_hidden_rows(&self, epoch: i64) -> RetryableResult<()> {
         for part in PageRange::all(self.db).await? {
-            let ids_without_rows = self.view.ids_without_rows(self.db, part.ids(self.db).await?).await?;
-            self.add_to_protected_list(self.db, ids_without_rows, epoch).await?;
+            let ids_without_rows = self
+                .view
+                .ids_without_rows(self.db, part.ids(self.db).await?)
+                .await?;
+            self.add_to_protected_list(self.db, ids_without_rows, epoch)
+                .await?;
         }
         Ok(())
     }

@@ -67,12 +67,18 @@ impl PutBack {
         session: &Session<'_>,
         changes: Vec<v1::AccountChange>,
     ) -> RetryableResult<Vec<PutBackArguments>> {
-        let ids = changes.iter().map(|change| session.source_user_id(change)).collect();
+        let ids = changes
+            .iter()
+            .map(|change| session.source_user_id(change))
+            .collect();
         let rows = session.view.users(session.db, &ids).await?;
         let stores_lockouts = session.view.mapping.can_store_restriction_end(LOCKED_OUT);
         let (mut all, mut called) = (Vec::new(), BTreeSet::new());
         for mut change in changes {
-            let (id, is_automatic) = (session.source_user_id(&change), withheld::is_lockout_or_expiry(&change));
+            let (id, is_automatic) = (
+                session.source_user_id(&change),
+                withheld::is_lockout_or_expiry(&change),
+            );
             // Only the purge of a whole realm has no accounts, and it must not empty the source.
             let mut account = change
                 .account
@@ -81,7 +87,10 @@ impl PutBack {
             // Skip the call if only a lockout or an expiry has changed, and the row already has the
             // account's restrictions. A needless call could turn another restriction of a
             // locked-out user into a ban.
-            if is_automatic && !called.contains(&id) && restrictions::row_has_same_restrictions(&account, &rows[&id]) {
+            if is_automatic
+                && !called.contains(&id)
+                && restrictions::row_has_same_restrictions(&account, &rows[&id])
+            {
                 continue;
             }
             called.insert(id.clone());
@@ -219,8 +228,10 @@ impl Session<'_> {
             // The application may have locked the row. Retry with a short lock timeout, so that in
             // a deadlock the dry run fails, not the application's transaction.
             for _ in 0..10 {
-                db.batch_execute(&format!("{BEGIN_BYPASSING_FENCE}; SET LOCAL lock_timeout = '300ms'"))
-                    .await?;
+                db.batch_execute(&format!(
+                    "{BEGIN_BYPASSING_FENCE}; SET LOCAL lock_timeout = '300ms'"
+                ))
+                .await?;
                 tried = put_back.call(db, one).await;
                 let kept = match tried {
                     Ok(()) => self.require_original_hash(&one[0]).await,

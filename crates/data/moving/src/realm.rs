@@ -199,7 +199,11 @@ impl Move {
         let is_behind = state
             .generation
             .is_some_and(|known| generation(realm) >= known + 2);
-        if !is_behind || !is_mirror_of(realm, state) || is_switched(realm) || !timeline::has_unhandled_failover(db).await? {
+        if !is_behind
+            || !is_mirror_of(realm, state)
+            || is_switched(realm)
+            || !timeline::has_unhandled_failover(db).await?
+        {
             return Ok(false);
         }
         self.was_switched().await

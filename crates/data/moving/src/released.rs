@@ -51,7 +51,10 @@ pub(crate) fn problem_columns_from_detail() -> ProblemColumns {
     let causes = [
         (ProblemCause::ViewFails, "the view fails for this user%"),
         (ProblemCause::Merged, "its account is merged into another%"),
-        (ProblemCause::BecameUnreadable, "the row no longer makes an account%"),
+        (
+            ProblemCause::BecameUnreadable,
+            "the row no longer makes an account%",
+        ),
         (ProblemCause::PasskeyTaken, "%has a passkey with this id%"),
     ];
     let cases = causes.map(|(cause, words)| format!("WHEN detail LIKE '{words}' THEN '{}'", cause.name()));

@@ -14,7 +14,7 @@ use holdfast_formats::json::time_text;
 use prost_types::Timestamp;
 
 use crate::RetryableResult;
-use crate::importer::{Importer, ImportResults};
+use crate::importer::{ImportResults, Importer};
 use crate::problems::{self, DIFFERS, ProblemColumns};
 use crate::queue;
 use crate::session::Session;
@@ -140,7 +140,8 @@ impl Session<'_> {
         is_switched: bool,
     ) -> RetryableResult<()> {
         let differs = |result: &v1::ImportItemResult| {
-            problems::kind_of_rejection(result) == DIFFERS && problems::violated_fields(result).contains(&RESTRICTIONS_PATH.to_owned())
+            problems::kind_of_rejection(result) == DIFFERS
+                && problems::violated_fields(result).contains(&RESTRICTIONS_PATH.to_owned())
         };
         let ids = results
             .iter()
@@ -193,7 +194,9 @@ impl Session<'_> {
     pub(crate) async fn queue_differing_bans(&self) -> RetryableResult<()> {
         queue::add(
             self.db,
-            &self.users_differing_in(&[RESTRICTIONS_PATH, BAN_EXPIRY_PATH]).await?,
+            &self
+                .users_differing_in(&[RESTRICTIONS_PATH, BAN_EXPIRY_PATH])
+                .await?,
             true,
         )
         .await
@@ -202,7 +205,9 @@ impl Session<'_> {
     /// Warns of each account whose bans a rollback replaces with those of its row. The warning is
     /// the only remaining record of those bans.
     pub(crate) async fn warn_of_replaced_bans(&self) -> RetryableResult<()> {
-        let ids = self.users_differing_in(&[RESTRICTIONS_PATH, BAN_CODE_PATH, BAN_EXPIRY_PATH]).await?;
+        let ids = self
+            .users_differing_in(&[RESTRICTIONS_PATH, BAN_CODE_PATH, BAN_EXPIRY_PATH])
+            .await?;
         for page in ids.chunks(USERS_PER_PAGE as usize) {
             let users = self.view.users(self.db, &page.iter().cloned().collect()).await?;
             for (id, account) in self.accounts(page).await? {

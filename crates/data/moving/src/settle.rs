@@ -255,7 +255,11 @@ fn sort_key(time: Timestamp) -> (i64, i32) {
 
 impl Session<'_> {
     /// The row, if it is protected and can be converted completely.
-    async fn row_to_settle(&self, id: &String, state: &State) -> RetryableResult<(v1::ImportItem, ProtectionReason)> {
+    async fn row_to_settle(
+        &self,
+        id: &String,
+        state: &State,
+    ) -> RetryableResult<(v1::ImportItem, ProtectionReason)> {
         let Session { db, view, .. } = self;
         if self.setup != SetupVersion::Current {
             let hint = "run the SQL of `holdfast move setup` again";
@@ -272,7 +276,10 @@ impl Session<'_> {
         // this command, and restrict the account again.
         self.require_same_conversion().await?;
         self.await_replication().await?;
-        let Some(listed) = protected::read_protections(db, std::slice::from_ref(id)).await?.remove(id) else {
+        let Some(listed) = protected::read_protections(db, std::slice::from_ref(id))
+            .await?
+            .remove(id)
+        else {
             let hint = "`holdfast move status` lists the problems that remain";
             return Err(refusal(
                 format!("the row of the user {id:?} is not protected"),

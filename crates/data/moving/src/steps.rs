@@ -175,7 +175,9 @@ impl Move {
         if state.target.is_some() {
             Box::pin(self.unchecked_session(db).await?.report_rows_of_purged_accounts()).await?;
         }
-        problems::OpenProblems::read_where_account_may_be_newer(db).await?.require_none()
+        problems::OpenProblems::read_where_account_may_be_newer(db)
+            .await?
+            .require_none()
     }
 
     /// Replicates all changes so far to the source, because one may be an erasure. Fails if a
@@ -190,7 +192,11 @@ impl Move {
         worker.require_no_rewind(state).await?;
         // The source's rows are being retired, so accept a ban that lasts longer in a row than in
         // its account.
-        let accept = [&self.settings.accept[..], &[restrictions::BAN_EXPIRY_PATH.to_owned()]].concat();
+        let accept = [
+            &self.settings.accept[..],
+            &[restrictions::BAN_EXPIRY_PATH.to_owned()],
+        ]
+        .concat();
         let open = tokio::select! {
             biased;
             ended = Box::pin(worker.replicate_to_source(state)) => {

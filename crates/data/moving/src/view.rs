@@ -192,7 +192,10 @@ impl View {
         let id_at = converter
             .id_column()
             .ok_or_else(|| Error::invalid("no column is mapped to account_id"))?;
-        let (id, id_type) = (quote_identifier(&columns.names[id_at]), columns.types[id_at].clone());
+        let (id, id_type) = (
+            quote_identifier(&columns.names[id_at]),
+            columns.types[id_at].clone(),
+        );
         if ![Type::INT4, Type::INT8, Type::UUID, Type::TEXT, Type::VARCHAR].contains(&id_type) {
             let why =
                 format!("the view's column {id} is {id_type}, but an ID is an integer, bigint, uuid or text");

@@ -10,8 +10,8 @@ use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted,
 use holdfast_sinks::AttemptError;
 use tokio_postgres::Client;
 
-use crate::problems::{self, ProblemCause, DIFFERS, NO_RETRY, Problem, ProblemColumns, UNREADABLE};
-use crate::protected::{self, ProtectionsByUser, Protection, ProtectionReason};
+use crate::problems::{self, DIFFERS, NO_RETRY, Problem, ProblemCause, ProblemColumns, UNREADABLE};
+use crate::protected::{self, Protection, ProtectionReason, ProtectionsByUser};
 use crate::released::SetupVersion;
 use crate::session::Session;
 use crate::view::{User, Users};
@@ -28,14 +28,20 @@ const NEVER_COPIED: &str = "the account never got this row";
 /// Stores a migration problem for each user whose change was `withheld` from the source. Also
 /// reopens the problems of `changed` users whose rows have become unreadable, because no comparison
 /// can show that the change arrived.
-pub(crate) async fn reopen_problems(db: &Client, changed: &[String], withheld: &[String]) -> RetryableResult<()> {
+pub(crate) async fn reopen_problems(
+    db: &Client,
+    changed: &[String],
+    withheld: &[String],
+) -> RetryableResult<()> {
     let sql = format!(
         "WITH spoiled AS (UPDATE holdfast_move.problems SET accepted = false
                           WHERE user_id = ANY ($1) AND user_id <> ALL ($2) AND {})
          INSERT INTO holdfast_move.problems (user_id, kind, detail, try_time)
          SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {NO_RETRY}
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {NO_RETRY}",
-        ProblemColumns::detect(db).await?.has_cause_sql(ProblemCause::BecameUnreadable)
+        ProblemColumns::detect(db)
+            .await?
+            .has_cause_sql(ProblemCause::BecameUnreadable)
     );
     db.execute(&sql, &[&changed, &withheld, &UNREADABLE, &NEVER_COPIED])
         .await?;
@@ -86,7 +92,10 @@ impl Session<'_> {
         let unread = match is_switched && self.setup == SetupVersion::Current {
             true => {
                 ids.retain(|id| users[id].has_row());
-                protected::read_protections(self.db, &ids).await?.into_keys().collect()
+                protected::read_protections(self.db, &ids)
+                    .await?
+                    .into_keys()
+                    .collect()
             }
             false => problems::uncopied_user_ids(self.db, &ids).await?,
         };
@@ -121,12 +130,22 @@ impl Session<'_> {
         let mut reasons = BTreeMap::new();
         for change in withheld {
             let id = self.source_user_id(change);
-            let reason = protected.get(&id).map_or(ProtectionReason::Inherited, |one| one.reason);
+            let reason = protected
+                .get(&id)
+                .map_or(ProtectionReason::Inherited, |one| one.reason);
             let lives = |account: &v1::Account| matches!(account.state(), Active | Suspended);
             // A snapshot entry does not say what happened. So a live account for a soft-deleted row
             // counts as undeleted.
-            let is_back = reason == ProtectionReason::SoftDeleted && change.account.as_ref().is_some_and(lives);
-            reasons.insert(id, if is_back { ProtectionReason::Uncopied } else { reason });
+            let is_back =
+                reason == ProtectionReason::SoftDeleted && change.account.as_ref().is_some_and(lives);
+            reasons.insert(
+                id,
+                if is_back {
+                    ProtectionReason::Uncopied
+                } else {
+                    reason
+                },
+            );
             let is_revived = is_back || matches!(change.kind(), Created | MergeUndone | Undeleted);
             let Some(account) = change.account.as_ref().filter(|_| is_revived) else {
                 continue;
@@ -163,7 +182,10 @@ impl Session<'_> {
     }
 
     /// The entries in the list of protected rows for the users that these changes affect.
-    pub(crate) async fn protections_for_changes(&self, changes: &[v1::AccountChange]) -> RetryableResult<ProtectionsByUser> {
+    pub(crate) async fn protections_for_changes(
+        &self,
+        changes: &[v1::AccountChange],
+    ) -> RetryableResult<ProtectionsByUser> {
         if changes.is_empty() {
             return Ok(ProtectionsByUser::new());
         }
@@ -191,9 +213,15 @@ impl Session<'_> {
 
     /// For users that `move settle` has reconciled, turns each change into a snapshot entry, so
     /// that every differing field is written to the row.
-    pub(crate) fn treat_settled_as_snapshot(&self, changes: &mut [v1::AccountChange], protected: &ProtectionsByUser) {
+    pub(crate) fn treat_settled_as_snapshot(
+        &self,
+        changes: &mut [v1::AccountChange],
+        protected: &ProtectionsByUser,
+    ) {
         for change in changes {
-            let revision = protected.get(&self.source_user_id(change)).and_then(|one| one.settled);
+            let revision = protected
+                .get(&self.source_user_id(change))
+                .and_then(|one| one.settled);
             if (change.account.as_ref()).is_some_and(|account| is_settled(account, revision)) {
                 change.set_kind(Snapshot);
             }

@@ -44,7 +44,9 @@ pub async fn archive_log_of_stopped_node(
             ..last.clone()
         });
     let own = stops.read(survivor.node_id).await?.or(as_standby);
-    let is_stale = own.as_ref().is_some_and(|own| has_run_since_shutdown(survivor, own));
+    let is_stale = own
+        .as_ref()
+        .is_some_and(|own| has_run_since_shutdown(survivor, own));
     if is_stale {
         // The other voters may have failed to withdraw their records, too.
         stops.withdraw_before(survivor.applied_index, restore).await?;

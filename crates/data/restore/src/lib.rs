@@ -48,7 +48,7 @@ mod support;
 
 pub use account_history::{Author, ScratchStore};
 pub use archive_directory::archive_log_of_stopped_node;
-pub use comparison::{Change, Finding, CREDENTIALS_OUTDATED_RESTRICTION, Outcome, Part};
+pub use comparison::{CREDENTIALS_OUTDATED_RESTRICTION, Change, Finding, Outcome, Part};
 pub use erasures::{ErasureToReapply, ReappliedErasures, losses};
 pub use load::{RestoreStep, restore};
 pub use newest_state::require_newest;

@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{
-    BackupError, ChosenBackup, ContiguousLogSuffix, Keys, LogArchive, LogFile, Manifest, Place, Reader, ShardCopy,
-    digest_text, spawn_eager, time_text,
+    BackupError, ChosenBackup, ContiguousLogSuffix, Keys, LogArchive, LogFile, Manifest, Place, Reader,
+    ShardCopy, digest_text, spawn_eager, time_text,
 };
-use holdfast_consensus::{BackupRestore, NeededChunks, PointInTime, Replay, ReplayOutcome, RestoredBackupState};
+use holdfast_consensus::{
+    BackupRestore, NeededChunks, PointInTime, Replay, ReplayOutcome, RestoredBackupState,
+};
 use holdfast_markers::reached;
 use holdfast_storage::engine::Engine;
 use holdfast_types::{Millis, ShardId};

@@ -87,7 +87,12 @@ impl<'k> LogReader<'k> {
     }
 
     /// Reads the entries after `index` of another cluster that has served the same accounts.
-    pub(crate) fn for_related_cluster(kin: &'k ClusterFamily, cluster_id: String, index: u64, fork: Millis) -> Self {
+    pub(crate) fn for_related_cluster(
+        kin: &'k ClusterFamily,
+        cluster_id: String,
+        index: u64,
+        fork: Millis,
+    ) -> Self {
         // The term of the entry at `index` is not known.
         let last = LogPosition {
             term: u64::MAX,

@@ -67,7 +67,11 @@ impl Metadata {
     }
 
     /// The metadata at the wanted point in time. `self` is that of the backup or the survivor.
-    pub(crate) async fn at_target_time(&self, origin: &Origin, kin: &ClusterFamily) -> Result<Self, BackupError> {
+    pub(crate) async fn at_target_time(
+        &self,
+        origin: &Origin,
+        kin: &ClusterFamily,
+    ) -> Result<Self, BackupError> {
         let mut metadata = self.clone();
         if let Origin::Backup(chosen) = origin
             && let Some(until) = chosen.until

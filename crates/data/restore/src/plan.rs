@@ -16,8 +16,8 @@ use crate::options::{Purpose, RestoreHost};
 use crate::preflight::Preflight;
 use crate::report::Changes;
 use crate::sparing::{
-    PlanLine, TOPIC_ERASED, UNDELETED, VERB_ALWAYS, VERB_ONLY_WITH_REPLACE, VERB_REPEAT, VERB_SPARE, plan_line_error,
-    topic,
+    PlanLine, TOPIC_ERASED, UNDELETED, VERB_ALWAYS, VERB_ONLY_WITH_REPLACE, VERB_REPEAT, VERB_SPARE,
+    plan_line_error, topic,
 };
 use crate::support::local_error;
 

@@ -253,8 +253,9 @@ impl<'o> Preflight<'o> {
         }
         // A restore without `--replace` or `--copy` may have taken over from a related successor,
         // so those are fenced too.
-        let is_replacement =
-            |id: &&String| self.generations.provenance(id).is_some() && self.generations.originals_of_copy(id).is_none();
+        let is_replacement = |id: &&String| {
+            self.generations.provenance(id).is_some() && self.generations.originals_of_copy(id).is_none()
+        };
         let replacements = later.related.iter().filter(is_replacement);
         for old in stages
             .ancestors

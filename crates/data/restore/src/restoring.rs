@@ -236,9 +236,10 @@ impl Restore<'_> {
         let (options, view) = (self.preflight.options, &later_changes.view);
         let mut later = self.preflight.read_ledgers(StateScope::All, &**view).await?;
         let mut spared = options.spared.clone();
-        let (kept, exemptions) = options
-            .sparing
-            .remove_spared_entries(view, later_changes.history(), &mut later)?;
+        let (kept, exemptions) =
+            options
+                .sparing
+                .remove_spared_entries(view, later_changes.history(), &mut later)?;
         spared.extend(kept);
         let is_needed = self.preflight.needs_secrets(&later) || !spared.is_empty();
         let pending = PendingErasures {

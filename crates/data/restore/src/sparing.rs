@@ -200,8 +200,8 @@ impl ExemptedChanges {
     ) -> Result<Vec<Step>, EngineError> {
         let mut steps = history.steps(realm, id)?;
         for step in steps.iter_mut().filter(|_| !self.is_empty()) {
-            step.is_spared =
-                PlanLine::from_step(name_of(realm, Some(id)), step).is_some_and(|line| self.spares_line(&line));
+            step.is_spared = PlanLine::from_step(name_of(realm, Some(id)), step)
+                .is_some_and(|line| self.spares_line(&line));
         }
         Ok(steps)
     }

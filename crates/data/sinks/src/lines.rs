@@ -14,7 +14,7 @@ use holdfast_formats::files;
 use serde::de::IgnoredAny;
 
 use crate::cursor::lock;
-use crate::encoding::{ChangeFormat, CHANGE_LINE_PREFIXES};
+use crate::encoding::{CHANGE_LINE_PREFIXES, ChangeFormat};
 use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
 
@@ -72,7 +72,9 @@ impl Lines {
         self.reopen_if_gone()?;
         loop {
             match self.append(lines.clone()).await {
-                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Written::NoLongerWanted),
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                    return Ok(Written::NoLongerWanted);
+                }
                 other => other.map_err(|error| Error::io(self.path.display(), &error))?,
             }
             if !self.reopen_if_gone()? {

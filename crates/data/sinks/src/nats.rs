@@ -193,7 +193,9 @@ impl Nats {
             match erase::erase_history(&stream, &purge).await {
                 Ok(()) => return Ok(()),
                 Err(AttemptError::Passing(why)) => self.wait_for_reconnect(&why).await?,
-                Err(AttemptError::Lasting(error)) => return Err(outage::add_destination_name(&self.name, error)),
+                Err(AttemptError::Lasting(error)) => {
+                    return Err(outage::add_destination_name(&self.name, error));
+                }
             }
         }
     }

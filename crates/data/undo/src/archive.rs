@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_backup::{
-    BackupError, ContiguousLogSuffix, KeyPrefix, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader, Rows,
-    search,
+    BackupError, ContiguousLogSuffix, KeyPrefix, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader,
+    Rows, search,
 };
 use holdfast_client::v1;
 use holdfast_consensus::{PointInTime, ReplayError, archived_command};

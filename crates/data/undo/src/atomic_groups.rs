@@ -134,14 +134,15 @@ fn skip_unsafe_changes(edit: &mut Edit) {
             (is_secret && !is_same_value(step.to.as_ref(), oldest.to.as_ref()))
                 || identifiers_only_in(&step.to, &step.from).any(|one| find_identifier(before, one).is_none())
         };
-        let why =
-            if !is_profile_update(newest) && !matches!(newest.field, Field::Item(..) | Field::Identifiers(_)) {
-                "restrictions, credentials and deletions need requests of their own"
-            } else if steps.iter().any(revives) {
-                "the account would for a while get an identifier or a secret that only the job gave it"
-            } else {
-                continue;
-            };
+        let why = if !is_profile_update(newest)
+            && !matches!(newest.field, Field::Item(..) | Field::Identifiers(_))
+        {
+            "restrictions, credentials and deletions need requests of their own"
+        } else if steps.iter().any(revives) {
+            "the account would for a while get an identifier or a secret that only the job gave it"
+        } else {
+            continue;
+        };
         for step in steps.iter_mut().filter(|step| step.outcome == Outcome::Planned) {
             step.outcome = Outcome::Left(Conflict::NotAtomic(why));
         }

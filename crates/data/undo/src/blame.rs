@@ -19,7 +19,7 @@ use crate::field::{is_same_ignoring_logins, is_same_value};
 use crate::sessions::AddedLoginMethods;
 use crate::sets::DisjointSets;
 use crate::survey::{Event, JobScan};
-use crate::ties::{Tie, RevertDependencies};
+use crate::ties::{RevertDependencies, Tie};
 use crate::timeline::{Entry, Timeline};
 use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
@@ -234,7 +234,13 @@ fn any_event_touches(events: &[&Event], field: &Field) -> bool {
 }
 
 impl<'b> JobChangeTracker<'b> {
-    pub(crate) fn new(job: &'b Job, realm: &'b Realm, ties: &'b RevertDependencies, account: String, now: Millis) -> Self {
+    pub(crate) fn new(
+        job: &'b Job,
+        realm: &'b Realm,
+        ties: &'b RevertDependencies,
+        account: String,
+        now: Millis,
+    ) -> Self {
         JobChangeTracker {
             job,
             realm,
@@ -428,7 +434,8 @@ impl<'b> JobChangeTracker<'b> {
                     self.force_conflict(change.field.clone(), Conflict::Taken)
                 }
                 (false, _) => {
-                    unwound += usize::from(self.add_non_job_change(change) && self.tied.contains(&change.field))
+                    unwound +=
+                        usize::from(self.add_non_job_change(change) && self.tied.contains(&change.field))
                 }
             }
         }
@@ -536,7 +543,8 @@ impl<'b> JobChangeTracker<'b> {
         match kept {
             Some(0) => {
                 if mark.conflict.is_none() {
-                    self.reverted_job_values.insert(change.field.clone(), from.cloned());
+                    self.reverted_job_values
+                        .insert(change.field.clone(), from.cloned());
                 }
                 self.marks.remove(&change.field);
             }

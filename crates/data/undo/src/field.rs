@@ -179,7 +179,10 @@ pub(crate) fn restriction_end(restriction: &v1::Restriction) -> (i64, i32) {
 
 /// Whether two values differ at most in times, revisions and ids.
 pub(crate) fn is_same_value(one: Option<&Value>, other: Option<&Value>) -> bool {
-    match (one.map(Value::normalized_for_comparison), other.map(Value::normalized_for_comparison)) {
+    match (
+        one.map(Value::normalized_for_comparison),
+        other.map(Value::normalized_for_comparison),
+    ) {
         (Some(Value::Credential(a)), Some(Value::Credential(b))) => {
             (a.value, a.display_name) == (b.value, b.display_name)
         }

@@ -153,7 +153,10 @@ impl RowHistories {
             None => owner.to_vec(),
         };
         let is_covered = *eviction_key(&name) >= *self.from
-            && self.next_scan_start.as_deref().is_none_or(|next_scan_start| eviction_key(&name) < next_scan_start);
+            && self
+                .next_scan_start
+                .as_deref()
+                .is_none_or(|next_scan_start| eviction_key(&name) < next_scan_start);
         is_covered.then_some(name)
     }
 
@@ -174,7 +177,9 @@ impl RowHistories {
             (_, Some(place))
                 if is_realm
                     && !wanted.realm_items.contains(&place)
-                    && !wanted.realm_items.contains(&ItemPlace::new(&place.collection, "")) =>
+                    && !wanted
+                        .realm_items
+                        .contains(&ItemPlace::new(&place.collection, "")) =>
             {
                 return None;
             }

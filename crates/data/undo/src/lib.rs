@@ -45,7 +45,7 @@ pub use archive::Backups;
 pub use edit::{Change, Conflict, Edit, Outcome};
 pub use error::Error;
 pub use field::{Field, Value};
-pub use matching::{Condition, BulkUpdate};
+pub use matching::{BulkUpdate, Condition};
 pub use past::{ArchivedHistory, PastChange};
 pub use survey::Job;
 pub use undo::{Options, Undo};

@@ -254,7 +254,8 @@ fn item_write(realm: &Realm, place: &ItemPlace, change: &Change) -> Result<v1::I
     // A put without an expiry would get the collection's default TTL. An update keeps the item's
     // expiry.
     let rules = realm.config.collections.get(&place.collection);
-    let updates = to.expire_time.is_none() && rules.is_some_and(|rules| rules.effective_default_ttl_ms().is_some());
+    let updates =
+        to.expire_time.is_none() && rules.is_some_and(|rules| rules.effective_default_ttl_ms().is_some());
     if updates && !matches!(&change.from, Some(Value::Item(from)) if from.expire_time.is_none()) {
         return Err("the item had no expiry, and a transaction would give it the collection's");
     }

@@ -62,7 +62,8 @@ impl AddedLoginMethods {
             }
             let mut events = entry.events.iter();
             if let Some(own) = events.find(|event| is_job_event(job, event) && event_touches(event, field)) {
-                self.job_added_login_method |= own.value.kind != ChangeKind::Created && adds_login_method(from, to);
+                self.job_added_login_method |=
+                    own.value.kind != ChangeKind::Created && adds_login_method(from, to);
             } else if self.job_added_login_method {
                 self.added_by_others
                     .extend(adds_login_method(from, to).then(|| field.clone()));

@@ -65,7 +65,11 @@ pub(crate) fn decode_event(value: &Bytes) -> Result<(RealmNumber, Event), Error>
 
 /// Decodes the change event in `row`, if the log entry at `index` created it. Returns `None` for an
 /// older event that the entry only rewrites.
-pub(crate) fn decode_new_event(realm: RealmNumber, index: u64, row: &SequencedRow) -> Result<Option<Event>, Error> {
+pub(crate) fn decode_new_event(
+    realm: RealmNumber,
+    index: u64,
+    row: &SequencedRow,
+) -> Result<Option<Event>, Error> {
     let (Family::Change, key, Some(value)) = row else {
         return Ok(None);
     };
@@ -199,7 +203,11 @@ pub(crate) struct JobScan {
 impl JobScan {
     /// Scans the log for the job's changes. With `include_encrypted`, credentials and items are
     /// read too, if the job changed any.
-    pub(crate) async fn scan_log(archive: &Archive, job: &Job, include_encrypted: bool) -> Result<Self, Error> {
+    pub(crate) async fn scan_log(
+        archive: &Archive,
+        job: &Job,
+        include_encrypted: bool,
+    ) -> Result<Self, Error> {
         let (mut wanted, mut wrapped, mut found) = (WantedRows::default(), BTreeMap::new(), None);
         let mut note_keys = |meta: &Rows| {
             let stored = keys::read(meta)?.value.keys;

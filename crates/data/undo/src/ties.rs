@@ -192,7 +192,11 @@ pub(crate) async fn find_handovers(
     memory_bytes: usize,
 ) -> Result<(), Error> {
     let (realm, ties) = (&survey.realm.value, &survey.ties);
-    let has_lost = ties.has_lost_identifier || ties.collections_with_deletions.iter().any(|name| has_unique_keys(realm, name));
+    let has_lost = ties.has_lost_identifier
+        || ties
+            .collections_with_deletions
+            .iter()
+            .any(|name| has_unique_keys(realm, name));
     let (mut turns, mut from) = (Vec::new(), (has_lost && survey.wanted.count() > 1).then(Vec::new));
     while let Some(first) = from {
         let mut histories = RowHistories::read(archive, survey, first, memory_bytes).await?;

@@ -147,9 +147,13 @@ impl Undo {
                     tokio::task::yield_now().await;
                 }
             } else if let Some(next_scan_start) = self.histories.next_scan_start.clone() {
-                self.histories =
-                    RowHistories::read(&mut self.archive, &self.survey, next_scan_start, self.options.memory_bytes)
-                        .await?;
+                self.histories = RowHistories::read(
+                    &mut self.archive,
+                    &self.survey,
+                    next_scan_start,
+                    self.options.memory_bytes,
+                )
+                .await?;
             } else {
                 break;
             }
@@ -181,7 +185,9 @@ impl Undo {
             )
             .await?;
         }
-        edits.iter_mut().for_each(atomic_groups::merge_consecutive_changes);
+        edits
+            .iter_mut()
+            .for_each(atomic_groups::merge_consecutive_changes);
         Ok(Some(edits).filter(|edits| !edits.is_empty()))
     }
 

@@ -3,7 +3,7 @@
 
 use holdfast_types::{AccountId, CanonicalIdentifier, IdentifierKind, Millis, Realm};
 
-use crate::normalize::{legacy_form_as_typed, is_same, other_legacy_forms};
+use crate::normalize::{is_same, legacy_form_as_typed, other_legacy_forms};
 use crate::{ClaimState, IdentifierRef, View};
 
 /// Whether an account can take an identifier.

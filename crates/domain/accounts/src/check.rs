@@ -26,7 +26,7 @@ use unicode_segmentation::UnicodeSegmentation;
 
 pub use self::credential::credential_violations;
 use crate::limits::*;
-use crate::normalize::{canonicalize_new, canonicalize_restored, check_issuer, canonicalize_for_lookup};
+use crate::normalize::{canonicalize_for_lookup, canonicalize_new, canonicalize_restored, check_issuer};
 use crate::{
     ChangeIdentifiers, Context, IdentifierChange, IdentifierRef, NewAccount, NewAttribute, NewIdentifier,
     NewVerification, Update,

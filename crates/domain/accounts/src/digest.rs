@@ -22,7 +22,7 @@ use holdfast_types::{AttributeValue, IdentifierKind, KeptSession, Millis, Realm}
 
 use crate::{
     ExportedForm, IdentifierChange, IdentifierRef, ImportEdit, ImportMode, NewAccount, NewAttribute,
-    NewIdentifier, NewVerification, Operation, RestoredAccountHistory, Request, Update,
+    NewIdentifier, NewVerification, Operation, Request, RestoredAccountHistory, Update,
 };
 
 /// The digest of a request's content.

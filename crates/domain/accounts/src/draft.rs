@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, Feature, IdentifierKind, Item,
-    Millis, UsageOwner, Refusal, Rejection, RequestId, Stamp, Usage,
+    Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, Feature, IdentifierKind,
+    Item, Millis, Refusal, Rejection, RequestId, Stamp, Usage, UsageOwner,
 };
 
 use crate::check::Check;
@@ -176,7 +176,10 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     /// Like `read_or_default`, but includes the plan's pending writes.
-    pub(crate) fn read_with_pending_writes<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
+    pub(crate) fn read_with_pending_writes<K: Kind<Value: Default>>(
+        &mut self,
+        key: &K::Key,
+    ) -> OpResult<K::Value, V> {
         match self.written(&K::key(key.clone())) {
             Some(row) => Ok(row.cloned().map(K::value).unwrap_or_default()),
             None => self.read_or_default::<K>(key),
@@ -244,7 +247,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> OpResult<Vec<Credential>, V> {
         let mut found = self.read_or_default::<kind::Credentials>(id)?;
         if self.has(Feature::WholeLogins) {
-            self.read_or_default::<kind::Activity>(id)?.fill_password_last_use(&mut found);
+            self.read_or_default::<kind::Activity>(id)?
+                .fill_password_last_use(&mut found);
         }
         self.credentials_read.insert(id.clone(), found.clone());
         Ok(found)

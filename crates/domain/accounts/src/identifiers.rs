@@ -14,7 +14,9 @@ use holdfast_types::{
 use crate::check::{IdentifierArg, IdentifierToAdd};
 use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::limits::IDENTIFIERS_MAX;
-use crate::normalize::{current_form, legacy_form_as_typed, is_legacy_form, is_same, is_same_mailbox, other_legacy_forms};
+use crate::normalize::{
+    current_form, is_legacy_form, is_same, is_same_mailbox, legacy_form_as_typed, other_legacy_forms,
+};
 use crate::operation::check_count_limit;
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
 

@@ -100,12 +100,12 @@ pub use record::{
     Claim, ClaimState, DueAction, ImportAction, ItemStepResults, Outcome, PartResult, RequestRecord,
 };
 pub use request::{
-    ChangeIdentifiers, CredentialTimes, ItemExpiryBatch, Expiry, ExportedForm, IdentifierChange, IdentifierOperation,
-    IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login,
-    UndecryptableData, MirrorRequest, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets,
-    NewVerification, NewVerificationCode, Operation, Part, RestoredAccountHistory, Privacy, Redemption, Reinstatement,
-    ReplaceCredential, Request, SessionAction, SourceRow, StepPath, ItemCleanupStep, Transaction, Update, ConsumedLoginProof,
-    UsedCredential,
+    ChangeIdentifiers, ConsumedLoginProof, CredentialTimes, Expiry, ExportedForm, IdentifierChange,
+    IdentifierOperation, IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ItemAction,
+    ItemCleanupStep, ItemCondition, ItemExpiryBatch, ItemStep, Login, MirrorRequest, NewAccount,
+    NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets, NewVerification, NewVerificationCode,
+    Operation, Part, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, RestoredAccountHistory,
+    SessionAction, SourceRow, StepPath, Transaction, UndecryptableData, Update, UsedCredential,
 };
 pub use retention::{ExpiredByRetention, expired, expired_attributes};
 pub use rows::{DueKey, ExpiryKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, SessionDueKey, kind};

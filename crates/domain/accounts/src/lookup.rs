@@ -8,7 +8,7 @@ use holdfast_types::{
     LoginActivity, Realm, RealmConfig, UnverifiedPolicy,
 };
 
-use crate::normalize::{legacy_form_as_typed, is_same, other_legacy_forms, canonicalize_for_lookup};
+use crate::normalize::{canonicalize_for_lookup, is_same, legacy_form_as_typed, other_legacy_forms};
 use crate::secrets::passkey_claim;
 use crate::{Claim, ClaimState, IdentifierRef, Versioned, View, kind};
 

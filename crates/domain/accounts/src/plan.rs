@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    Account, ClockUncertainty, Erasure, ExpectedRowState, Item, Millis, UsageOwner, Realm, Rejection, Stamp, Usage,
+    Account, ClockUncertainty, Erasure, ExpectedRowState, Item, Millis, Realm, Rejection, Stamp, Usage,
+    UsageOwner,
 };
 
 use crate::{ChangeEvent, ItemKey, Outcome, RequestRecord, Row, RowKey};

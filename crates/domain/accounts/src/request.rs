@@ -17,10 +17,11 @@ use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
 pub use items::{
-    ItemExpiryBatch, Expiry, ItemAction, ItemCondition, ItemStep, Part, SessionAction, StepPath, ItemCleanupStep, Transaction,
+    Expiry, ItemAction, ItemCleanupStep, ItemCondition, ItemExpiryBatch, ItemStep, Part, SessionAction,
+    StepPath, Transaction,
 };
 pub use moving::{CredentialTimes, MirrorRequest, NewSecrets, SourceRow};
-pub use privacy::{UndecryptableData, NewConsent, Privacy, Reinstatement};
+pub use privacy::{NewConsent, Privacy, Reinstatement, UndecryptableData};
 
 /// One mutation of one account.
 #[derive(Debug, Clone, PartialEq)]

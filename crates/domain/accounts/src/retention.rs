@@ -5,7 +5,9 @@
 //! import may backdate. When Holdfast changes a row on its own, it records the row's previous time.
 //! So callers' writes have no extra cost.
 
-use holdfast_types::{Account, AccountState, Feature, AutomaticChangeMarker, LoginActivity, Millis, Retention, Stamp};
+use holdfast_types::{
+    Account, AccountState, AutomaticChangeMarker, Feature, LoginActivity, Millis, Retention, Stamp,
+};
 
 use crate::draft::{OpResult, PlanDraft};
 use crate::operation::LOCKED_OUT;

@@ -8,7 +8,7 @@ use holdfast_accounts::limits::{
 use holdfast_accounts::testing::MemoryView;
 use holdfast_accounts::{
     Context, EvaluateError, Evaluation, ImportMode, NewAccount, NewAttribute, NewIdentifier, Operation,
-    Outcome, RestoredAccountHistory, Plan, Request, Update, evaluate,
+    Outcome, Plan, Request, RestoredAccountHistory, Update, evaluate,
 };
 use holdfast_types::{
     AccountId, Actor, AttributeValue, Caller, IdentifierKind, Millis, Realm, RealmConfig, RealmId,

@@ -8,8 +8,8 @@ use holdfast_types::{Bucket, Family, Millis, ShardEpoch, Stamp};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
-    Body, Command, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, SequencedWrites, State, Tables, UnreadableRows, Write,
-    envelope, layout,
+    Body, Command, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, SequencedWrites, State, Tables,
+    UnreadableRows, Write, envelope, layout,
 };
 
 /// The result of applying a command. Only [`Reply::Applied`] changes rows.

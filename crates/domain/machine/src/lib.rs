@@ -29,6 +29,6 @@ mod tables;
 pub use apply::{ApplyError, Reply, apply};
 pub use command::{Body, Command, ExpectedRowState, Guard, Mutation, Write};
 pub use holdfast_types::FEATURE_LEVEL;
-pub use sequenced::{SequencedChange, SequencedWrites, SequencedRow, UnreadableRows, add_row};
+pub use sequenced::{SequencedChange, SequencedRow, SequencedWrites, UnreadableRows, add_row};
 pub use state::{CorruptState, State};
 pub use tables::Tables;

@@ -12,8 +12,8 @@ use std::fmt::Write as _;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_machine::{
-    ApplyError, Body, Command, SequencedChange, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, Reply, SequencedWrites, State,
-    Tables, Write, add_row, apply, envelope, layout,
+    ApplyError, Body, Command, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, Reply, SequencedChange,
+    SequencedWrites, State, Tables, Write, add_row, apply, envelope, layout,
 };
 use holdfast_types::{Bucket, Family, Millis, ShardEpoch, ShardId, Stamp};
 
@@ -567,7 +567,10 @@ fn evaluated_command(found: ExpectedRowState, last: &str) -> Command {
     let sequenced = SequencedWrites {
         stamp: Stamp(9 << 16),
         rows: rows.freeze(),
-        evaluated: vec![change(first, ExpectedRowState::Absent, "one"), change(second, found, "two")],
+        evaluated: vec![
+            change(first, ExpectedRowState::Absent, "one"),
+            change(second, found, "two"),
+        ],
         ..SequencedWrites::default()
     };
     Command {

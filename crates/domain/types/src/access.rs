@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CallerPattern, Millis, CALLER_PATTERN_PREFIX, RealmId, TOKEN_CALLER, is_reserved_name};
+use crate::{CALLER_PATTERN_PREFIX, CallerPattern, Millis, RealmId, TOKEN_CALLER, is_reserved_name};
 
 /// What a caller may do. A caller may have several roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -204,7 +204,8 @@ impl AccessRules {
             return caller;
         }
         let matches = |name: &&str| {
-            CallerPattern::parse(&name[CALLER_PATTERN_PREFIX.len()..]).is_ok_and(|pattern| pattern.matches(caller))
+            CallerPattern::parse(&name[CALLER_PATTERN_PREFIX.len()..])
+                .is_ok_and(|pattern| pattern.matches(caller))
         };
         let refuses = |name: &str| {
             self.roles

@@ -165,7 +165,8 @@ impl Corrections {
     /// Whether the log clock was ahead at this stamp, and the leader trusted it: an operator had
     /// confirmed the time, or the leader ran an earlier release.
     pub fn was_ahead_and_trusted(&self, stamp: Stamp) -> bool {
-        self.first_correction_of(stamp).is_some_and(|(one, stamp)| stamp <= one.from)
+        self.first_correction_of(stamp)
+            .is_some_and(|(one, stamp)| stamp <= one.from)
     }
 
     /// The first correction that changes the time of a stamp, and the stamp converted to that

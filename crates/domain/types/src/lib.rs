@@ -56,25 +56,27 @@ pub use account::{
 };
 pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall};
 pub use caller_names::{
-    ANONYMOUS, CallerPattern, CALLER_PATTERN_PREFIX, TOKEN_CALLER, UNVERIFIED_CALLER_PREFIX, is_reserved_name, is_verified_name,
+    ANONYMOUS, CALLER_PATTERN_PREFIX, CallerPattern, TOKEN_CALLER, UNVERIFIED_CALLER_PREFIX,
+    is_reserved_name, is_verified_name,
 };
 pub use clock::{Clock, ClockUncertainty, Correction, Corrections, Era, ExpectedRowState, Millis, Stamp};
 pub use credential::{
-    Credential, CredentialId, CredentialKind, CredentialValue, AutomaticChangeMarker, LoginActivity, LoginAttempt, Passkey,
-    PasskeyDetails, PasswordSetRevision, PasswordUse, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
+    AutomaticChangeMarker, Credential, CredentialId, CredentialKind, CredentialValue, LoginActivity,
+    LoginAttempt, Passkey, PasskeyDetails, PasswordSetRevision, PasswordUse, RecoveryCode, RetiredSecret,
+    Secret, Totp, TotpAlgorithm,
 };
 pub use family::Family;
 pub use feature::{FEATURE_LEVEL, Feature};
 pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, LoginNamespace, Verification};
 pub use ids::{AccountId, Actor, Caller, ClusterId, NodeId, RealmId, RealmNumber, RequestId};
 pub use item::{
-    Collection, ExpiryIndex, HELD_ITEMS, Inventory, Item, ItemPlace, ItemValue, ItemTransfer, OfRealm, OnMerge,
-    TAKEN_ITEMS, CollectionCounts,
+    Collection, CollectionCounts, ExpiryIndex, HELD_ITEMS, Inventory, Item, ItemPlace, ItemTransfer,
+    ItemValue, OfRealm, OnMerge, TAKEN_ITEMS,
 };
 pub use location::{Location, REBUILD_STEP, former_ids};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
 pub use plural::{counted, one_or_many, span_text, thousands};
-pub use position::{SnapshotDelivery, OlderChange, StreamPosition};
+pub use position::{OlderChange, SnapshotDelivery, StreamPosition};
 pub use privacy::{
     CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention,
     wildcard_key_id,
@@ -84,9 +86,9 @@ pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejectio
 pub use row_kind::{Content, Fate, Owner, RowKind};
 pub use search::{SearchField, SearchIndexes};
 pub use session::{
-    IdleTimeout, KeptSession, Raise, Session, SessionId, SessionStampScope, SessionRules, SessionStamp,
+    IdleTimeout, KeptSession, Raise, Session, SessionId, SessionRules, SessionStamp, SessionStampScope,
 };
 pub use split_mix::SplitMix64;
 pub use token::ConsistencyToken;
-pub use usage::{UsageOwner, Share, Usage};
+pub use usage::{Share, Usage, UsageOwner};
 pub use verification::{CodePurpose, PendingIdentifier, VerificationCode};

@@ -85,7 +85,9 @@ impl RootKeys {
     /// If the source cannot be read or refuses.
     pub async fn wrap(&self, keys: &[DataKey]) -> Result<Vec<WrappedDataKey>, RootKeyError> {
         let failed = |cause| RootKeyError::new("cannot use the root key", [(self.current.shown(), cause)]);
-        let opened = OpenedKeySource::from_source(&self.current).await.map_err(failed)?;
+        let opened = OpenedKeySource::from_source(&self.current)
+            .await
+            .map_err(failed)?;
         let mut wrapped = Vec::with_capacity(keys.len());
         for key in keys {
             wrapped.push(opened.wrap(key).await.map_err(failed)?);
@@ -195,9 +197,8 @@ impl OpenedKeySource {
         return simulated::read(source).map(OpenedKeySource::Versions);
         #[cfg(not(madsim))]
         match &source.command {
-            Some(words) => {
-                text::parse(&command::run(words, command::COMMAND_TIMEOUT).await?).map(OpenedKeySource::Versions)
-            }
+            Some(words) => text::parse(&command::run(words, command::COMMAND_TIMEOUT).await?)
+                .map(OpenedKeySource::Versions),
             None => {
                 let source = source.clone();
                 let opening = tokio::task::spawn_blocking(move || match &source.file {

@@ -103,7 +103,11 @@ impl Transit {
             .redirect(reqwest::redirect::Policy::none())
             .timeout(REQUEST_TIMEOUT);
         if let Some(file) = &source.transit_ca_file {
-            builder = builder.tls_certs_only(read_configured_file("transit_ca_file", file, parse_ca_certificates)?);
+            builder = builder.tls_certs_only(read_configured_file(
+                "transit_ca_file",
+                file,
+                parse_ca_certificates,
+            )?);
         } else if address.engine.starts_with("http:") {
             // Plain HTTP needs no CAs, so do not require the system to have any.
             builder = builder.tls_certs_only([]);

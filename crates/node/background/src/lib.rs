@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_node_base::budget::{self, ControllerInputs, Controller, Throttle};
+use holdfast_node_base::budget::{self, Controller, ControllerInputs, Throttle};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::metric_definitions::BULK_WIDTH;
@@ -17,8 +17,8 @@ use holdfast_node_calls::audit;
 use holdfast_node_duties::runner::RunsOn::{EveryNode, Leader, UnfencedLeader};
 use holdfast_node_duties::runner::{RunsOn, Task};
 use holdfast_node_duties::{
-    LOG_CLOCK_TICK, backups, bootstrap, certificates, due, expiry, fence, indexing, log_clock, privacy, realms,
-    retention, scrubbing, stopping, upgrades,
+    LOG_CLOCK_TICK, backups, bootstrap, certificates, due, expiry, fence, indexing, log_clock, privacy,
+    realms, retention, scrubbing, stopping, upgrades,
 };
 use holdfast_node_members::{
     auto_join, node_id, polling, reachability, rebuilding, removal, roster, standbys, zones,
@@ -110,7 +110,10 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
             async move { task.repeat(pause, || round(&parts, &task)).await }.boxed(),
         );
     }
-    spawn("the number of voters", standbys::maintain_voter_count(calls.clone()).boxed());
+    spawn(
+        "the number of voters",
+        standbys::maintain_voter_count(calls.clone()).boxed(),
+    );
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
     spawn("the budget", adjust_budget(shard.clone()).boxed());
     spawn(

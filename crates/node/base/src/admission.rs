@@ -336,7 +336,9 @@ mod tests {
             }
         }
         let mut next = ResponseReservation::default();
-        admission.grow_reservation(&mut next, SMALL_PARTIAL_RESPONSE_BYTES).unwrap();
+        admission
+            .grow_reservation(&mut next, SMALL_PARTIAL_RESPONSE_BYTES)
+            .unwrap();
         let refusal = admission
             .grow_reservation(&mut next, SMALL_PARTIAL_RESPONSE_BYTES + 1)
             .unwrap_err();

@@ -23,9 +23,9 @@ use holdfast_markers::sizes::STEP_ACCOUNTS;
 use parking_lot::Mutex;
 
 use self::controller::Latencies;
-pub use self::controller::{ControllerInputs, Controller, CONTROL_PERIOD};
+pub use self::controller::{CONTROL_PERIOD, Controller, ControllerInputs};
 use self::throttle::BusyTime;
-pub use self::throttle::{Throttle, StepPermit};
+pub use self::throttle::{StepPermit, Throttle};
 pub use crate::host::yield_cpu;
 use crate::host::{self, Threads};
 use crate::lifecycle::TaskTracker;

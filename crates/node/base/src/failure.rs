@@ -171,7 +171,11 @@ mod tests {
     fn the_outcome_of_a_request_that_may_have_run_before_is_unknown() {
         let failure = Failure::no_leader("none is known");
         assert!(!failure.may_have_applied());
-        let outcome = |failure: &Failure| ErrorView::of(&failure.clone().into_peer_status()).unwrap().outcome;
+        let outcome = |failure: &Failure| {
+            ErrorView::of(&failure.clone().into_peer_status())
+                .unwrap()
+                .outcome
+        };
         assert_eq!(
             outcome(&failure.clone().for_client(false)),
             OutcomeView::NotApplied

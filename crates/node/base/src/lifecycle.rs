@@ -144,7 +144,8 @@ impl TaskTracker {
     /// Waits until no task runs, but not beyond the deadline. Returns how many are left.
     pub async fn idle(&self, deadline: Deadline) -> usize {
         let mut running = self.running.subscribe();
-        let waited = tokio::time::timeout(deadline.remaining(), running.wait_for(|running| *running == 0)).await;
+        let waited =
+            tokio::time::timeout(deadline.remaining(), running.wait_for(|running| *running == 0)).await;
         if matches!(waited, Ok(Ok(_))) {
             0
         } else {

@@ -9,7 +9,9 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_shard::node::Node;
 use holdfast_node_transport::{self as transport, ClientIdentity, PeerCertificate, Token};
-use holdfast_types::{ANONYMOUS, Actor, Caller, FieldViolation, RealmId, UNVERIFIED_CALLER_PREFIX, is_reserved_name};
+use holdfast_types::{
+    ANONYMOUS, Actor, Caller, FieldViolation, RealmId, UNVERIFIED_CALLER_PREFIX, is_reserved_name,
+};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use tonic::Extensions;
@@ -178,7 +180,11 @@ pub(crate) fn caller(identity: ClientIdentity, metadata: &MetadataMap) -> Result
     };
     match value.to_str() {
         Ok(name) if (1..=CALLER_BYTES_MAX).contains(&name.len()) => {
-            let apart = if is_reserved_name(name) { UNVERIFIED_CALLER_PREFIX } else { apart };
+            let apart = if is_reserved_name(name) {
+                UNVERIFIED_CALLER_PREFIX
+            } else {
+                apart
+            };
             Ok(Caller::new(format!("{apart}{name}")))
         }
         _ => {

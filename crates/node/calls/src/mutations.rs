@@ -51,7 +51,12 @@ pub fn execute<'a>(
 
 /// Importing an account or undoing its merge can restore legal holds. This audits them like newly
 /// placed holds.
-fn audit_restored_holds(calls: &Calls, call: &Call, is_undo: bool, changed: MutationResult) -> MutationResult {
+fn audit_restored_holds(
+    calls: &Calls,
+    call: &Call,
+    is_undo: bool,
+    changed: MutationResult,
+) -> MutationResult {
     let (realm, done) = &changed;
     let is_back = is_undo || done.action == Some(ImportAction::Created);
     if is_back && !done.account.legal_holds.is_empty() {
@@ -130,7 +135,12 @@ async fn check_mutation(
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(&writer.shard, mutation, call).await?;
-    feature_level::ensure_feature(writer, features::required_by_operation(&mutation.operation), call.deadline).await?;
+    feature_level::ensure_feature(
+        writer,
+        features::required_by_operation(&mutation.operation),
+        call.deadline,
+    )
+    .await?;
     if let Some(transaction) = mutation.operation.transaction() {
         collections::require_for_steps(&writer.shard, &call.caller, &realm.value, transaction)?;
     }

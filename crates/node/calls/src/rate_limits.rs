@@ -159,16 +159,19 @@ fn realm_of(shard: &Shard, call: &Call) -> Option<Arc<Versioned<Realm>>> {
 /// The rate limits of a caller and of its realm, in requests per second.
 fn limits(realm: &Realm, caller: &str) -> Vec<(LimitKey, u32)> {
     let config = &realm.config;
-    [(Some(caller), config.limits_of_caller(caller)), (None, config.share)]
-        .into_iter()
-        .filter(|(_, share)| share.requests_per_second_max > 0)
-        .map(|(caller, share)| {
-            (
-                (realm.number, caller.map(str::to_owned)),
-                share.requests_per_second_max,
-            )
-        })
-        .collect()
+    [
+        (Some(caller), config.limits_of_caller(caller)),
+        (None, config.share),
+    ]
+    .into_iter()
+    .filter(|(_, share)| share.requests_per_second_max > 0)
+    .map(|(caller, share)| {
+        (
+            (realm.number, caller.map(str::to_owned)),
+            share.requests_per_second_max,
+        )
+    })
+    .collect()
 }
 
 /// The error for an exceeded rate limit. `wait` is the time until the next request is allowed.
@@ -198,7 +201,8 @@ mod tests {
             requests_per_second_max,
             stored_bytes_max: 0,
         };
-        let mut realm = holdfast_storage::schema::bootstrap::realm_with_new_keys(RealmId::default_realm()).unwrap();
+        let mut realm =
+            holdfast_storage::schema::bootstrap::realm_with_new_keys(RealmId::default_realm()).unwrap();
         realm.config.share = share(whole);
         realm.config.caller_shares.insert("*".into(), share(each));
         realm

@@ -31,7 +31,7 @@ use holdfast_wire::internal::ForwardRequest;
 use holdfast_wire::status::{ErrorView, Problem, Reason, reason_is_final_for_request_id};
 
 use crate::call::Call;
-use crate::forwardable::{ErasedRequest, RequestAndResponse, Forwardable};
+use crate::forwardable::{ErasedRequest, Forwardable, RequestAndResponse};
 use crate::{Calls, access};
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two
@@ -288,7 +288,9 @@ pub fn send_to_leader<'a>(
     exchange: &'a mut dyn ErasedRequest,
     call: &'a Call,
 ) -> Result<BoxFuture<'a, Result<(), Failure>>, Failure> {
-    let address = shard.group.with_member_addresses(leader, |member| member.peer.clone());
+    let address = shard
+        .group
+        .with_member_addresses(leader, |member| member.peer.clone());
     let Some(address) = address else {
         return Err(Failure::no_leader(format!(
             "node {leader} leads, but its address is not known yet"

@@ -740,7 +740,8 @@ impl Config {
             return Some(me.addresses());
         }
         let at = |listener: SocketAddr| {
-            (self.node.host.is_some() || !listener.ip().is_unspecified()).then(|| self.advertised_address(listener))
+            (self.node.host.is_some() || !listener.ip().is_unspecified())
+                .then(|| self.advertised_address(listener))
         };
         Some(PeerAddresses {
             peer: at(self.listen_peer())?,

@@ -6,7 +6,7 @@ use holdfast_markers::unlucky;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::realms;
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_node_write::{Writer, feature_level};
 use holdfast_storage::schema;
 use holdfast_wire::status::Reason;

@@ -125,8 +125,10 @@ async fn execute_due_changes(
             // Items that belong to a realm and not to an account share one scheduled cleanup, which
             // may therefore need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
-            unfinished
-                .extend(budget::run_unthrottled_if(urgent.is_some(), run_step(calls, task, pace, rows, steps)).await?);
+            unfinished.extend(
+                budget::run_unthrottled_if(urgent.is_some(), run_step(calls, task, pace, rows, steps))
+                    .await?,
+            );
         }
         due = unfinished;
     }

@@ -64,7 +64,11 @@ async fn index_accounts(
     if search.ready != search.fields {
         shard.node.require_disk_space()?;
     }
-    let (number, all, step_permit) = (realm.value.number, accounts.clone(), task.acquire_step_permit().await);
+    let (number, all, step_permit) = (
+        realm.value.number,
+        accounts.clone(),
+        task.acquire_step_permit().await,
+    );
     let on_disk = task
         .read(move |input| sweep::uncached_index_list_keys(&*input.view, number, &all))
         .await?;

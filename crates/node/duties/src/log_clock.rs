@@ -20,7 +20,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_base::steady_time::{SteadyTimeReading, STEP_MS_MAX};
+use holdfast_node_base::steady_time::{STEP_MS_MAX, SteadyTimeReading};
 use holdfast_node_shard::Shard;
 use holdfast_node_write::proposal::{self, ProposalOutcome, proposal_outcome};
 use holdfast_node_write::{Writer, feature_level};
@@ -29,7 +29,7 @@ use holdfast_types::{Correction, Feature, Millis, Stamp, span_text};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
-use super::{PROPOSAL_TIMEOUT, LOG_CLOCK_TICK, propose};
+use super::{LOG_CLOCK_TICK, PROPOSAL_TIMEOUT, propose};
 
 /// While writes are queued, the log clock may lag by this much before a tick is proposed.
 const BUSY_TICK_INTERVAL: Duration = Duration::from_secs(10);
@@ -64,7 +64,8 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
     let now = ClockState::of(shard)?;
     let (steady, recorded) = (now.steady, &now.record.value);
     let (apart, _) = shard.node.steady_time.drift_duration_and_start(now.log);
-    let has_lasted = steady.leap_ms() > 0 && apart >= CLOCK_JUMP_IGNORED_FOR && now.wall_time() <= Stamp::TIME_MAX;
+    let has_lasted =
+        steady.leap_ms() > 0 && apart >= CLOCK_JUMP_IGNORED_FOR && now.wall_time() <= Stamp::TIME_MAX;
     if steady.is_after_outage() || has_lasted {
         now.jump_forward(!steady.is_witnessed).await
     } else if now.can_set_back() && shard.has(Feature::ClockCorrection) {
@@ -84,7 +85,13 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
 async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
     let is_busy = now.shard.uses_sequencer() && writer.waiting() > 0;
     let behind = now.steady.time.0.saturating_sub(now.log.millis().0);
-    if Duration::from_millis(behind) >= if is_busy { BUSY_TICK_INTERVAL } else { LOG_CLOCK_TICK } {
+    if Duration::from_millis(behind)
+        >= if is_busy {
+            BUSY_TICK_INTERVAL
+        } else {
+            LOG_CLOCK_TICK
+        }
+    {
         propose(now.shard, Body::Tick).await?;
     }
     Ok(())

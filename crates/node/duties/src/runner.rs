@@ -17,7 +17,7 @@ use holdfast_accounts::Request;
 use holdfast_machine::{Mutation, State};
 use holdfast_markers::reached;
 use holdfast_node_base::alarms::Condition;
-use holdfast_node_base::budget::{Throttle, StepPermit};
+use holdfast_node_base::budget::{StepPermit, Throttle};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
@@ -29,7 +29,7 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 
 use self::report::TaskReport;
-use super::{PROPOSAL_TIMEOUT, LOG_CLOCK_TICK};
+use super::{LOG_CLOCK_TICK, PROPOSAL_TIMEOUT};
 
 /// A scan fails if one of its steps conflicts with concurrent writes this many times.
 const CONFLICTS_MAX: u32 = 100;
@@ -41,7 +41,13 @@ pub struct Tasks(Mutex<Vec<Arc<Task>>>);
 impl Tasks {
     /// Registers a background task. `name` appears in metrics and in the status, and `throttle`
     /// throttles its steps.
-    pub fn add(&self, name: &'static str, runs_on: RunsOn, throttle: Throttle, writer: &Arc<Writer>) -> Arc<Task> {
+    pub fn add(
+        &self,
+        name: &'static str,
+        runs_on: RunsOn,
+        throttle: Throttle,
+        writer: &Arc<Writer>,
+    ) -> Arc<Task> {
         let task = Arc::new(Task {
             shard: writer.shard.clone(),
             writer: writer.clone(),

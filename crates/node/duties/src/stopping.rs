@@ -113,7 +113,11 @@ async fn archive_before_deadline(
     let time = deadline.saturating_duration_since(began);
     for end in [began + time / 2, deadline] {
         // A mount that hangs can block a task, so the timer runs in another one.
-        let mut task = tokio::spawn(archive_and_record_stop(shard.clone(), backups.clone(), location.to_owned()));
+        let mut task = tokio::spawn(archive_and_record_stop(
+            shard.clone(),
+            backups.clone(),
+            location.to_owned(),
+        ));
         match timeout(end.saturating_duration_since(Instant::now()), &mut task).await {
             Ok(Ok(stored)) => return stored.map_err(|problem| problem.to_string()),
             Ok(Err(panic)) => return Err(panic.to_string()),
@@ -125,10 +129,15 @@ async fn archive_before_deadline(
 
 /// Archives the ledger and the log, records the shutdown, and returns the last archived index.
 /// Failed requests are retried until the caller gives up.
-async fn archive_and_record_stop(shard: Arc<Shard>, backups: Arc<Backups>, location: String) -> Result<u64, Problem> {
+async fn archive_and_record_stop(
+    shard: Arc<Shard>,
+    backups: Arc<Backups>,
+    location: String,
+) -> Result<u64, Problem> {
     let (shard, backups) = (&*shard, &*backups);
-    let retries = RetryPolicy::default()
-        .with_retry_callback(|error| tracing::warn!(%error, "a request for the last archive failed, and is retried"));
+    let retries = RetryPolicy::default().with_retry_callback(
+        |error| tracing::warn!(%error, "a request for the last archive failed, and is retried"),
+    );
     let place = backups.location(&location)?.with_retries(retries);
     let (log_index, state) = shard.group.applied();
     if !planted!("stop-archives-nothing") {

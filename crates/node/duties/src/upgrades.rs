@@ -6,7 +6,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::realms::DEFAULT;
 use holdfast_node_write::proposal;
 use holdfast_storage::schema::{self, passkey_sweep, usage};
-use holdfast_types::{AccountId, Feature, UsageOwner, Usage};
+use holdfast_types::{AccountId, Feature, Usage, UsageOwner};
 
 use super::fraction_of_accounts_before;
 use super::runner::{ScanStep, Task};

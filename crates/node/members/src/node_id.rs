@@ -39,7 +39,11 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Sets the node ID in `config` to the one with which the node must start.
-pub async fn choose_node_id(config: &mut Config, engine: &dyn Engine, tls: Option<&Tls>) -> Result<(), StartError> {
+pub async fn choose_node_id(
+    config: &mut Config,
+    engine: &dyn Engine,
+    tls: Option<&Tls>,
+) -> Result<(), StartError> {
     let Some(owner) = Owner::of(engine, config.cluster_id())? else {
         return Ok(());
     };
@@ -56,7 +60,9 @@ pub async fn choose_node_id(config: &mut Config, engine: &dyn Engine, tls: Optio
     let new_id = usable_id(config, owner.identity.map(|(_, directory)| directory), tls).await?;
     if new_id != old_id && !planted!("emptied-node-keeps-its-id") {
         reached!("numbering.empty-node-renumbered");
-        owner.assign_empty_directory(engine, config.cluster_id(), new_id).await?;
+        owner
+            .assign_empty_directory(engine, config.cluster_id(), new_id)
+            .await?;
         config.change_node_id(new_id);
         tracing::warn!(
             old_id,
@@ -157,8 +163,9 @@ pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdRepl
             .iter()
             .any(|member| former_ids(member.id).contains(id))
     };
-    let is_used =
-        |id: &NodeId| roster::is_node_id_used(shard, *id) || is_passed(id) || (is_member(*id) && is_other(*id));
+    let is_used = |id: &NodeId| {
+        roster::is_node_id_used(shard, *id) || is_passed(id) || (is_member(*id) && is_other(*id))
+    };
     let line = std::iter::successors(Some(node), |id| id.checked_add(REBUILD_STEP));
     let used: Vec<NodeId> = line.take_while(is_used).collect();
     let mut running_at = String::new();

@@ -15,7 +15,11 @@ use tonic::Code;
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The overviews of the other members. For a member that does not respond, it has only an error.
-pub async fn fetch_from_other_members(shard: &Shard, deadline: Deadline, with_history: bool) -> Vec<v1::NodeOverview> {
+pub async fn fetch_from_other_members(
+    shard: &Shard,
+    deadline: Deadline,
+    with_history: bool,
+) -> Vec<v1::NodeOverview> {
     let timeout = deadline.forward_timeout().min(RESPONSE_TIMEOUT);
     let me = shard.node.id();
     let others = shard.group.members().into_iter().filter(|(id, _)| *id != me);

@@ -28,7 +28,10 @@ pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal
     // belongs to this cluster, with all header checks except the one of the receiver's ID.
     let to_node = shard.node.id();
     let sender = shard.check_sender(header.map(|header| ForwardHeader { to_node, ..header }).as_ref());
-    match (sender.map(|sender| roster::removing_membership_id(shard, sender)), refusal) {
+    match (
+        sender.map(|sender| roster::removing_membership_id(shard, sender)),
+        refusal,
+    ) {
         (Ok(membership), Failure::Local(problem)) if !membership.is_empty() => {
             (*problem).fact(REMOVED_BY_KEY, membership).into()
         }

@@ -14,7 +14,7 @@ use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::Writer;
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::schema::member::{self as row, Member};
 use holdfast_types::{Location, NodeId};
 use holdfast_wire::status::Reason;

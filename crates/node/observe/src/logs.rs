@@ -46,7 +46,8 @@ fn measure_change_log_age(input: &StepInput) -> Result<Option<v1::LogReach>, Eng
     let entries_max = input.shard.node.config.history.change_entries;
     let has_all_entries =
         entries_max > 0 && input.shard.group.changes_after(floor) >= full_threshold(entries_max);
-    let is_full = floor > 0 && (has_all_entries || log.oldest_index_within_bytes(full_threshold(bytes_max))? > floor);
+    let is_full =
+        floor > 0 && (has_all_entries || log.oldest_index_within_bytes(full_threshold(bytes_max))? > floor);
     Ok(oldest.map(|oldest| reach_message("changes".to_owned(), oldest, retention_ms, is_full)))
 }
 

@@ -98,7 +98,9 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
         raise(v1::AlarmKind::NoLeader, None, what);
     }
     let guard = &observer.node.clock_guard;
-    let is_judged = guard.is_confirmed_by_quorum() || !guard.is_offset_tolerable() || observer.shard.leadership().is_me && !is_new;
+    let is_judged = guard.is_confirmed_by_quorum()
+        || !guard.is_offset_tolerable()
+        || observer.shard.leadership().is_me && !is_new;
     if let Some(fault) = observer.shard.clock_fault().filter(|_| is_judged) {
         let what = format!("this node does not lead, because {fault}; check time synchronisation");
         raise(v1::AlarmKind::ClockSkew, None, what);

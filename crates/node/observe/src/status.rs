@@ -42,7 +42,10 @@ pub fn node_status(observer: &Observer) -> v1::NodeStatus {
         supported_feature_level: FEATURE_LEVEL,
         serving: serving.into(),
         start_time: Some(time::timestamp(observer.node.started_wall)),
-        addresses: observer.shard.group.with_member_addresses(observer.node.id(), to_message),
+        addresses: observer
+            .shard
+            .group
+            .with_member_addresses(observer.node.id(), to_message),
         disk: Some(v1::DiskStatus {
             data_path: observer.node.config.node.data_dir.display().to_string(),
             total_bytes: usage.disk_total_bytes.unwrap_or(0),

@@ -125,8 +125,9 @@ async fn the_progress_of_an_index_does_not_jump_back() {
     for prefix in ["first", "second", "third"] {
         timed_import(&cluster, prefix).await;
     }
-    cluster.disks[&1]
-        .configure(|faults| (faults.stall, faults.sync_delay) = (WriteStallState::Slow, Duration::from_millis(20)));
+    cluster.disks[&1].configure(|faults| {
+        (faults.stall, faults.sync_delay) = (WriteStallState::Slow, Duration::from_millis(20))
+    });
     sleep(Duration::from_secs(1)).await;
     api.set_rule(REALM, "searchIndexes", json!(["email"])).await;
     let ratios = progress_ratios(&api, "search_indexes").await;
@@ -137,8 +138,9 @@ async fn the_progress_of_an_index_does_not_jump_back() {
 async fn a_duty_shows_its_progress_while_the_engine_slows_it_down() {
     let (cluster, api) = start_with_config(|_| {}).await;
     timed_import(&cluster, "user").await;
-    cluster.disks[&1]
-        .configure(|faults| (faults.stall, faults.sync_delay) = (WriteStallState::Slow, Duration::from_millis(20)));
+    cluster.disks[&1].configure(|faults| {
+        (faults.stall, faults.sync_delay) = (WriteStallState::Slow, Duration::from_millis(20))
+    });
     sleep(Duration::from_secs(1)).await;
     api.set_rule(REALM, "searchIndexes", json!(["email"])).await;
     sleep(Duration::from_secs(3)).await;

@@ -54,7 +54,8 @@ pub(super) async fn read_page(
         for (at, (call, entry)) in newest_first(&groups).into_iter().enumerate().skip(skipped) {
             let full = answer.records.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
             // Each page reads at least one record, so that the caller makes progress.
-            let long = read > 0 && (read >= shard.node.config.limits.scan_budget_rows || deadline.has_passed());
+            let long =
+                read > 0 && (read >= shard.node.config.limits.scan_budget_rows || deadline.has_passed());
             if full || long {
                 let skipped = u32::try_from(at).unwrap_or(u32::MAX);
                 answer.next_page_token = Start { place, skipped }.encode(filter);

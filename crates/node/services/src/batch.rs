@@ -176,7 +176,9 @@ pub(super) fn results_or_batch_failure<T>(
     answers: Vec<Result<T, Failure>>,
 ) -> Result<Vec<Result<T, Failure>>, Failure> {
     let mut failures = answers.iter().filter_map(|answer| answer.as_ref().err());
-    let failure = failures.find(|failure| !is_single_change_error(failure.reason())).cloned();
+    let failure = failures
+        .find(|failure| !is_single_change_error(failure.reason()))
+        .cloned();
     let Some(failure) = failure else {
         return Ok(answers);
     };

@@ -304,7 +304,9 @@ impl Batch {
             .wait_for_barrier(needs_barrier(&mut message), call.deadline)
             .await;
         let mut request = Request::new(message);
-        request.extensions_mut().insert(BatchedCallContext { call, arrival });
+        request
+            .extensions_mut()
+            .insert(BatchedCallContext { call, arrival });
         let work = async {
             let answer = reads::after_barrier(passed, handle(&self.service, request)).await;
             let encoded = |response: Response<R>| response.map(|message| message.encode_to_vec().into());

@@ -277,7 +277,10 @@ impl<'a> CallGroup<'a> {
     }
 
     /// Ends the group's only call. A rate-limit refusal may be delayed, which slows down a flood.
-    pub(super) async fn end_only_call<T>(mut self, result: Result<T, Failure>) -> Result<Response<T>, Status> {
+    pub(super) async fn end_only_call<T>(
+        mut self,
+        result: Result<T, Failure>,
+    ) -> Result<Response<T>, Status> {
         let is_limited = matches!(&result, Err(failure) if failure.reason() == Reason::RateShareUsed);
         let answer = self.end(0, result);
         if is_limited {

@@ -17,7 +17,7 @@ use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, rules};
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::{self, Consumer};
 use holdfast_storage::schema::realm;
@@ -68,8 +68,8 @@ impl ExecuteOnLeader<Service> for v1::AcknowledgeChangesRequest {
             if let Some(cursor) = &cursor {
                 check_cursor_origin(shard, number, cursor)?;
                 require_owner(calls, call, &row.value)?;
-                let proven =
-                    proof::confirmed_purge_progress(&**view, &known, &row.value, cursor).map_err(unreadable)?;
+                let proven = proof::confirmed_purge_progress(&**view, &known, &row.value, cursor)
+                    .map_err(unreadable)?;
                 row.value.acknowledged_stamp = row.value.acknowledged_stamp.max(proven.through.0);
                 missed = proven.missed;
                 call.caller.as_str().clone_into(&mut row.value.caller);
@@ -186,9 +186,9 @@ impl ExecuteOnLeader<Service> for v1::DeleteConsumerRequest {
                 let number = KnownRealm::find(shard, view, (&name, None), (&call.caller, &[]))?.number();
                 let row = consumer::read(&**view, number, &self.consumer)
                     .map_err(|error| shard.stop_on_unreadable_row(&error))?;
-                Ok(row
-                    .stamp
-                    .map_or(WriteDecision::keep(number), |_| WriteDecision::write(row.removal(), number)))
+                Ok(row.stamp.map_or(WriteDecision::keep(number), |_| {
+                    WriteDecision::write(row.removal(), number)
+                }))
             },
         );
         let changed = changed.await?;

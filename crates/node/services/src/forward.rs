@@ -88,17 +88,31 @@ impl ForwardService for Service {
 
     async fn check_id(&self, request: Request<CheckIdRequest>) -> Result<Response<CheckIdReply>, Status> {
         let CheckIdRequest { header, directory } = request.into_inner();
-        let sender = self.node.peers.check_cluster(header).map_err(Failure::into_peer_status)?;
+        let sender = self
+            .node
+            .peers
+            .check_cluster(header)
+            .map_err(Failure::into_peer_status)?;
         let reply = Ok(node_id::check(&self.shard, sender, &directory).await);
-        let reply = self.node.unless_failed(reply).map_err(Failure::into_peer_status)?;
+        let reply = self
+            .node
+            .unless_failed(reply)
+            .map_err(Failure::into_peer_status)?;
         Ok(Response::new(reply))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let JoinRequest { header, addresses } = request.into_inner();
-        let sender = self.node.peers.check_cluster(header).map_err(Failure::into_peer_status)?;
+        let sender = self
+            .node
+            .peers
+            .check_cluster(header)
+            .map_err(Failure::into_peer_status)?;
         let reply = auto_join::handle_join(&self.calls, sender, addresses).await;
-        let reply = self.node.unless_failed(reply).map_err(Failure::into_peer_status)?;
+        let reply = self
+            .node
+            .unless_failed(reply)
+            .map_err(Failure::into_peer_status)?;
         Ok(Response::new(reply))
     }
 }

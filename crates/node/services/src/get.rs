@@ -49,7 +49,10 @@ impl Query for GetAccount {
     }
 
     fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
-        Ok(cached_encoding(&on.fresh, &self.account, &self.mask).map(|account| account_response(account, on)))
+        Ok(
+            cached_encoding(&on.fresh, &self.account, &self.mask)
+                .map(|account| account_response(account, on)),
+        )
     }
 
     fn read(&self, rows: &RowView, _: Millis) -> Result<Self::Rows, EngineError> {

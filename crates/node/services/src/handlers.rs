@@ -71,7 +71,10 @@ impl Service {
     }
 
     /// Runs a read. If this node lags behind the leader, the leader may answer it.
-    pub(super) fn read<M: Read + DisclosesAccounts + Rpc>(&self, request: Request<M>) -> CallFuture<'_, M::Response> {
+    pub(super) fn read<M: Read + DisclosesAccounts + Rpc>(
+        &self,
+        request: Request<M>,
+    ) -> CallFuture<'_, M::Response> {
         self.read_encoded(request, Encoded::decoded)
     }
 

@@ -35,7 +35,9 @@ impl Merge {
     async fn move_items(self, calls: &Calls, done: &mut Done, call: &Call) {
         let merged = self.0.unwrap_or_else(|| done.account.id.clone());
         let deadline = call.deadline.at_most(call.deadline.remaining() / 2);
-        if let Some(index) = item_cleanup::finish_moving_items(&calls.writer, done.realm, &merged, deadline).await {
+        if let Some(index) =
+            item_cleanup::finish_moving_items(&calls.writer, done.realm, &merged, deadline).await
+        {
             done.index = done.index.max(index);
         }
     }

@@ -11,7 +11,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::reads::{fresh_view, read_barrier};
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_node_write::{declarations, features};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -187,7 +187,8 @@ fn evaluate_realm_update(
         return Ok(WriteDecision::keep(realm));
     }
     let feature = features::required_by_rules(&realm.config);
-    Ok(WriteDecision::write(schema::realm::change(&found, &realm), realm).requiring_feature(feature, call.deadline))
+    Ok(WriteDecision::write(schema::realm::change(&found, &realm), realm)
+        .requiring_feature(feature, call.deadline))
 }
 
 /// The rules that decide a realm's use of cluster resources. Only operators of the whole cluster

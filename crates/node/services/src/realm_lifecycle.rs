@@ -12,7 +12,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_node_write::features;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -143,7 +143,8 @@ fn evaluate_realm_creation(
             .fact("actual", all.len() + 1)
             .into());
     }
-    let mut realm = schema::bootstrap::realm_with_new_keys(request.realm.clone()).map_err(random_source_failure)?;
+    let mut realm =
+        schema::bootstrap::realm_with_new_keys(request.realm.clone()).map_err(random_source_failure)?;
     let (rules_of, rules) = &request.details;
     if let Some(model) = rules_of {
         realm.config = realms::by_name(shard, view, model)?.value.config.clone();

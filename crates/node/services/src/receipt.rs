@@ -96,7 +96,10 @@ impl Read for v1::GetErasureReceiptRequest {
 }
 
 /// The receipt's lines about the progress of the erasure, and about what it does not cover.
-fn erasure_progress_lines(answer: &v1::GetErasureReceiptResponse, remains: &str) -> [(&'static str, String); 7] {
+fn erasure_progress_lines(
+    answer: &v1::GetErasureReceiptResponse,
+    remains: &str,
+) -> [(&'static str, String); 7] {
     let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
     let list = |names: &[String]| match names {
         [] => "(none)".into(),

@@ -11,7 +11,7 @@ use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_members::overviews;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_transport::Tls;
-use holdfast_node_write::change::{ChangeResult, WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ChangeResult, ReadFreshness, WriteDecision};
 use holdfast_node_write::feature_level;
 use holdfast_storage::schema;
 use holdfast_types::{
@@ -92,7 +92,11 @@ async fn change_rules(
     change.await
 }
 
-fn set_caller_stopped(rules: &mut AccessRules, stop: &v1::StopCallerRequest, now: Millis) -> Result<bool, Problem> {
+fn set_caller_stopped(
+    rules: &mut AccessRules,
+    stop: &v1::StopCallerRequest,
+    now: Millis,
+) -> Result<bool, Problem> {
     match (stop.undo, rules.stopped.contains_key(&stop.caller)) {
         (false, true) | (true, false) => return Ok(false),
         (true, true) => rules.stopped.remove(&stop.caller),

@@ -12,12 +12,12 @@ use holdfast_node_shard::node::Node;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::realms;
 use holdfast_node_transport as transport;
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_node_write::features;
 use holdfast_storage::schema;
 use holdfast_types::{
-    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, FieldViolation, CALLER_PATTERN_PREFIX,
-    Role, TOKEN_CALLER, is_verified_name,
+    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, CALLER_PATTERN_PREFIX, Caller, Feature,
+    FieldViolation, Role, TOKEN_CALLER, is_verified_name,
 };
 use holdfast_wire::convert::{access as messages, audit, time};
 use holdfast_wire::status::{Problem, Reason};
@@ -158,7 +158,9 @@ impl ExecuteOnLeader<Service> for v1::UpdateAccessRequest {
 /// silently have no effect. A rule that grants roles may name a token issuer that is not configured
 /// yet.
 pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
-    let of_token = name.trim_start_matches(CALLER_PATTERN_PREFIX).strip_prefix(TOKEN_CALLER);
+    let of_token = name
+        .trim_start_matches(CALLER_PATTERN_PREFIX)
+        .strip_prefix(TOKEN_CALLER);
     let Some(named) = of_token.and_then(|name| name.split(':').next()) else {
         return Ok(());
     };

@@ -16,7 +16,7 @@ use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Feature, Realm, SessionStampScope};
@@ -155,9 +155,12 @@ impl ExecuteOnLeader<Service> for v1::EndRealmSessionsRequest {
         );
         let changed = calls.writer.change("the realm's sessions", basis, |view| {
             let realm = realms::by_name(&calls.shard, view, &request.realm)?;
-            let mutation =
-                schema::realm::end_sessions(&realm, realm.value.code_generation).map_err(random_source_failure)?;
-            let ended = (realm.value.number, SessionStampScope::of_realm(&realm.value.config));
+            let mutation = schema::realm::end_sessions(&realm, realm.value.code_generation)
+                .map_err(random_source_failure)?;
+            let ended = (
+                realm.value.number,
+                SessionStampScope::of_realm(&realm.value.config),
+            );
             Ok(WriteDecision::write(mutation, ended).requiring_feature(Feature::Sessions, call.deadline))
         });
         let (changed, actor) = (changed.await?, &request.actor);

@@ -79,7 +79,12 @@ impl KnownRealm {
 
 /// Whether the call is allowed without one of these roles, because the realm is purged and the
 /// caller had the `pipeline` role in it.
-pub fn allows_pipeline_of_purged_realm(shard: &Shard, name: &RealmId, caller: &Caller, roles: &[Role]) -> bool {
+pub fn allows_pipeline_of_purged_realm(
+    shard: &Shard,
+    name: &RealmId,
+    caller: &Caller,
+    roles: &[Role],
+) -> bool {
     roles == [Role::Pipeline]
         && matches!(
             KnownRealm::find(shard, &shard.group.view(), (name, None), (caller, roles)),

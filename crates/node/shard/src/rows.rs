@@ -106,10 +106,12 @@ impl FreshRows<'_> {
 
     /// The session stamp of an account. Empty while the cluster's feature level lacks sessions.
     pub fn session_stamp(&self, account: &Account) -> Result<String, Failure> {
-        Ok(match self.shard.machine_state_in(&*self.view)?.has(Feature::Sessions) {
-            true => SessionStamp::of(self.realm(), account).to_string(),
-            false => String::new(),
-        })
+        Ok(
+            match self.shard.machine_state_in(&*self.view)?.has(Feature::Sessions) {
+                true => SessionStamp::of(self.realm(), account).to_string(),
+                false => String::new(),
+            },
+        )
     }
 
     /// Converts an item that was read from these rows into its response message.
@@ -183,7 +185,10 @@ impl FreshRows<'_> {
     /// Reserves memory for the retained rows plus `more` bytes, before the call waits.
     pub(super) fn reserve_response_memory(&self, more: usize) -> Result<(), Failure> {
         let bytes = self.kept.load(Ordering::Relaxed).min(RETAINED_BYTES_MAX) + more;
-        self.shard.node.admission.grow_reservation(&mut self.draft.lock(), bytes)
+        self.shard
+            .node
+            .admission
+            .grow_reservation(&mut self.draft.lock(), bytes)
     }
 
     async fn run_readings<T>(
@@ -210,7 +215,10 @@ impl FreshRows<'_> {
         bytes: usize,
         read: impl Fn(usize, Arc<dyn View>) -> T,
     ) -> Result<(), Failure> {
-        let missing = readings.iter().filter(|reading| reading.has_unfetched_rows()).count();
+        let missing = readings
+            .iter()
+            .filter(|reading| reading.has_unfetched_rows())
+            .count();
         if missing > 0 {
             self.reserve_response_memory(bytes)?;
             let completed = async {

@@ -31,7 +31,9 @@ impl Shard {
     /// Why this node may not timestamp log entries. `None`: it may.
     pub fn clock_fault(&self) -> Option<String> {
         let log_clock = self.group.state().stamp.millis();
-        self.node.clock_guard.timestamp_refusal(self.node.clock.now(), log_clock)
+        self.node
+            .clock_guard
+            .timestamp_refusal(self.node.clock.now(), log_clock)
     }
 
     /// This node's clock, if a quorum agrees with it.

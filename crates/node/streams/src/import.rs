@@ -106,7 +106,9 @@ pub async fn start(
         let call = Call::of(&calls, request.metadata(), request.extensions(), method, &trace)?;
         let begun = audit::PendingRecord::new(method, &call, Vec::new);
         if let Err(refusal) = access::admit_in_any_realm(&calls.shard, method.callers, &call).await {
-            begun.record_outcome(&calls, Some(refusal.reason()), call.deadline).await;
+            begun
+                .record_outcome(&calls, Some(refusal.reason()), call.deadline)
+                .await;
             return Err(refusal);
         }
         let asked = request.into_inner();

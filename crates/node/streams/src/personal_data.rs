@@ -68,7 +68,10 @@ pub async fn start(
         let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
         // A stream cannot be restarted if it meets an item that is about to expire. So check the
         // view's freshness as if one expired right after it.
-        if fresh.may_serve_expiring_items(Some(fresh.log_clock()?.plus(1))).await? {
+        if fresh
+            .may_serve_expiring_items(Some(fresh.log_clock()?.plus(1)))
+            .await?
+        {
             break fresh;
         }
     };

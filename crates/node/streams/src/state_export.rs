@@ -84,7 +84,8 @@ pub async fn start(
             // `send_chunks` owns the storage snapshot, so it is released without waiting for the
             // caller to read the last chunks.
             let export = send_chunks(&streams, header, Box::new(export), &outbox);
-            let export = access::run_while_authorized(&streams.shard, methods::EXPORT_STATE.callers, &call, export);
+            let export =
+                access::run_while_authorized(&streams.shard, methods::EXPORT_STATE.callers, &call, export);
             let ended = Box::pin(outbox.fill_and_drain(&streams.shard, export)).await;
             outbox.end(ended);
             drop(permit);

@@ -173,7 +173,10 @@ pub(super) fn shared_incoming(
 }
 
 /// Waits until the connection can be served, up to the timeout for its first byte.
-async fn prepare_connection(connection: Connection, security: Option<PortTls>) -> io::Result<ReadyConnection> {
+async fn prepare_connection(
+    connection: Connection,
+    security: Option<PortTls>,
+) -> io::Result<ReadyConnection> {
     let (due, port) = (connection.due, connection.port);
     let preparing = async {
         let mut first = [0];

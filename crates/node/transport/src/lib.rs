@@ -54,20 +54,21 @@ use holdfast_types::{Millis, SerialNumber};
 use tonic::{Extensions, Status};
 
 #[cfg(not(madsim))]
-pub use buffers::{ResponseBacklog, MemoryCharge};
+pub use buffers::{MemoryCharge, ResponseBacklog};
 #[cfg(not(madsim))]
 pub use health::Health;
 #[cfg(not(madsim))]
 pub use real::{
     Listener, authenticates_callers, caller_address, caller_certificate, connect, install_recorder,
-    require_peer_certificate, peer_server, public_server, serve_clients, serve_grpc, serve_http,
+    peer_server, public_server, require_peer_certificate, serve_clients, serve_grpc, serve_http,
     with_health_and_reflection, with_max_connection_age,
 };
 #[cfg(madsim)]
 pub use simulated::{
-    ResponseBacklog, MemoryCharge, Health, Listener, SpanExporter, Tls, authenticates_callers, caller_address,
-    caller_certificate, connect, install_recorder, require_peer_certificate, peer_server, public_server, serve_clients,
-    serve_grpc, serve_http, with_health_and_reflection, with_max_connection_age,
+    Health, Listener, MemoryCharge, ResponseBacklog, SpanExporter, Tls, authenticates_callers,
+    caller_address, caller_certificate, connect, install_recorder, peer_server, public_server,
+    require_peer_certificate, serve_clients, serve_grpc, serve_http, with_health_and_reflection,
+    with_max_connection_age,
 };
 #[cfg(not(madsim))]
 pub use span_exporter::SpanExporter;

@@ -18,7 +18,7 @@ use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Extensions, Response};
 
-use super::{ClientIdentity, Expiry, PeerCertificate, Probe, CertificateReload, Token, TransportError};
+use super::{CertificateReload, ClientIdentity, Expiry, PeerCertificate, Probe, Token, TransportError};
 
 /// How often a silent connection is sent a ping, and how long the answer may take, as in
 /// production.

@@ -33,7 +33,7 @@ use super::client_name::client_name;
 use super::ready_connection::ClientInfo;
 use super::tokens::Tokens;
 use super::verifiers::{ClientVerifier, PeerServerVerifier, RevokedSerials, expiry, parse_cert, validity_of};
-use super::{ClientIdentity, Expiry, PeerCertificate, CertificateReload, Token, TransportError};
+use super::{CertificateReload, ClientIdentity, Expiry, PeerCertificate, Token, TransportError};
 
 /// The certificates of this node. Clones share the same state.
 #[derive(Clone)]
@@ -320,7 +320,11 @@ impl Tls {
 
     /// Loads `files` to replace the certificates in use. Fails if other nodes or clients would
     /// reject the new certificate, unless they reject the current one too.
-    fn load_replacement(&self, files: PemFiles, in_use: &LoadedCertificates) -> Result<LoadedCertificates, String> {
+    fn load_replacement(
+        &self,
+        files: PemFiles,
+        in_use: &LoadedCertificates,
+    ) -> Result<LoadedCertificates, String> {
         let loaded = LoadedCertificates::new(files, &self.0.section)?;
         let objections = self.check_certificates(&loaded);
         if !objections.is_empty() && self.check_certificates(in_use).is_empty() {
@@ -464,7 +468,11 @@ impl Tls {
 
     /// A message for each issuer whose CA file cannot be read. The node starts anyway.
     pub fn unusable_issuer_files(&self) -> Vec<String> {
-        self.0.tokens.iter().flat_map(Tokens::unreadable_ca_files).collect()
+        self.0
+            .tokens
+            .iter()
+            .flat_map(Tokens::unreadable_ca_files)
+            .collect()
     }
 
     /// A message for each issuer whose keys cannot be read.

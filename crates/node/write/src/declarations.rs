@@ -125,7 +125,11 @@ fn start_or_join_scan(writer: &Writer, view: Arc<dyn View>, realm: &Realm) -> In
     scan
 }
 
-async fn scan_inventories(shard: Arc<Shard>, view: Arc<dyn View>, realm: Realm) -> Result<CollectionsInUse, Failure> {
+async fn scan_inventories(
+    shard: Arc<Shard>,
+    view: Arc<dyn View>,
+    realm: Realm,
+) -> Result<CollectionsInUse, Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     if usage::of_realm(&*view, realm.number)
         .map_err(unreadable)?

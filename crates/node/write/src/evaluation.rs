@@ -5,7 +5,8 @@ use holdfast_storage::engine::EngineError;
 use std::collections::BTreeSet;
 
 use holdfast_accounts::{
-    self as accounts, EvaluateError, Evaluation, ItemStepResults, Outcome, Plan, Request, RequiredRight, View as _,
+    self as accounts, EvaluateError, Evaluation, ItemStepResults, Outcome, Plan, Request, RequiredRight,
+    View as _,
 };
 use holdfast_markers::planted;
 use holdfast_node_base::clock::EXPIRY_LATE_MS_MAX;
@@ -75,7 +76,9 @@ impl NoPlanReason {
     pub(crate) fn answer(self, shard: &Shard, request: &Request) -> Result<(&'static str, Answer), Failure> {
         match self {
             NoPlanReason::Replayed(answer) => Ok(("replayed", *answer)),
-            NoPlanReason::Rejected(rejection) => Ok(("rejected", Err(rejection_error(shard, request, &rejection)))),
+            NoPlanReason::Rejected(rejection) => {
+                Ok(("rejected", Err(rejection_error(shard, request, &rejection))))
+            }
             NoPlanReason::Inconsistent(what) => {
                 let trace_id = &request.actor.trace_id;
                 tracing::error!(what, trace_id, "stored rows contradict each other");
@@ -191,7 +194,9 @@ fn replayed_answer(
         false => rows.account(&id)?.map(|found| found.value),
     };
     let Some(account) = account else {
-        return Ok(NoPlanReason::Inconsistent("a recorded change has no account".into()));
+        return Ok(NoPlanReason::Inconsistent(
+            "a recorded change has no account".into(),
+        ));
     };
     let taken = match request.operation.transaction() {
         Some(all) => accounts::read_taken_items(rows, all, &id, &items)?,

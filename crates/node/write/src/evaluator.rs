@@ -10,7 +10,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_accounts::{ItemKey, Operation, Request, RequestKey, RequiredRight, RowKey, Versioned, View as _, kind};
+use holdfast_accounts::{
+    ItemKey, Operation, Request, RequestKey, RequiredRight, RowKey, Versioned, View as _, kind,
+};
 use holdfast_machine::{Mutation, State};
 use holdfast_markers::{reached, unlucky};
 use holdfast_node_base::budget::yield_cpu;
@@ -21,7 +23,7 @@ use holdfast_storage::proposed::{ProposedView, Written};
 use holdfast_storage::reading::{self, Reading, RowExpectation};
 use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
 use holdfast_types::{
-    AccountId, ClockUncertainty, Erasure, Family, ItemPlace, Millis, UsageOwner, Realm, RealmNumber, Usage,
+    AccountId, ClockUncertainty, Erasure, Family, ItemPlace, Millis, Realm, RealmNumber, Usage, UsageOwner,
 };
 use holdfast_wire::status::Reason;
 
@@ -317,11 +319,16 @@ impl Evaluator {
         rows: &RowView,
         realm: Arc<Versioned<Realm>>,
     ) -> Result<Result<PlannedWrite, NoPlanReason>, EngineError> {
-        let mut plan =
-            match evaluation::evaluate_on_rows(rows, self.wall, self.state.stamp.millis(), self.doubt, request)? {
-                Ok(plan) => plan,
-                Err(no_plan) => return Ok(Err(no_plan)),
-            };
+        let mut plan = match evaluation::evaluate_on_rows(
+            rows,
+            self.wall,
+            self.state.stamp.millis(),
+            self.doubt,
+            request,
+        )? {
+            Ok(plan) => plan,
+            Err(no_plan) => return Ok(Err(no_plan)),
+        };
         let encode = if IS_VERIFIED { encode_plan } else { encode_changes };
         // Prefetches the usage rows, so that the sequencer finds them in memory when it updates
         // them.

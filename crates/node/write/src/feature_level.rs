@@ -158,7 +158,8 @@ pub fn pending(writer: &Writer) -> Option<PendingUpgrade> {
         return None;
     }
     let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
-    let is_possible = !wait.is_zero() && members_below_level(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
+    let is_possible =
+        !wait.is_zero() && members_below_level(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
     Some(PendingUpgrade {
         level: FEATURE_LEVEL,
         left: is_possible.then(|| wait.saturating_sub(shortest_uptime(writer))),
@@ -208,7 +209,11 @@ async fn wait_for_support(
 
 /// The other members that do not support this level, with their last reports. `None`: they have not
 /// reported to this node within `age_max`.
-fn members_below_level(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<LevelReport>> {
+fn members_below_level(
+    writer: &Writer,
+    level: u32,
+    age_max: Duration,
+) -> BTreeMap<NodeId, Option<LevelReport>> {
     let others = writer.shard.group.members().into_keys();
     others
         .filter(|node| *node != writer.node.id())

@@ -1,8 +1,8 @@
 //! Determines the newest [`Feature`] that an operation or a realm's rules need.
 
 use holdfast_accounts::{
-    IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemCondition, ItemStep, Lifecycle,
-    NewAccount, NewRestriction, Operation, Transaction, ConsumedLoginProof,
+    ConsumedLoginProof, IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemCondition,
+    ItemStep, Lifecycle, NewAccount, NewRestriction, Operation, Transaction,
 };
 use holdfast_types::{
     AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig, SessionRules,
@@ -105,7 +105,9 @@ fn credential_use_feature(what: ConsumedLoginProof) -> Feature {
             ..
         } if backup_state.is_some() || user_verified => Feature::WholePasskeys,
         ConsumedLoginProof::Totp { .. } => Feature::UsedSecrets,
-        ConsumedLoginProof::Passkey { .. } | ConsumedLoginProof::Password | ConsumedLoginProof::RecoveryCode { .. } => Feature::Logins,
+        ConsumedLoginProof::Passkey { .. }
+        | ConsumedLoginProof::Password
+        | ConsumedLoginProof::RecoveryCode { .. } => Feature::Logins,
     }
 }
 

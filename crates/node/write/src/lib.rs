@@ -160,7 +160,9 @@ async fn submit_job(
         .filter(|step| step.writes());
     // Count requests that extend a sliding lifetime like item writes, because they also create work
     // for the expiry task.
-    let slides = requests.iter().filter(|request| request.operation.extends_session());
+    let slides = requests
+        .iter()
+        .filter(|request| request.operation.extends_session());
     writer
         .items_written
         .fetch_add((items.count() + slides.count()) as u64, Ordering::Relaxed);

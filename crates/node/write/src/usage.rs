@@ -14,7 +14,7 @@ use holdfast_node_base::metric_definitions::SHARE_REFUSED_TOTAL;
 use holdfast_node_shard::Shard;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::usage;
-use holdfast_types::{UsageOwner, Realm, Usage};
+use holdfast_types::{Realm, Usage, UsageOwner};
 use holdfast_wire::status::{Problem, Reason};
 
 /// Adds the writes that update the usage counters, or refuses a request that exceeds a quota.

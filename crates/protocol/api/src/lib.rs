@@ -24,7 +24,7 @@ mod simulated_server;
 #[cfg(test)]
 mod tests;
 
-pub use descriptors::{FILE_DESCRIPTOR_SET, API_DESCRIPTOR_POOL};
+pub use descriptors::{API_DESCRIPTOR_POOL, FILE_DESCRIPTOR_SET};
 pub use generated::holdfast::{internal::v1 as internal, v1};
 #[cfg(not(madsim))]
 use real_server as server;

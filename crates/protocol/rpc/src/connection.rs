@@ -188,7 +188,11 @@ impl Connection {
             draining: AtomicBool::new(false),
             severed: AtomicBool::new(false),
         });
-        let accepted = network::accept(address, ConnectionEndGuard::new(&connection, Side::Server), opened);
+        let accepted = network::accept(
+            address,
+            ConnectionEndGuard::new(&connection, Side::Server),
+            opened,
+        );
         // From here on, dropping this future closes the client's end.
         let held = Arc::new(ClientHandle(connection));
         network::await_delivery(server, client).await;

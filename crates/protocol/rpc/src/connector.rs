@@ -39,6 +39,10 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let connecting = self.0.call(uri);
-        Box::pin(async move { Ok(TokioIo::new(WriteCoalescingIo::new(connecting.await?.into_inner()))) })
+        Box::pin(async move {
+            Ok(TokioIo::new(WriteCoalescingIo::new(
+                connecting.await?.into_inner(),
+            )))
+        })
     }
 }

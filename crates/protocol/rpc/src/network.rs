@@ -324,7 +324,11 @@ pub(crate) fn listen(address: SocketAddr, here: Place) -> mpsc::UnboundedReceive
 }
 
 /// Hands a connection to the process that listens on the port. Returns `false` if there is none.
-pub(crate) fn accept(address: SocketAddr, kept: ConnectionEndGuard, calls: mpsc::UnboundedReceiver<Call>) -> bool {
+pub(crate) fn accept(
+    address: SocketAddr,
+    kept: ConnectionEndGuard,
+    calls: mpsc::UnboundedReceiver<Call>,
+) -> bool {
     let connection = Arc::downgrade(kept.connection());
     with_network(|network| {
         let Some(port) = network.ports.get(&address) else {

@@ -227,7 +227,11 @@ mod tests {
     ) {
         let (near, far) = tokio::io::duplex(room);
         let count = Arc::default();
-        (WriteCoalescingIo::new(WriteCounter(near, Arc::clone(&count))), far, count)
+        (
+            WriteCoalescingIo::new(WriteCounter(near, Arc::clone(&count))),
+            far,
+            count,
+        )
     }
 
     #[tokio::test]
@@ -278,7 +282,10 @@ mod tests {
                 Err(_) => break,
             }
         }
-        assert!((COALESCED_BYTES_MAX..=COALESCED_BYTES_MAX + 1000).contains(&taken), "{taken}");
+        assert!(
+            (COALESCED_BYTES_MAX..=COALESCED_BYTES_MAX + 1000).contains(&taken),
+            "{taken}"
+        );
     }
 
     #[tokio::test]

@@ -80,7 +80,8 @@ impl Method {
 
 /// The public message that this JSON describes, if it is valid.
 pub fn to_message<M: prost::Name + Default>(json: &Value) -> Option<M> {
-    let message = DynamicMessage::deserialize(API_DESCRIPTOR_POOL.get_message_by_name(&M::full_name())?, json);
+    let message =
+        DynamicMessage::deserialize(API_DESCRIPTOR_POOL.get_message_by_name(&M::full_name())?, json);
     message.ok()?.transcode_to().ok()
 }
 

@@ -28,7 +28,8 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 pub use crate::v1::Reason;
 pub use holdfast_api::errors::{
-    DOMAIN, ErrorView, OUTCOME_KEY, OutcomeView, THIS_CALL_KEY, TLS_NEEDED, reason_name, reason_is_final_for_request_id,
+    DOMAIN, ErrorView, OUTCOME_KEY, OutcomeView, THIS_CALL_KEY, TLS_NEEDED, reason_is_final_for_request_id,
+    reason_name,
 };
 pub use mirror::differing_paths;
 pub use transport::MESSAGE;
@@ -153,7 +154,8 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
             Refusal::AccountNotFound => Problem::new(Reason::AccountNotFound, "the account does not exist"),
             Refusal::AccountPurged => Problem::new(Reason::AccountPurged, "this account was purged"),
             Refusal::StateForbids { state } => {
-                Problem::new(Reason::StateForbids, state_forbids_message(operation, *state)).fact("state", state.name())
+                Problem::new(Reason::StateForbids, state_forbids_message(operation, *state))
+                    .fact("state", state.name())
             }
             Refusal::EtagAhead { current } => Problem::rejected(&Rejection::EtagMismatch {
                 current: current.to_string(),

@@ -69,11 +69,7 @@ pub(super) struct CleanWalFiles {
 impl CleanWalFiles {
     /// Whether no write-ahead log file still holds bytes from before the erasure compaction. Logs
     /// numbered `first` or higher were started during it.
-    pub(super) fn are_all_clean(
-        &mut self,
-        core: &SharedDatabase,
-        first: u64,
-    ) -> Result<bool, EngineError> {
+    pub(super) fn are_all_clean(&mut self, core: &SharedDatabase, first: u64) -> Result<bool, EngineError> {
         let store = core.layout.db();
         let logs = file_numbers(&file_names(&store)?, "", ".log");
         let mut are_all = true;
@@ -111,7 +107,10 @@ impl CleanWalFiles {
 }
 
 /// The name of a kept view (a named checkpoint) whose manifest file has a number below `manifest`.
-pub(super) fn kept_view_older_than(core: &SharedDatabase, manifest: u64) -> Result<Option<String>, EngineError> {
+pub(super) fn kept_view_older_than(
+    core: &SharedDatabase,
+    manifest: u64,
+) -> Result<Option<String>, EngineError> {
     core.kept.with_views_locked(|root| {
         for name in file_names(root)? {
             let view = root.join(&name);
@@ -131,7 +130,9 @@ pub(super) fn delete_stale_files(
 ) -> Result<Option<CompactionBlocker>, EngineError> {
     let layout = &core.layout;
     let set_aside = QuarantinedData::of(layout.root());
-    if !file_names(&layout.staged_directory())?.is_empty() || !file_names(&layout.ingest_directory())?.is_empty() {
+    if !file_names(&layout.staged_directory())?.is_empty()
+        || !file_names(&layout.ingest_directory())?.is_empty()
+    {
         return Ok(Some(CompactionBlocker::StagedTables));
     }
     if set_aside.has_rows() {

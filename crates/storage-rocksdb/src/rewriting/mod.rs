@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use holdfast_storage::engine::{Batch, EngineError};
-use holdfast_storage::rewriting::{CompactionBlocker, Progress, Rewrite, ErasureCompactor};
+use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactor, Progress, Rewrite};
 use holdfast_types::Family;
 use parking_lot::Mutex;
 use rocksdb::properties;
@@ -294,7 +294,8 @@ impl RewriteState {
 
     /// The maximum disk space that one step needs before it frees any.
     fn step_bytes_max(&self, core: &SharedDatabase, family: Family) -> Result<u64, EngineError> {
-        let tables = tables::table_bytes_from_key(&tables::list_family(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
+        let tables =
+            tables::table_bytes_from_key(&tables::list_family(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
         Ok(match self.stage {
             Stage::Blobs => tables + usage::referenced_blob_bytes(core, family)?,
             _ => tables,

@@ -127,7 +127,10 @@ async fn planted_texts_leave_every_file() {
     assert_eq!(run(&mut pass).await, Some(CompactionBlocker::OpenView));
     drop(view);
     let _later = engine.view();
-    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::KeptView("backup".into())));
+    assert_eq!(
+        run(&mut pass).await,
+        Some(CompactionBlocker::KeptView("backup".into()))
+    );
     engine.kept_views().release("backup").await.unwrap();
     assert_eq!(run(&mut pass).await, None);
     is_over.store(true, Ordering::SeqCst);
@@ -184,7 +187,10 @@ async fn a_step_rewrites_only_a_part_and_a_second_pass_no_table() {
         tables.iter().map(|table| table.number).collect()
     };
     let before = numbers();
-    assert_eq!(run(&mut ErasureCompactionPass::begin(engine.clone()).unwrap()).await, None);
+    assert_eq!(
+        run(&mut ErasureCompactionPass::begin(engine.clone()).unwrap()).await,
+        None
+    );
     assert_eq!(numbers(), before);
 }
 

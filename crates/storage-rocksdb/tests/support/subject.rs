@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_storage::engine::{Batch, RowCheckResult, Engine, EngineError, Seq, WriteStallState, Usage, View};
+use holdfast_storage::engine::{
+    Batch, Engine, EngineError, RowCheckResult, Seq, Usage, View, WriteStallState,
+};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::ErasureCompactor;
 use holdfast_storage::staging::TableStaging;
@@ -88,7 +90,12 @@ impl Engine for SyncTracker {
         self.engine.checkpoint(directory).await
     }
 
-    async fn check_rows(&self, family: Family, from: Bytes, bytes_max: u64) -> Result<RowCheckResult, EngineError> {
+    async fn check_rows(
+        &self,
+        family: Family,
+        from: Bytes,
+        bytes_max: u64,
+    ) -> Result<RowCheckResult, EngineError> {
         self.engine.check_rows(family, from, bytes_max).await
     }
 

@@ -28,7 +28,9 @@ pub fn read_if_changed(
 
 /// The mutation that changes the rules from what was read.
 pub fn change(before: Option<&Versioned<AccessRules>>, after: &AccessRules) -> Mutation {
-    let expect = before.map_or(ExpectedRowState::Absent, |before| ExpectedRowState::Stamp(before.stamp));
+    let expect = before.map_or(ExpectedRowState::Absent, |before| {
+        ExpectedRowState::Stamp(before.stamp)
+    });
     row::put_if(KIND, Bytes::from_static(&KEY), expect, encode(after))
 }
 

@@ -162,7 +162,11 @@ fn without_attributes(mut bytes: Bytes) -> Result<proto::AccountBody, DecodeErro
 }
 
 /// Decodes the body of an account, whose header is decoded already.
-fn decode_body(id: AccountId, header: proto::Account, detail: AccountDecodeLevel) -> Result<Account, Damaged> {
+fn decode_body(
+    id: AccountId,
+    header: proto::Account,
+    detail: AccountDecodeLevel,
+) -> Result<Account, Damaged> {
     let body = match detail {
         AccountDecodeLevel::StateOnly => Ok(proto::AccountBody::default()),
         AccountDecodeLevel::WithoutAttributes => without_attributes(header.body),

@@ -2,7 +2,9 @@
 //! login does not rewrite the account's row.
 
 use bytes::Bytes;
-use holdfast_types::{CredentialId, Family, AutomaticChangeMarker, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind};
+use holdfast_types::{
+    AutomaticChangeMarker, CredentialId, Family, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind,
+};
 
 use super::{Damaged, bytes, message, to_array};
 use crate::proto;

@@ -5,7 +5,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_accounts::{ItemExpiryBatch, ExpiryKey};
+use holdfast_accounts::{ExpiryKey, ItemExpiryBatch};
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
 use holdfast_types::{AccountId, Family, ItemPlace, Realm, RowKind, Stamp};
 
@@ -73,7 +73,12 @@ pub fn entries<'v>(
 
 /// Up to `count` independent batches that remove the realm's own items that have expired by `now`.
 /// There is at least one, unless the realm has no inventory (the summary row of its items).
-pub fn steps(view: &dyn View, realm: &Realm, now: Stamp, count: usize) -> Result<Vec<ItemExpiryBatch>, EngineError> {
+pub fn steps(
+    view: &dyn View,
+    realm: &Realm,
+    now: Stamp,
+    count: usize,
+) -> Result<Vec<ItemExpiryBatch>, EngineError> {
     let Some(inventory) = item::inventory(view, realm, &AccountId::realm())? else {
         return Ok(Vec::new());
     };

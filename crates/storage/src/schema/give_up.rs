@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_accounts::{
-    self as accounts, ClaimState, Context, EvaluateError, Evaluation, UndecryptableData, Operation, Outcome, Privacy,
-    Request, Versioned, View as _,
+    self as accounts, ClaimState, Context, EvaluateError, Evaluation, Operation, Outcome, Privacy, Request,
+    UndecryptableData, Versioned, View as _,
 };
 use holdfast_machine::{ExpectedRowState, Mutation, State};
 use holdfast_types::{
-    AccountId, Actor, Caller, Family, LoginNamespace, UsageOwner, Realm, RealmNumber, RowKind, Usage,
+    AccountId, Actor, Caller, Family, LoginNamespace, Realm, RealmNumber, RowKind, Usage, UsageOwner,
 };
 
 use super::cursor::Cursor;
@@ -148,7 +148,12 @@ impl DiscardStep<'_> {
     }
 
     /// Runs the account rules to discard the secret row with this key.
-    fn discard_secret(&mut self, kind: RowKind, key: &Bytes, lost: UndecryptableData) -> Result<(), EngineError> {
+    fn discard_secret(
+        &mut self,
+        kind: RowKind,
+        key: &Bytes,
+        lost: UndecryptableData,
+    ) -> Result<(), EngineError> {
         let suffix_bytes = if lost == UndecryptableData::Credentials {
             0
         } else {

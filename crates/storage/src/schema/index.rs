@@ -310,7 +310,12 @@ mod tests {
         engine
     }
 
-    fn search(view: &dyn View, wanted: SearchPredicate, states: &[AccountState], after: Option<&[u8]>) -> Vec<Found> {
+    fn search(
+        view: &dyn View,
+        wanted: SearchPredicate,
+        states: &[AccountState],
+        after: Option<&[u8]>,
+    ) -> Vec<Found> {
         let search = Search {
             field: SearchField::Email,
             states: states.iter().copied().collect(),

@@ -7,13 +7,14 @@ mod scan;
 use bytes::Bytes;
 use holdfast_accounts::ItemKey;
 use holdfast_types::{
-    AccountId, ExpiryIndex, Family, Inventory, Item, ItemPlace, ItemValue, Millis, ItemTransfer, Realm, RowKind,
-    SessionStamp, Stamp, CollectionCounts,
+    AccountId, CollectionCounts, ExpiryIndex, Family, Inventory, Item, ItemPlace, ItemTransfer, ItemValue,
+    Millis, Realm, RowKind, SessionStamp, Stamp,
 };
 
 pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{
-    CollectionsInUse, KeyRange, ScannedItem, Scope, scan_collections_in_use, cleanup_step, find_session, inventory, next_move, scan,
+    CollectionsInUse, KeyRange, ScannedItem, Scope, cleanup_step, find_session, inventory, next_move, scan,
+    scan_collections_in_use,
 };
 use super::{Damaged, account, bytes, credential, message, session, to_array};
 use crate::proto;

@@ -39,7 +39,10 @@ pub fn is_complete(view: &dyn View) -> Result<bool, EngineError> {
 pub fn step(view: &dyn View, keys: &Keyring) -> Result<Option<Mutation>, EngineError> {
     let (from, expect) = match read(view)? {
         Some(sweep) if sweep.value.complete => return Ok(None),
-        Some(sweep) => (Bound::Excluded(sweep.value.last_key), ExpectedRowState::Stamp(sweep.stamp)),
+        Some(sweep) => (
+            Bound::Excluded(sweep.value.last_key),
+            ExpectedRowState::Stamp(sweep.stamp),
+        ),
         None => (Bound::Unbounded, ExpectedRowState::Absent),
     };
     let rows = Cursor::new(view, Family::Credential, from, Bound::Unbounded).take(ROWS_MAX);

@@ -117,7 +117,9 @@ fn guard_claim(
             guards.push(guard(newest));
             guards.extend(claim::older_keys(view.realm(), identifier).map(guard));
         }
-        ExpectedRowState::Stamp(_) => guards.push(guard(view.older_claim_storage_key(identifier).unwrap_or(newest))),
+        ExpectedRowState::Stamp(_) => {
+            guards.push(guard(view.older_claim_storage_key(identifier).unwrap_or(newest)))
+        }
     }
 }
 
@@ -304,7 +306,10 @@ mod tests {
         );
 
         let delete = plan(
-            names.clone().map(|name| (name, ExpectedRowState::Stamp(stamp))).into(),
+            names
+                .clone()
+                .map(|name| (name, ExpectedRowState::Stamp(stamp)))
+                .into(),
             names.map(|name| (name, None)).into(),
         );
         let deleted = apply_plan(&engine, &mut state, &rows, &delete);
@@ -398,7 +403,12 @@ mod tests {
             )
         };
         let under_the_old = view(&engine);
-        let first = apply_plan(&engine, &mut state, &under_the_old, &put(ExpectedRowState::Absent, false));
+        let first = apply_plan(
+            &engine,
+            &mut state,
+            &under_the_old,
+            &put(ExpectedRowState::Absent, false),
+        );
         assert!(matches!(first, Reply::Applied { .. }), "{first:?}");
         let old = claim::key(
             under_the_old.realm(),
@@ -417,14 +427,22 @@ mod tests {
         assert_eq!(refused, Reply::GuardFailed { guard: 1 });
 
         let stamp = rows.claim(&identifier()).unwrap().unwrap().stamp;
-        let moved = apply_plan(&engine, &mut state, &rows, &put(ExpectedRowState::Stamp(stamp), true));
+        let moved = apply_plan(
+            &engine,
+            &mut state,
+            &rows,
+            &put(ExpectedRowState::Stamp(stamp), true),
+        );
         assert!(matches!(moved, Reply::Applied { .. }), "{moved:?}");
         let rows = view(&engine);
         assert_eq!(engine.view().get(Family::Claim, &old).unwrap(), None);
         let found = rows.claim(&identifier()).unwrap().unwrap();
         assert_eq!(found.value, claim_row(true));
 
-        let delete = plan(vec![(name(), ExpectedRowState::Stamp(found.stamp))], vec![(name(), None)]);
+        let delete = plan(
+            vec![(name(), ExpectedRowState::Stamp(found.stamp))],
+            vec![(name(), None)],
+        );
         let deleted = apply_plan(&engine, &mut state, &rows, &delete);
         assert!(matches!(deleted, Reply::Applied { .. }), "{deleted:?}");
         assert_eq!(view(&engine).claim(&identifier()).unwrap(), None);
@@ -486,7 +504,11 @@ mod tests {
         let rows = view(&engine);
         let mut longer = rows.realm().clone();
         longer.config.quarantine_ms += 1;
-        let changed = apply_mutation(&engine, &mut state, realm::change(rows.versioned_realm(), &longer));
+        let changed = apply_mutation(
+            &engine,
+            &mut state,
+            realm::change(rows.versioned_realm(), &longer),
+        );
         assert!(matches!(changed, Reply::Applied { .. }), "{changed:?}");
         assert_eq!(
             encode_plan(&view(&engine), &create("cid")).unwrap().writes.len(),

@@ -80,7 +80,11 @@ pub fn named(view: &dyn View, name: &RealmId) -> Result<Vec<PurgedRealm>, Engine
 
 impl PurgedRealm {
     /// The write that keeps the id of an account whose row the purge deletes.
-    pub(super) fn write_former_account(&self, view: &dyn View, account: &Account) -> Result<Write, EngineError> {
+    pub(super) fn write_former_account(
+        &self,
+        view: &dyn View,
+        account: &Account,
+    ) -> Result<Write, EngineError> {
         let earlier = account.deletion.filter(|deletion| deletion.purged);
         let own_entry = match earlier {
             Some(_) => ledger::account_purge_entry(view, self.number, &account.id)?,

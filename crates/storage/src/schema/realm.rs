@@ -123,7 +123,11 @@ pub fn end_sessions(before: &Versioned<Realm>, code_generation: u64) -> Result<M
 /// A guard (a write precondition) that the realm's row is unchanged since it was read. Every write
 /// that was evaluated with the realm's rules and keys needs it.
 pub fn guard(realm: &Versioned<Realm>) -> Guard {
-    row::guard(KIND, key(realm.value.number), ExpectedRowState::Stamp(realm.stamp))
+    row::guard(
+        KIND,
+        key(realm.value.number),
+        ExpectedRowState::Stamp(realm.stamp),
+    )
 }
 
 /// The realm with this number.
@@ -501,7 +505,10 @@ mod tests {
             changed,
             "another realm of the same stamp"
         );
-        assert_eq!(read_if_changed(&*engine.view(), RealmNumber(4), None).unwrap(), None);
+        assert_eq!(
+            read_if_changed(&*engine.view(), RealmNumber(4), None).unwrap(),
+            None
+        );
     }
 
     #[test]

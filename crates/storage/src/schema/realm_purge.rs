@@ -158,7 +158,8 @@ pub fn step(
         };
         if let Some(remains) = remains.as_ref().filter(|_| family == Family::Account) {
             let account = account::read(account::decode_key(&key)?.id, &key, &value)?;
-            step.writes.push(remains.write_former_account(view, &account.value)?);
+            step.writes
+                .push(remains.write_former_account(view, &account.value)?);
         }
         step.writes.push(Write::Delete { family, key });
     }

@@ -92,7 +92,11 @@ pub fn redact_new_records(
 
 /// Whether rows of purged realms, or items of purged accounts, still await deletion. Only the
 /// erasures up to the ledger entry `number` count.
-pub fn has_purged_rows_to_delete(view: &Arc<dyn View>, number: u64, log_clock: Millis) -> Result<bool, EngineError> {
+pub fn has_purged_rows_to_delete(
+    view: &Arc<dyn View>,
+    number: u64,
+    log_clock: Millis,
+) -> Result<bool, EngineError> {
     let people = Redactor::of(view, None)?;
     // Ignore realm purges after the ledger entry `number`, so that they do not delay earlier
     // erasures. A purged realm's row has the stamp of its ledger entry, so the stamps give the
@@ -109,7 +113,8 @@ pub fn has_purged_rows_to_delete(view: &Arc<dyn View>, number: u64, log_clock: M
             .get(&row.realm)
             .filter(|_| row.action.value == DueAction::TidyItems)
             && let Some(person) = find_final_survivor(rows, &row.key.subject)?
-            && ledger::account_purge_entry(&**view, row.realm, &person.id)?.is_some_and(|entry| entry.number <= number)
+            && ledger::account_purge_entry(&**view, row.realm, &person.id)?
+                .is_some_and(|entry| entry.number <= number)
         {
             return Ok(true);
         }

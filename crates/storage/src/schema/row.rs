@@ -135,7 +135,9 @@ impl<M: prost::Message + Default> Record<M> {
 
     /// The mutation that stores the value, unless the row has changed since it was read.
     pub fn mutation(&self) -> Mutation {
-        let expect = self.stamp.map_or(ExpectedRowState::Absent, ExpectedRowState::Stamp);
+        let expect = self
+            .stamp
+            .map_or(ExpectedRowState::Absent, ExpectedRowState::Stamp);
         put_if(self.kind, self.key.clone(), expect, super::bytes(&self.value))
     }
 

@@ -93,7 +93,11 @@ pub fn round(view: &dyn View, number: RealmNumber) -> Result<Option<IndexSweepBa
     round_with_limit(view, number, ROUND_BATCHES_MAX)
 }
 
-fn round_with_limit(view: &dyn View, number: RealmNumber, portions_max: usize) -> Result<Option<IndexSweepBatch>, EngineError> {
+fn round_with_limit(
+    view: &dyn View,
+    number: RealmNumber,
+    portions_max: usize,
+) -> Result<Option<IndexSweepBatch>, EngineError> {
     let Some(realm) = realm::read(view, number)?.filter(|realm| realm.value.config.search.sweeping) else {
         return Ok(None);
     };
@@ -112,7 +116,9 @@ fn round_with_limit(view: &dyn View, number: RealmNumber, portions_max: usize) -
         }
         portions.push(portion);
     }
-    let position = last.map_or(ExpectedRowState::Absent, |last| ExpectedRowState::Stamp(last.stamp));
+    let position = last.map_or(ExpectedRowState::Absent, |last| {
+        ExpectedRowState::Stamp(last.stamp)
+    });
     let mut end = Mutation {
         guards: vec![row::guard(KIND, key(number), position)],
         ..Mutation::default()

@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_machine::{ExpectedRowState, Mutation, Write};
-use holdfast_types::{Family, UsageOwner, RealmNumber, RowKind, Usage};
+use holdfast_types::{Family, RealmNumber, RowKind, Usage, UsageOwner};
 
 use super::cursor::Cursor;
 use super::{Damaged, SHARD, bytes, message, row};
@@ -41,7 +41,11 @@ fn read(view: &dyn View, key: &[u8]) -> Result<Option<Usage>, EngineError> {
 }
 
 /// The storage usage that a realm or a caller has added since usage tracking began.
-pub fn usage_since_tracking_began(view: &dyn View, realm: RealmNumber, payer: &UsageOwner) -> Result<Usage, EngineError> {
+pub fn usage_since_tracking_began(
+    view: &dyn View,
+    realm: RealmNumber,
+    payer: &UsageOwner,
+) -> Result<Usage, EngineError> {
     Ok(read(view, &key(realm, payer))?.unwrap_or_default())
 }
 
@@ -63,7 +67,12 @@ pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, Engine
 /// The mutation that stores the realm's usage from before tracking began, unless it is stored
 /// already.
 pub fn set_base(realm: RealmNumber, base: Usage) -> Mutation {
-    row::put_if(KIND, part_key(realm, BASE_PART, ""), ExpectedRowState::Absent, encode(base))
+    row::put_if(
+        KIND,
+        part_key(realm, BASE_PART, ""),
+        ExpectedRowState::Absent,
+        encode(base),
+    )
 }
 
 /// The realm's total usage. `None`: not known yet.
@@ -109,7 +118,8 @@ pub(super) fn reset_item_usage(view: &dyn View, key: &Bytes) -> Result<Mutation,
         // A caller's usage consists only of items.
         [b'c', ..] => mutation.writes.push(row::delete(KIND, key.clone())),
         b"r" => {
-            let sum = base(view, realm)?.unwrap_or_default() + usage_since_tracking_began(view, realm, &UsageOwner::Realm)?;
+            let sum = base(view, realm)?.unwrap_or_default()
+                + usage_since_tracking_began(view, realm, &UsageOwner::Realm)?;
             let by = Usage {
                 items: -sum.items,
                 item_bytes: -sum.item_bytes,

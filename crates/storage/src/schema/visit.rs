@@ -194,8 +194,12 @@ impl VisitStep<'_> {
         }
         for kind in RowKind::in_family(family).filter(|kind| kind.has_key(key)) {
             let Versioned { value, stamp } = row::unseal(Some(self.ring), kind, (key, value), Ok)?;
-            self.mutation
-                .extend(row::put_if(kind, key.clone(), ExpectedRowState::Stamp(stamp), value));
+            self.mutation.extend(row::put_if(
+                kind,
+                key.clone(),
+                ExpectedRowState::Stamp(stamp),
+                value,
+            ));
             self.visit.resealed_some = true;
         }
         Ok(())
@@ -294,7 +298,11 @@ impl VisitStep<'_> {
             time: Millis(hold.create_time_ms),
         });
         self.erasures.extend(held.chain(deleted).map(|one| (realm, one)));
-        let guard = row::guard(RowKind::Account, key.clone(), ExpectedRowState::Stamp(header.stamp));
+        let guard = row::guard(
+            RowKind::Account,
+            key.clone(),
+            ExpectedRowState::Stamp(header.stamp),
+        );
         self.mutation.guards.push(guard);
         Ok(())
     }

@@ -11,7 +11,9 @@ use crate::plan::Plan;
 use crate::record::Population;
 use crate::session_pool::{self, SessionPool};
 use crate::stats::ClientStats;
-use crate::target::{Change, Class, ExistingAccountPolicy, Extension, Failure, Found, Login, Session, Updated};
+use crate::target::{
+    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, Login, Session, Updated,
+};
 use crate::workload::{FIRST_VERSION, KeyChooser, Operation};
 
 /// Maximum number of attempts at one update. Many conflicts in a row are normal if all clients
@@ -329,7 +331,9 @@ impl<S: Session> Actor<S> {
         let records = (first..first + batch)
             .map(|number| plan.population.record(number))
             .collect();
-        self.session.import(records, ExistingAccountPolicy::Refuse).await?;
+        self.session
+            .import(records, ExistingAccountPolicy::Refuse)
+            .await?;
         Ok(batch)
     }
 

@@ -15,7 +15,8 @@ pub use self::logins::Sessions;
 use crate::messages::{self, failure, found};
 use crate::record::Record;
 use crate::target::{
-    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, LoginResponseSummary, Login, SearchPage, Session, Store, Updated,
+    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, Login, LoginResponseSummary, SearchPage,
+    Session, Store, Updated,
 };
 
 /// A cluster under load.
@@ -161,8 +162,18 @@ impl Session for HoldfastSession {
 
     async fn extend_session(&mut self, extension: Extension<'_>) -> Result<bool, Failure> {
         let (client, options) = (&self.client, &self.options);
-        let ask = || Box::pin(self.sessions.supports_sliding_expiry(client, &self.parent, options));
-        let done = if *self.supports_sliding_expiry.get_or_try_init(ask).await.map_err(failure)? {
+        let ask = || {
+            Box::pin(
+                self.sessions
+                    .supports_sliding_expiry(client, &self.parent, options),
+            )
+        };
+        let done = if *self
+            .supports_sliding_expiry
+            .get_or_try_init(ask)
+            .await
+            .map_err(failure)?
+        {
             let request = self.sessions.slide(&self.parent, extension);
             client.slide_session(request, options).await.map(drop)
         } else {

@@ -54,6 +54,7 @@ pub use profile::Profile;
 pub use record::{Population, Record, Shape};
 pub use run::{Ended, Progress, Stage, prepare, prepare_logins, prepare_sessions, run, run_traced};
 pub use target::{
-    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, LoginResponseSummary, Login, SearchPage, Session, Store, Updated,
+    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, Login, LoginResponseSummary, SearchPage,
+    Session, Store, Updated,
 };
 pub use workload::{Distribution, Workload};

@@ -90,7 +90,10 @@ pub trait Session: Send + 'static {
     /// Reads the login record, records a success, and stores a session. Each call waits for the one
     /// before it. Returns `None` if no account with this email has logged in before.
     /// By default, the store cannot do this.
-    fn login(&mut self, login: Login) -> impl Future<Output = Result<Option<LoginResponseSummary>, Failure>> + Send {
+    fn login(
+        &mut self,
+        login: Login,
+    ) -> impl Future<Output = Result<Option<LoginResponseSummary>, Failure>> + Send {
         let what = format!("this store cannot record a login of {}", login.email);
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
@@ -114,7 +117,10 @@ pub trait Session: Send + 'static {
 
     /// Like [`Session::get`], but batched or unbatched in the same way as the driver's session
     /// checks.
-    fn get_like_session_check(&mut self, id: &str) -> impl Future<Output = Result<Option<Found>, Failure>> + Send {
+    fn get_like_session_check(
+        &mut self,
+        id: &str,
+    ) -> impl Future<Output = Result<Option<Found>, Failure>> + Send {
         self.gathered_get(id)
     }
 

@@ -224,7 +224,11 @@ impl Workload {
             Workload::GatheredLoginRecord => &[Operation::GatheredLoginRecord],
             // The operations that are rare in this mix are omitted, so their histograms are
             // allocated on demand.
-            Workload::Day => &[Operation::Check, Operation::Extend, Operation::GetLikeSessionCheck],
+            Workload::Day => &[
+                Operation::Check,
+                Operation::Extend,
+                Operation::GetLikeSessionCheck,
+            ],
         }
     }
 

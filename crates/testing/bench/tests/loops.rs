@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use holdfast_bench::{
-    Change, Class, ExistingAccountPolicy, Failure, Found, Login, SearchPage, Measurement, Options, Record, Session, Store,
-    Updated, Workload, prepare, run, run_traced,
+    Change, Class, ExistingAccountPolicy, Failure, Found, Login, Measurement, Options, Record, SearchPage,
+    Session, Store, Updated, Workload, prepare, run, run_traced,
 };
 
 /// How the store misbehaves.

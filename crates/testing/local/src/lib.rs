@@ -31,8 +31,8 @@ pub use cluster::{FIRST_ACCOUNT, LocalCluster, Stopped};
 pub use environment::client_command;
 pub use error::LocalError;
 pub use layout::{
-    BASE_PORT_DEFAULT, BASE_PORT_MAX, Endpoint, INITIAL_MEMBERS_DEFAULT, Layout, free_base_port,
-    free_base_port_from, find_occupied_port,
+    BASE_PORT_DEFAULT, BASE_PORT_MAX, Endpoint, INITIAL_MEMBERS_DEFAULT, Layout, find_occupied_port,
+    free_base_port, free_base_port_from,
 };
 pub use node::LocalNode;
 pub use processes::Processes;

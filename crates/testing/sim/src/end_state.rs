@@ -14,7 +14,8 @@ use holdfast_types::{
 };
 
 use crate::history::{
-    AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT_RESTRICTION_CODE, State, has_dedicated_judge,
+    AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT_RESTRICTION_CODE, State,
+    has_dedicated_judge,
 };
 
 /// The realm that all runs use.
@@ -149,7 +150,10 @@ fn account_view(account: Account) -> AccountView {
         .collect();
     identifiers.sort();
     AccountView {
-        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT_RESTRICTION_CODE),
+        restricted: account
+            .restrictions
+            .iter()
+            .any(|one| one.code == SUPPORT_RESTRICTION_CODE),
         held: !account.legal_holds.is_empty(),
         account: account.id.as_str().to_owned(),
         revision: account.revision,

@@ -154,7 +154,8 @@ impl FailStopJudge {
             return;
         };
         failed.update_run_time();
-        if failed.incarnation != incarnation || failed.ran_for < SEND_WINDOW_AFTER_FAILURE || failed.reported {
+        if failed.incarnation != incarnation || failed.ran_for < SEND_WINDOW_AFTER_FAILURE || failed.reported
+        {
             return;
         }
         failed.reported = true;

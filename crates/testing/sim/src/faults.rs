@@ -29,12 +29,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
-use crate::config::{Configuration, PermanentFault, Fault, BootstrapCrash, ScheduledFault, Target};
+use crate::config::{BootstrapCrash, Configuration, Fault, PermanentFault, ScheduledFault, Target};
 use crate::judges::Violation;
 use crate::{trace, workload};
 
 pub(crate) use crash_points::{ArmedFaults, install_crash_hook};
-pub use draw::{draw, draw_bootstrap_crash, draw_regions, draw_multi_step_fault, fault_report_labels};
+pub use draw::{draw, draw_bootstrap_crash, draw_multi_step_fault, draw_regions, fault_report_labels};
 pub(crate) use network::{Links, NetworkSlowdowns};
 pub(crate) use operators::add_voter;
 
@@ -229,7 +229,9 @@ impl FaultContext {
                 let latency = Duration::from_millis(*latency_ms);
                 network::degrade_link(self, *from, *to, latency, *loss, duration).await
             }
-            Fault::ResetAt { point, passes } => crash_points::reset_connections_at(self, point, *passes, duration).await,
+            Fault::ResetAt { point, passes } => {
+                crash_points::reset_connections_at(self, point, *passes, duration).await
+            }
             Fault::ResetStreams { target, every_ms } => {
                 network::reset_streams(self, *target, *every_ms, duration).await
             }

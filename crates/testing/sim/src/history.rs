@@ -35,7 +35,7 @@ pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
     AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
-    ItemCall, ItemEvent, ItemView, REALM_ITEMS_INDEX, Precondition,
+    ItemCall, ItemEvent, ItemView, Precondition, REALM_ITEMS_INDEX,
 };
 pub use self::lifecycle::{LifecycleChange, SUPPORT_RESTRICTION_CODE};
 pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEndTimes};

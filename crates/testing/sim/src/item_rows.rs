@@ -12,8 +12,8 @@ use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
 use holdfast_types::{
-    Account, AccountId, AccountState, Family, ItemPlace, LoginNamespace, Millis, Owner, RowKind, Stamp,
-    CollectionCounts, Usage,
+    Account, AccountId, AccountState, CollectionCounts, Family, ItemPlace, LoginNamespace, Millis, Owner,
+    RowKind, Stamp, Usage,
 };
 
 use crate::history::ITEM_ACCOUNT_PREFIX;
@@ -152,7 +152,8 @@ fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, Engi
 /// sessions to evict names only existing ones.
 fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
-    let all = schema::session::session_deadlines_due_at(view, Millis(u64::MAX), None, usize::MAX)?.into_iter();
+    let all =
+        schema::session::session_deadlines_due_at(view, Millis(u64::MAX), None, usize::MAX)?.into_iter();
     let mut deadlines: BTreeSet<_> = all
         .filter(|due| due.realm == realm.number)
         .map(|due| due.key)

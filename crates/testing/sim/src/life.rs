@@ -287,7 +287,11 @@ impl LifeContext<'_> {
 
 /// Waits until `condition` holds. Reports a violation of `judge` if that takes longer than
 /// [`RECOVERY_TIMEOUT`].
-async fn wait_until_or_report(judge: &str, what: &str, condition: impl AsyncFn() -> JudgeResult<bool>) -> JudgeResult {
+async fn wait_until_or_report(
+    judge: &str,
+    what: &str,
+    condition: impl AsyncFn() -> JudgeResult<bool>,
+) -> JudgeResult {
     let give_up = Instant::now() + RECOVERY_TIMEOUT;
     while !condition().await? {
         if Instant::now() >= give_up {

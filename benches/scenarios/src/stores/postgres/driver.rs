@@ -36,7 +36,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_bench::{
-    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, LoginResponseSummary, Login, Record, Session, Store, Updated,
+    Change, Class, ExistingAccountPolicy, Extension, Failure, Found, Login, LoginResponseSummary, Record,
+    Session, Store, Updated,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{AcquireError, OnceCell, Semaphore, SemaphorePermit};

@@ -88,7 +88,11 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
         // A pattern cannot grant the operator role, so a `*` in an operator's name is meant
         // literally.
         let suits_pattern = !roles.is_empty() && !roles.contains(&v1::Role::Operator.into());
-        if caller != DEFAULT_CALLER && caller.contains('*') && !caller.starts_with(CALLER_PATTERN_PREFIX) && suits_pattern {
+        if caller != DEFAULT_CALLER
+            && caller.contains('*')
+            && !caller.starts_with(CALLER_PATTERN_PREFIX)
+            && suits_pattern
+        {
             note!(
                 "`{caller}` covers only the caller with exactly that name; if you mean many callers, use `{CALLER_PATTERN_PREFIX}{caller}`"
             );

@@ -10,9 +10,9 @@ use holdfast_formats::json::{
 };
 use holdfast_formats::read::one_account;
 
-use super::reference::{split_issuer_and_subject, parse_value};
+use super::reference::{parse_value, split_issuer_and_subject};
 use super::show;
-use crate::terminal::args::{ChangeArgs, Global, not_empty, pair, collect_unique_pairs};
+use crate::terminal::args::{ChangeArgs, Global, collect_unique_pairs, not_empty, pair};
 use crate::terminal::exit::Failure;
 
 /// Create an account.

@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use holdfast_formats::json::kind;
 
-use super::reference::{split_issuer_and_subject, parse_value};
+use super::reference::{parse_value, split_issuer_and_subject};
 use super::{lookup_many, show};
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;

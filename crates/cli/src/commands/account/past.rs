@@ -38,7 +38,13 @@ pub(crate) struct Past {
 /// Runs the command.
 pub(crate) async fn run(past: &Past, global: &Global) -> Result<(), Failure> {
     let (cluster, backups) = (connect_cluster(global)?, past.sources.open(global)?);
-    let read = holdfast_undo::ArchivedHistory::read(&cluster, backups, &past.account, past.at.or(past.since), past.all);
+    let read = holdfast_undo::ArchivedHistory::read(
+        &cluster,
+        backups,
+        &past.account,
+        past.at.or(past.since),
+        past.all,
+    );
     let found = Box::pin(read).await?;
     if past.at.is_some() {
         let account = AccountJson::from(found.account?);

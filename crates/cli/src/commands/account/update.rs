@@ -13,7 +13,7 @@ use holdfast_formats::json::ServerFields;
 
 use super::create::parse_attributes;
 use super::show;
-use crate::terminal::args::{ChangeArgs, Global, not_empty, pair, collect_unique_pairs};
+use crate::terminal::args::{ChangeArgs, Global, collect_unique_pairs, not_empty, pair};
 use crate::terminal::exit::Failure;
 
 /// Change the fields and attributes of an account.

@@ -9,7 +9,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::scratch::ScratchDir;
-use super::{backup_failure, open_engine, open_backup_location, read_keys, with_disk_full_hint};
+use super::{backup_failure, open_backup_location, open_engine, read_keys, with_disk_full_hint};
 use crate::commands::recover::{open_stopped_node, require_data_dir, require_other_members_stopped};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
@@ -46,17 +46,24 @@ pub(super) async fn run(archive: &Archive, global: &Global) -> Result<(), Failur
 }
 
 async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Failure> {
-    let (place, keys) = (open_backup_location(&archive.place)?, read_keys(&archive.key_file, false)?);
+    let (place, keys) = (
+        open_backup_location(&archive.place)?,
+        read_keys(&archive.key_file, false)?,
+    );
     let (engine, survivor) = open_stopped_node(&archive.from).await?;
     require_other_members_stopped(&survivor).await?;
     // Put the checkpoint on the same disk, so that it hard-links the engine's tables instead of
     // copying them.
-    let scratch = ScratchDir::new(&archive.from).map_err(|error| Failure::io(archive.from.display(), &error))?;
+    let scratch =
+        ScratchDir::new(&archive.from).map_err(|error| Failure::io(archive.from.display(), &error))?;
     let copied = engine.checkpoint(&scratch.data()).await;
     copied.map_err(|error| with_disk_full_hint(Failure::new(Exit::Conflict, error.to_string())))?;
     let copy = open_engine(&scratch.data()).await?;
     let restore = archive.new_cluster.map(|id| id.to_string()).unwrap_or_default();
-    let archived = Box::pin(archive_log_of_stopped_node(&place, &survivor, copy, &keys, &restore)).await;
+    let archived = Box::pin(archive_log_of_stopped_node(
+        &place, &survivor, copy, &keys, &restore,
+    ))
+    .await;
     let (is_complete, log_time) = (archived.map_err(backup_failure)?, time_text(survivor.log_time));
     let document = json!({
         "cluster_id": survivor.cluster_id.to_string(),

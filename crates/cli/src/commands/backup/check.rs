@@ -32,10 +32,16 @@ pub(crate) struct Check {
 
 /// Runs the command.
 pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
-    let (place, keys) = (open_backup_location(&check.selected.place)?, check.selected.keys()?);
+    let (place, keys) = (
+        open_backup_location(&check.selected.place)?,
+        check.selected.keys()?,
+    );
     let new_id = check.new_cluster.map(|id| id.to_string());
     let generations = Generations::read(vec![place.clone()], keys, new_id.clone()).await;
-    let (generations, wanted) = (generations.map_err(backup_failure)?, check.selected.backup_query());
+    let (generations, wanted) = (
+        generations.map_err(backup_failure)?,
+        check.selected.backup_query(),
+    );
     let newest = Box::pin(find_newest_cluster(generations, &place, &wanted)).await;
     // Report a conflict as a usage error. Exit code 4 must mean only that writes may be missing,
     // because scripts then wait for the log archive.

@@ -13,7 +13,9 @@ const RATE_MB_PER_S_MIN: f64 = 0.1;
 pub(super) fn parse_rate(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(rate) if rate.is_finite() && rate >= RATE_MB_PER_S_MIN => Ok(rate),
-        _ => Err(format!("must be a number of MB per second, at least {RATE_MB_PER_S_MIN}")),
+        _ => Err(format!(
+            "must be a number of MB per second, at least {RATE_MB_PER_S_MIN}"
+        )),
     }
 }
 

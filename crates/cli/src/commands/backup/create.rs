@@ -12,7 +12,7 @@ use prost_types::Timestamp;
 
 use super::copy_progress::{self, CopyProgress};
 use super::source::{SourceNodes, StateStream};
-use super::{document, backup_failure, read_key, retry_policy};
+use super::{backup_failure, document, read_key, retry_policy};
 use crate::serve::data_dir;
 use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
@@ -71,8 +71,9 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         .as_ref()
         .is_some_and(|name| name.starts_with(SCHEDULED_BACKUP_PREFIX))
     {
-        let why =
-            format!("names that begin with {SCHEDULED_BACKUP_PREFIX} are for backups that the cluster makes and deletes");
+        let why = format!(
+            "names that begin with {SCHEDULED_BACKUP_PREFIX} are for backups that the cluster makes and deletes"
+        );
         return Err(Failure::usage(why).hint("choose another name"));
     }
     let place = Place::create(&create.place).map_err(backup_failure)?;

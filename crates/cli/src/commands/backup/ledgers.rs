@@ -31,7 +31,10 @@ pub(super) struct LedgerArgs {
 impl LedgerArgs {
     /// Opens the backup locations named by `--ledger`.
     pub(super) fn ledger_locations(&self) -> Result<Vec<Place>, Failure> {
-        self.ledger.iter().map(|name| open_backup_location(name)).collect()
+        self.ledger
+            .iter()
+            .map(|name| open_backup_location(name))
+            .collect()
     }
 
     /// For each cluster named by the options, whether its erasures are re-applied.

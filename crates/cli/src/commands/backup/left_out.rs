@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use holdfast_backup::{BackupError, time_text};
-use holdfast_restore::{Author, Change, Changes, Finding, CREDENTIALS_OUTDATED_RESTRICTION, Outcome, Part};
+use holdfast_restore::{Author, CREDENTIALS_OUTDATED_RESTRICTION, Change, Changes, Finding, Outcome, Part};
 use holdfast_types::{CredentialKind, Millis, Restriction};
 use serde::Serialize;
 use serde_json::json;

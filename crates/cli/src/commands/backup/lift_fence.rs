@@ -37,8 +37,13 @@ pub(crate) struct LiftFence {
 
 /// Runs the command.
 pub(super) async fn run(lift: &LiftFence, global: &Global) -> Result<(), Failure> {
-    let (place, keys) = (open_backup_location(&lift.place)?, read_keys(&lift.key_file, false)?);
-    let mut generations = Generations::read(vec![place], keys, None).await.map_err(backup_failure)?;
+    let (place, keys) = (
+        open_backup_location(&lift.place)?,
+        read_keys(&lift.key_file, false)?,
+    );
+    let mut generations = Generations::read(vec![place], keys, None)
+        .await
+        .map_err(backup_failure)?;
     let lifting = LiftRequest {
         cluster_id: lift.cluster.to_string(),
         test: lift.not_erasures_of.map(|id| id.to_string()),

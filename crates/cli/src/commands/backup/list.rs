@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use clap::Args;
 use holdfast_backup::{
-    Backup, ContiguousLogSuffix, Generations, Keys, LogArchive, LogFile, Manifest, Place, Role, Summary, time_text,
+    Backup, ContiguousLogSuffix, Generations, Keys, LogArchive, LogFile, Manifest, Place, Role, Summary,
+    time_text,
 };
 use serde_json::{Value, json};
 

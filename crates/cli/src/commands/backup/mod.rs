@@ -111,7 +111,9 @@ impl StateArgs {
 
 /// Opens a backup location that the command line names.
 pub(super) fn open_backup_location(name: &str) -> Result<Place, Failure> {
-    Ok(Place::open(name).map_err(backup_failure)?.with_retries(retry_policy()))
+    Ok(Place::open(name)
+        .map_err(backup_failure)?
+        .with_retries(retry_policy()))
 }
 
 /// Reads the backup encryption keys from these files.

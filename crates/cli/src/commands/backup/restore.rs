@@ -12,8 +12,8 @@ use serde_json::json;
 
 use super::report::render_archive_completeness;
 use super::{
-    RenderedReport, RestoreArgs, StateArgs, TerminalRestoreHost, backup_failure, open_engine_with, open_backup_location,
-    warn_if_no_digest,
+    RenderedReport, RestoreArgs, StateArgs, TerminalRestoreHost, backup_failure, open_backup_location,
+    open_engine_with, warn_if_no_digest,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
@@ -67,7 +67,9 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     let (keys, restoring) = (restore.selected.keys()?, &restore.restoring);
     let config = settings::configuration(&restore.config)?;
     let place = open_backup_location(&restore.selected.place)?;
-    let mut generations = restoring.read_cluster_lineage(Some(&place), keys, &config).await?;
+    let mut generations = restoring
+        .read_cluster_lineage(Some(&place), keys, &config)
+        .await?;
     let chosen = Box::pin(generations.choose(&place, &restore.selected.backup_query()))
         .await
         .map_err(backup_failure)?;

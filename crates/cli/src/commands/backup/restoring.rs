@@ -12,7 +12,8 @@ use holdfast_backup::{BackupError, Generations, Key, Keys, Place, time_text};
 use holdfast_formats::text;
 use holdfast_node::{Config, SystemClock};
 use holdfast_restore::{
-    Changes, Finding, Preflight, Purpose, RestoreHost, RestoreOptions, RestoreStep, RootKeyChoice, ExemptedChanges,
+    Changes, ExemptedChanges, Finding, Preflight, Purpose, RestoreHost, RestoreOptions, RestoreStep,
+    RootKeyChoice,
 };
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Actor, Clock, Millis, counted};
@@ -23,7 +24,9 @@ use super::copy_progress::CopyProgress;
 use super::ledgers::LedgerArgs;
 use super::left_out::LeftOutChangesFile;
 use super::scratch::ScratchDir;
-use super::{require_unused_cluster_id, engine_options, backup_failure, new_cluster, open_backup_location, read_key};
+use super::{
+    backup_failure, engine_options, new_cluster, open_backup_location, read_key, require_unused_cluster_id,
+};
 use crate::serve::data_dir;
 use crate::terminal::args::{Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
@@ -252,7 +255,9 @@ impl RestoreArgs {
             }
         }
         let new_id = Some(config.cluster_id().to_string());
-        Generations::read(places, keys, new_id).await.map_err(backup_failure)
+        Generations::read(places, keys, new_id)
+            .await
+            .map_err(backup_failure)
     }
 
     /// Whether `--plan` was given, so that nothing is restored.
@@ -376,7 +381,12 @@ mod tests {
             backup: Some(backup),
             ..Config::default()
         };
-        assert!(given_or_configured_keys(Keys::default(), &config).unwrap().keys.is_empty());
+        assert!(
+            given_or_configured_keys(Keys::default(), &config)
+                .unwrap()
+                .keys
+                .is_empty()
+        );
         std::fs::write(&file, "ab".repeat(32)).unwrap();
         let configured = given_or_configured_keys(Keys::default(), &config).unwrap();
         assert_eq!((configured.keys.len(), configured.allow_unencrypted), (1, true));
@@ -384,6 +394,10 @@ mod tests {
             allow_unencrypted: false,
             ..configured
         };
-        assert!(!given_or_configured_keys(given, &config).unwrap().allow_unencrypted);
+        assert!(
+            !given_or_configured_keys(given, &config)
+                .unwrap()
+                .allow_unencrypted
+        );
     }
 }

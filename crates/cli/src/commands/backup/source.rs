@@ -112,7 +112,10 @@ impl SourceNodes<'_> {
             let node = client.node(&address)?;
             // Use a long timeout, because the node flushes to disk before it takes the snapshot for
             // the backup.
-            let error = match node.export_state(request.clone(), &global.add_node_call_options()).await {
+            let error = match node
+                .export_state(request.clone(), &global.add_node_call_options())
+                .await
+            {
                 Ok(export) => return self.wrap_stream(export, address),
                 Err(error) => error,
             };

@@ -16,7 +16,9 @@ use super::copy_progress::CopyProgress;
 use super::ledgers::{LedgerArgs, problem_failure, problem_hint};
 use super::scratch::ScratchDir;
 use super::secrets::{self, RootKeyArgs};
-use super::{StateArgs, document, backup_failure, open_engine, open_backup_location, engine_failure, warn_if_no_digest};
+use super::{
+    StateArgs, backup_failure, document, engine_failure, open_backup_location, open_engine, warn_if_no_digest,
+};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -145,7 +147,9 @@ async fn check_ledgers(
     kin: &ClusterFamily,
     view: &Arc<dyn View>,
 ) -> Result<LaterErasures, Failure> {
-    let later = Box::pin(kin.later_erasures(&**view)).await.map_err(backup_failure)?;
+    let later = Box::pin(kin.later_erasures(&**view))
+        .await
+        .map_err(backup_failure)?;
     match later.distrust_reason(verify.accept_missing_erasures) {
         // It is undecided whether a restore should re-apply another cluster's erasures. That does
         // not make the backup invalid, so only warn, unless `--list-erased` needs the answer.

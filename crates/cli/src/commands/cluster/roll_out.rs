@@ -142,7 +142,9 @@ impl RolloutJob<'_> {
                 client.transfer_leadership(request, &options).await?;
                 // Report a leadership transfer as "retry later", not as progress, because the
                 // leadership may move back.
-                return Err(transient_failure("the leader must hand over before it is removed"));
+                return Err(transient_failure(
+                    "the leader must hand over before it is removed",
+                ));
             }
             Action::Remove(request) => {
                 let done = format!("removed node {}", request.node_id);

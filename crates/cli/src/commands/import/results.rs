@@ -53,7 +53,9 @@ pub(super) async fn collect_results(
             Some(Err(error)) => break Some(to_failure(error)),
             None => {
                 let failure = lock().take_failure();
-                break failure.or_else(|| lock().check_input_not_truncated().err()).map(Failure::from);
+                break failure
+                    .or_else(|| lock().check_input_not_truncated().err())
+                    .map(Failure::from);
             }
         }
     };

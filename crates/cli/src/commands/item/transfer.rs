@@ -10,7 +10,7 @@ use holdfast_client::{Client, v1};
 use holdfast_formats::files::beside;
 use holdfast_formats::json::ItemJson;
 use holdfast_import::rejects::{Rejects, ensure_safe_to_overwrite};
-use holdfast_import::source::{is_special_file, ensure_different_files};
+use holdfast_import::source::{ensure_different_files, is_special_file};
 use holdfast_wire::status::code_name;
 use serde_json::json;
 use tonic::Code;

@@ -13,7 +13,9 @@ use serde_json::json;
 
 use super::progress::StageProgress;
 use super::rules;
-use crate::commands::backup::{require_unused_cluster_id, backup_failure, new_cluster, open_engine_with, with_disk_full_hint};
+use crate::commands::backup::{
+    backup_failure, new_cluster, open_engine_with, require_unused_cluster_id, with_disk_full_hint,
+};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_moving::{MoveCheckReport, ForcedRollbackReport, Phase, Problem, Status, VerificationReport};
+use holdfast_moving::{ForcedRollbackReport, MoveCheckReport, Phase, Problem, Status, VerificationReport};
 use indicatif::HumanDuration;
 use serde_json::json;
 

@@ -163,7 +163,10 @@ mod tests {
         assert_eq!(pair("a=b=c"), Ok(("a".into(), "b=c".into())));
         assert!(pair("=x").is_err() && pair("x").is_err());
         let pairs = |values: [&str; 2]| values.map(|text| pair(text).unwrap());
-        assert_eq!(collect_unique_pairs("set", &pairs(["a=1", "b=1"])).unwrap().len(), 2);
+        assert_eq!(
+            collect_unique_pairs("set", &pairs(["a=1", "b=1"])).unwrap().len(),
+            2
+        );
         assert!(collect_unique_pairs("set", &pairs(["a=1", "a=2"])).is_err());
     }
 }

@@ -7,7 +7,7 @@ use holdfast_storage::engine::View;
 
 use super::Generations;
 use crate::ledger::StateScope;
-use crate::{BackupError, Keys, LaterErasures, ErasureLineage, Place};
+use crate::{BackupError, ErasureLineage, Keys, LaterErasures, Place};
 
 /// The clusters that are related to a restored state by restores.
 pub struct ClusterFamily {
@@ -99,7 +99,11 @@ impl ClusterFamily {
 
     /// Like [`ClusterFamily::later_erasures`], but does not report the gaps in the chains of
     /// successors.
-    pub async fn read_ledgers(&self, known: StateScope, view: &dyn View) -> Result<LaterErasures, BackupError> {
+    pub async fn read_ledgers(
+        &self,
+        known: StateScope,
+        view: &dyn View,
+    ) -> Result<LaterErasures, BackupError> {
         LaterErasures::read_missing_entries(known, &self.places, &self.lineage, view, &self.keys).await
     }
 }

@@ -110,7 +110,11 @@ impl Generations {
         if let Some((_, old)) = olds.find(|(old, _)| self.successor(old).is_some_and(is_its_fence)) {
             return Ok(Some(old.place.clone()));
         }
-        for place in self.places.iter().filter(|_| self.provenance(cluster_id).is_none()) {
+        for place in self
+            .places
+            .iter()
+            .filter(|_| self.provenance(cluster_id).is_none())
+        {
             if place.knows(cluster_id).await? {
                 return Ok(Some(place.clone()));
             }
@@ -205,11 +209,20 @@ impl Fence {
     pub async fn raise(&self, descent: &Provenance) -> Result<(), BackupError> {
         for old in &self.olds {
             let directory = old.directory();
-            let stored =
-                file::write_once(&old.place, (&directory, &old.file_name("ready")), descent, &self.keys).await?;
+            let stored = file::write_once(
+                &old.place,
+                (&directory, &old.file_name("ready")),
+                descent,
+                &self.keys,
+            )
+            .await?;
             let lift =
                 file::read::<FenceMarker>(&old.place, &directory, &old.file_name("lift"), &self.keys).await?;
-            if lift.exists() || stored.trusted_value().is_none_or(|one| one.cluster_id != self.new_id) {
+            if lift.exists()
+                || stored
+                    .trusted_value()
+                    .is_none_or(|one| one.cluster_id != self.new_id)
+            {
                 return Err(RefusalKind::State.because(
                     format!(
                         "the claim on cluster {} was lifted or changed during this restore",
@@ -271,7 +284,11 @@ impl Fence {
         Ok(last_writes)
     }
 
-    async fn await_stop(&self, mut life: Liveness, mut silent_at: Instant) -> Result<FenceWaitOutcome, BackupError> {
+    async fn await_stop(
+        &self,
+        mut life: Liveness,
+        mut silent_at: Instant,
+    ) -> Result<FenceWaitOutcome, BackupError> {
         let give_up = Instant::now() + life.timeout() * 3;
         let archive = LogArchive::new(&life.place, &life.cluster_id);
         let (mut fenced_at, mut newest) = (None, None);
@@ -371,7 +388,11 @@ impl Generations {
     }
 
     /// Fails unless the successor has never run, or the operator calls it a test.
-    async fn require_successor_unused(&mut self, lifting: &LiftRequest, new_id: &str) -> Result<(), BackupError> {
+    async fn require_successor_unused(
+        &mut self,
+        lifting: &LiftRequest,
+        new_id: &str,
+    ) -> Result<(), BackupError> {
         let line = self.follow_successors(&lifting.cluster_id).await?;
         if let Some(third) = line.clusters.get(2) {
             return Err(RefusalKind::State.because(

@@ -114,7 +114,10 @@ impl Generations {
     }
 
     async fn require_later_backup(&mut self, cluster_id: &str) -> Result<(), BackupError> {
-        let (line, role) = (self.follow_successors(cluster_id).await?, self.role(cluster_id, false));
+        let (line, role) = (
+            self.follow_successors(cluster_id).await?,
+            self.role(cluster_id, false),
+        );
         let why = match role {
             Role::Copy => return Ok(()),
             Role::Replaced(_) => {

@@ -83,7 +83,9 @@ impl Generations {
             Role::Replaced(Box::new(new.clone()))
         } else if let Some(claim) = open.and_then(|last| last.claim.value()) {
             Role::Claimed(claim.cluster_id.clone())
-        } else if self.originals_of_copy(cluster_id).is_some() || tests.iter().any(|(id, _)| *id == cluster_id) {
+        } else if self.originals_of_copy(cluster_id).is_some()
+            || tests.iter().any(|(id, _)| *id == cluster_id)
+        {
             Role::Copy
         } else if lacks_purpose {
             Role::Unknown

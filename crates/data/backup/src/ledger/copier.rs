@@ -18,7 +18,9 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
-use super::{END_FILE, EndMarker, Ledger, entry_stamp, has_entry, missing_ranges, origin_fingerprint, state_read_error};
+use super::{
+    END_FILE, EndMarker, Ledger, entry_stamp, has_entry, missing_ranges, origin_fingerprint, state_read_error,
+};
 use crate::log_archive::{LogContent, LogFile};
 use crate::{BackupError, Fault, Format, Key, Keys};
 
@@ -70,7 +72,10 @@ impl LedgerCopier {
             log_clock,
             key,
         };
-        let (before, end) = (copying.stored_end_marker().await?, copying.new_end_marker(self.interval_s)?);
+        let (before, end) = (
+            copying.stored_end_marker().await?,
+            copying.new_end_marker(self.interval_s)?,
+        );
         if let Some(before) = &before {
             if before.has_other_origin(end.origin.as_ref()) || before.ancestors != end.ancestors {
                 self.first_lost = Some(1);

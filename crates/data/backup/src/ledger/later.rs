@@ -131,7 +131,10 @@ impl LaterErasures {
         view: &dyn View,
         keys: &Keys,
     ) -> Result<Self, BackupError> {
-        let (stages, origin) = (ledger::stages(view).map_err(state_read_error)?.value, origin_fingerprint(view)?);
+        let (stages, origin) = (
+            ledger::stages(view).map_err(state_read_error)?.value,
+            origin_fingerprint(view)?,
+        );
         let answers = lineage.decisions(&stages);
         let left_out = answers.iter().filter(|(_, counts)| !**counts);
         let mut later = LaterErasures {
@@ -186,7 +189,10 @@ impl LaterErasures {
         unused: &mut BTreeMap<String, bool>,
     ) -> Result<(), BackupError> {
         for (cluster, copies) in found {
-            let (is_named, counts) = (unused.remove(cluster).is_some(), reading.reapplies_erasures_of(cluster));
+            let (is_named, counts) = (
+                unused.remove(cluster).is_some(),
+                reading.reapplies_erasures_of(cluster),
+            );
             if counts == Some(false) {
                 continue;
             }

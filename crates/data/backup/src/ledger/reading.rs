@@ -11,8 +11,8 @@ use holdfast_storage::schema::realm;
 use holdfast_types::{Erasure, Millis, Stamp};
 
 use super::{
-    DIRECTORY, END_FILE, EndMarker, Ledger, LedgerHistory, ErasureLineage, StateScope, entry_stamp, has_entry,
-    state_read_error,
+    DIRECTORY, END_FILE, EndMarker, ErasureLineage, Ledger, LedgerHistory, StateScope, entry_stamp,
+    has_entry, state_read_error,
 };
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
@@ -142,7 +142,8 @@ impl LedgerReader<'_> {
             return Ok(gaps);
         };
         // Skip a related cluster that was a test copy, or that an earlier restore has checked.
-        if self.reapplies_erasures_of(relative) == Some(false) || self.stages.repeated.contains_key(relative) {
+        if self.reapplies_erasures_of(relative) == Some(false) || self.stages.repeated.contains_key(relative)
+        {
             return Ok(gaps);
         }
         for (source, &stamp) in &end.fork_stamps {
@@ -255,7 +256,8 @@ impl LedgerReader<'_> {
         }
         read.gaps.extend(self.truncation_gap(copies));
         for (relative, of_relative) in relatives {
-            read.gaps.extend(self.gaps_from_rollbacks(relative, relatives).await?);
+            read.gaps
+                .extend(self.gaps_from_rollbacks(relative, relatives).await?);
             let fork = |end: &EndMarker| Some((*end.forks.get(cluster)?, *end.fork_stamps.get(cluster)?));
             if let Some((number, stamp)) = of_relative.ends.iter().find_map(fork)
                 && self.reapplies_erasures_of(relative) != Some(false)

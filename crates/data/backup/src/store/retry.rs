@@ -198,6 +198,8 @@ mod tests {
             assert_eq!(end(RetryPolicy::default(), lasting).await, Duration::ZERO);
         }
         assert!(end(RetryPolicy::default(), Fault::Unreachable).await < FAIL_FAST_TIMEOUT);
-        assert!(end(RetryPolicy::default().with_short_duration(), Fault::Transient).await < 2 * FAIL_FAST_TIMEOUT);
+        assert!(
+            end(RetryPolicy::default().with_short_duration(), Fault::Transient).await < 2 * FAIL_FAST_TIMEOUT
+        );
     }
 }

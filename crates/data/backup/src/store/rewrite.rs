@@ -86,7 +86,9 @@ impl Store {
 
     async fn delete_versions_before(&self, versions: &str, kept: u64) -> Result<(), BackupError> {
         let mut older = self
-            .list(versions, None, |file| version_number(file).filter(|one| *one > kept))
+            .list(versions, None, |file| {
+                version_number(file).filter(|one| *one > kept)
+            })
             .await?;
         older.sort_unstable();
         let oldest_first: Vec<String> = older.into_iter().rev().map(version_name).collect();

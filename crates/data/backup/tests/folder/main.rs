@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_backup::{
-    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestBackupTimes, Place, Progress,
-    Reservation, Source, Writer, delete_expired, scheduled_name, time_text,
+    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestBackupTimes, Place,
+    Progress, Reservation, Source, Writer, delete_expired, scheduled_name, time_text,
 };
 use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, PeerAddresses, PointInTime, ReplayOutcome,

@@ -168,7 +168,8 @@ fn take_credentials(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(),
             let field = format!("mfa_factors.{kind}");
             match factor.get("secret").and_then(fields::scalar_text) {
                 Some(secret) if kind == "totp" => draft.add_totp(&field, &secret),
-                _ => draft.report_lost_factor(&field, "is a kind of second factor that Holdfast does not store"),
+                _ => draft
+                    .report_lost_factor(&field, "is a kind of second factor that Holdfast does not store"),
             }
         }
     }

@@ -82,7 +82,9 @@ impl AccountDraft {
                 let value = self.extract_mapped_fields(name, value)?;
                 self.add_attribute(attribute, value);
             }
-            Meaning::Field(Column::Identifier("external", issuer)) => self.add_table_external_id(issuer, &text),
+            Meaning::Field(Column::Identifier("external", issuer)) => {
+                self.add_table_external_id(issuer, &text)
+            }
             Meaning::Field(Column::Identifier(kind, _)) => self.add_table_identifier(kind, &text, false),
             Meaning::Field(Column::Verified(_) | Column::Identifiers(_) | Column::RestrictionEnds)
             | Meaning::VerifiedList(_) => {

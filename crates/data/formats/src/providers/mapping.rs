@@ -232,7 +232,10 @@ impl Mapping {
         let mut meanings: Vec<Meaning> = Vec::with_capacity(names.len());
         for name in names {
             let of_program = program.and_then(|program| Meaning::parse(program.field_for_column(name)?).ok());
-            let of_view = self.is_view.then(|| guess::meaning_from_view_column(name)).flatten();
+            let of_view = self
+                .is_view
+                .then(|| guess::meaning_from_view_column(name))
+                .flatten();
             let guessed = of_program
                 .or(of_view)
                 .or_else(|| guess_column_meaning(name, has("account_id"), has("state")));
@@ -243,7 +246,8 @@ impl Mapping {
                 let displaces = |(given, _): &(Meaning, String)| {
                     given.collides_with(guessed) || (matches!(given, Meaning::Field(_)) && given == guessed)
                 };
-                !self.given.iter().any(displaces) && !meanings.iter().any(|other| other.collides_with(guessed))
+                !self.given.iter().any(displaces)
+                    && !meanings.iter().any(|other| other.collides_with(guessed))
             };
             let meaning = match (self.assigned_meaning(name), guessed.filter(is_free)) {
                 (Some(given), _) => given.clone(),

@@ -50,7 +50,7 @@ pub use self::census::MappingStats;
 pub use self::credential::Credential;
 pub use self::layout::ColumnMeanings;
 pub(crate) use self::layout::Layout;
-pub use self::left_out::{RemarkCounts, ExtraData, Remark, RemarkTally};
+pub use self::left_out::{ExtraData, Remark, RemarkCounts, RemarkTally};
 pub(crate) use self::mapping::MAPPED_COLUMNS_MAX;
 pub use self::mapping::Mapping;
 pub use self::objects::JsonLayout;

@@ -354,7 +354,11 @@ impl AmbiguousField {
 
     /// Reports a field whose guessed meaning is right only under `condition`.
     pub(super) fn from_guess(field: &str, what: &str, guess: &str, condition: &str) -> AmbiguousField {
-        AmbiguousField::with_options(field, what, &format!("{} {condition}", format_map_option(guess, field)))
+        AmbiguousField::with_options(
+            field,
+            what,
+            &format!("{} {condition}", format_map_option(guess, field)),
+        )
     }
 
     pub(super) fn from_suspicion(field: &str, suspicion: Suspicion) -> AmbiguousField {

@@ -84,7 +84,11 @@ impl View {
     }
 
     /// Like [`View::convert`], and adds the row to the column statistics in `census`.
-    pub fn count(&self, census: &mut MappingStats, row: &[Option<&str>]) -> Result<ConvertedSourceRow, String> {
+    pub fn count(
+        &self,
+        census: &mut MappingStats,
+        row: &[Option<&str>],
+    ) -> Result<ConvertedSourceRow, String> {
         let mut read = self.0.convert_values(json_values(row).collect());
         if let Ok((_, rest)) = &mut read {
             rest.shapes = json_values(row).map(|value| classify_value(&value)).collect();

@@ -15,8 +15,8 @@ use super::users;
 use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::providers::{
-    self, ColumnMeanings, ExtraData, JsonPaths, Layout, MAPPED_COLUMNS_MAX, Mapping, MappingStats, JsonLayout,
-    Origin, Service, USERS_IN_HINT,
+    self, ColumnMeanings, ExtraData, JsonLayout, JsonPaths, Layout, MAPPED_COLUMNS_MAX, Mapping,
+    MappingStats, Origin, Service, USERS_IN_HINT,
 };
 use crate::text::encoding::{NamedEncoding, TextReader};
 use crate::text::split::{Line, LineCounter, RecordBytes, Row, read_record};

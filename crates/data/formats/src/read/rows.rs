@@ -96,7 +96,8 @@ impl ForeignTable {
     /// have written.
     fn check_layout(&self, file: &str, layout: &Layout) -> Result<(), Error> {
         self.mapping.check_columns(file, &self.names)?;
-        if self.mapping.has_no_mapped_columns() && self.names.iter().any(|name| name.starts_with("cognito:")) {
+        if self.mapping.has_no_mapped_columns() && self.names.iter().any(|name| name.starts_with("cognito:"))
+        {
             let what = format!("{file} looks like a table of Amazon Cognito");
             return Err(Error::invalid(what).hint("use --from cognito, or name the columns with --map"));
         }

@@ -211,7 +211,9 @@ impl Splitter for Row {
             (CsvState::AfterCarriageReturn, b'\n') => return BytePosition::Last,
             (CsvState::AfterCarriageReturn, _) => return BytePosition::AfterEnd,
             (CsvState::InQuotes, b'"') => CsvState::AfterInnerQuote,
-            (CsvState::InQuotes, _) | (CsvState::CellBegins | CsvState::AfterInnerQuote, b'"') => CsvState::InQuotes,
+            (CsvState::InQuotes, _) | (CsvState::CellBegins | CsvState::AfterInnerQuote, b'"') => {
+                CsvState::InQuotes
+            }
             (_, b'\n') => return BytePosition::Last,
             (_, b'\r') => CsvState::AfterCarriageReturn,
             (_, byte) if byte == self.separator => CsvState::CellBegins,

@@ -62,7 +62,10 @@ impl InputDigest {
 }
 
 /// A reader that fails once its input differs from the earlier run's.
-pub(super) struct VerifyingReader(pub(super) Box<dyn Read + Send>, pub(super) Arc<Mutex<InputDigest>>);
+pub(super) struct VerifyingReader(
+    pub(super) Box<dyn Read + Send>,
+    pub(super) Arc<Mutex<InputDigest>>,
+);
 
 impl Read for VerifyingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

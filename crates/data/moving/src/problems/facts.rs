@@ -71,7 +71,10 @@ impl ProblemColumns {
 
     /// SQL for [`Problem::is_uncopied`](super::Problem::is_uncopied).
     pub(crate) fn is_uncopied_sql(&self) -> String {
-        format!("(kind = '{UNREADABLE}' OR {})", self.has_cause_sql(ProblemCause::PasskeyTaken))
+        format!(
+            "(kind = '{UNREADABLE}' OR {})",
+            self.has_cause_sql(ProblemCause::PasskeyTaken)
+        )
     }
 
     /// SQL for whether a problem is accepted: individually, or after the switch by the paths in

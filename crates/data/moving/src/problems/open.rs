@@ -7,7 +7,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
-use super::{ProblemCause, DIFFERS, NO_RETRY, Problem, ProblemColumns, STALE_ROW_WARNING, retry_collisions};
+use super::{DIFFERS, NO_RETRY, Problem, ProblemCause, ProblemColumns, STALE_ROW_WARNING, retry_collisions};
 use crate::{POLL_INTERVAL, RetryableResult, refusal};
 
 /// The most problems that a report lists. The table `holdfast_move.problems` has all of them.
@@ -48,7 +48,9 @@ impl OpenProblems {
 
     /// The open problems in which the account may be newer than the row.
     pub(crate) async fn read_where_account_may_be_newer(db: &Client) -> RetryableResult<Self> {
-        let is_merged = ProblemColumns::detect(db).await?.has_cause_sql(ProblemCause::Merged);
+        let is_merged = ProblemColumns::detect(db)
+            .await?
+            .has_cause_sql(ProblemCause::Merged);
         let condition =
             format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {NO_RETRY} OR {is_merged})");
         OpenProblems::select(db, &condition, &[]).await

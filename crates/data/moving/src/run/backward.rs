@@ -174,11 +174,13 @@ impl Session<'_> {
         Box::pin(self.keep_differing_fields(comparer, &mut message.changes)).await?;
         let withheld = self.withhold_changes(&mut message.changes, &protected);
         let reasons = self.restrict_revived_accounts(&withheld, &protected).await?;
-        self.add_changes_for_purged_survivors(&mut message.changes, &withheld).await?;
+        self.add_changes_for_purged_survivors(&mut message.changes, &withheld)
+            .await?;
         let ids: Vec<String> = (message.changes.iter().chain(&withheld))
             .map(|change| self.source_user_id(change))
             .collect();
-        let [changed, withheld] = [&message.changes, &withheld].map(|changes| self.users_with_deliberate_changes(changes));
+        let [changed, withheld] =
+            [&message.changes, &withheld].map(|changes| self.users_with_deliberate_changes(changes));
         let inactive_update = InactiveUpdate::from_changes(self, &message.changes);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
@@ -240,7 +242,9 @@ impl Session<'_> {
                     // Skip the change: the only difference is an identifier that the row has and
                     // the account cannot get.
                     Some(result) if result.reason() == v1::Reason::IdentifierUnavailable => return false,
-                    Some(result) if result.reason() == v1::Reason::AccountDiffers => problems::violated_fields(result),
+                    Some(result) if result.reason() == v1::Reason::AccountDiffers => {
+                        problems::violated_fields(result)
+                    }
                     Some(_) => put_back::all_fields(change),
                 };
             }

@@ -152,7 +152,9 @@ impl AccountHistory {
                 // After a merge, the account no longer counts as new: it may share restrictions
                 // with an older one.
                 ChangeKind::Merged => self.put(Family::Claim, account::key(realm, id), Bytes::new())?,
-                ChangeKind::Undeleted => self.add_step(realm, id, Action::Undelete, vec![author_of_event(event)])?,
+                ChangeKind::Undeleted => {
+                    self.add_step(realm, id, Action::Undelete, vec![author_of_event(event)])?
+                }
                 // A purge at the end of a grace period has no author.
                 ChangeKind::Purged if event.0.request_id.is_none() => {}
                 ChangeKind::DeletionRequested | ChangeKind::Purged => {

@@ -17,7 +17,11 @@ impl ErasureReplay<'_> {
     /// Replaces a time in the future with the present, so that it does not move the log clock
     /// forward.
     pub(super) fn plausible_time(&self, time: Millis) -> Millis {
-        if time > self.latest_plausible_time() { self.now } else { time }
+        if time > self.latest_plausible_time() {
+            self.now
+        } else {
+            time
+        }
     }
 
     /// Undoes an unconfirmed clock leap that has moved the state into the future. The new cluster

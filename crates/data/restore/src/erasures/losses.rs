@@ -30,7 +30,10 @@ pub struct ErasureToReapply {
 ///
 /// # Errors
 /// If the state cannot be read.
-pub fn losses(view: &Arc<dyn View>, later: &LaterErasures) -> Result<BTreeMap<String, ErasureToReapply>, EngineError> {
+pub fn losses(
+    view: &Arc<dyn View>,
+    later: &LaterErasures,
+) -> Result<BTreeMap<String, ErasureToReapply>, EngineError> {
     let (mut losses, mut pending) = (BTreeMap::new(), due_purges(&**view, Millis(u64::MAX))?);
     for realm in unpurged_realms(&**view)? {
         let accounts = pending
@@ -43,14 +46,19 @@ pub fn losses(view: &Arc<dyn View>, later: &LaterErasures) -> Result<BTreeMap<St
         let rows = RowView::new(view.clone(), realm.clone());
         for subject in final_states.all.keys() {
             losses.extend(
-                loss_of_subject(&rows, &final_states, subject)?.map(|loss| (name_of(&realm.value, subject), loss)),
+                loss_of_subject(&rows, &final_states, subject)?
+                    .map(|loss| (name_of(&realm.value, subject), loss)),
             );
         }
     }
     Ok(losses)
 }
 
-fn loss_of_subject(rows: &RowView, final_states: &FinalStates, subject: &Subject) -> Result<Option<ErasureToReapply>, EngineError> {
+fn loss_of_subject(
+    rows: &RowView,
+    final_states: &FinalStates,
+    subject: &Subject,
+) -> Result<Option<ErasureToReapply>, EngineError> {
     let Some(final_state) = final_states.all.get(subject) else {
         return Ok(None);
     };
@@ -190,7 +198,8 @@ impl ErasureReplay<'_> {
             let final_states =
                 FinalStates::read(&**view, &realm.value, self.later, [&spared[..], &[None]].concat())?;
             let rows = RowView::new(view.clone(), realm.clone());
-            let loses_realm = !spared.contains(&None) && loss_of_subject(&rows, &final_states, &None)?.is_some();
+            let loses_realm =
+                !spared.contains(&None) && loss_of_subject(&rows, &final_states, &None)?.is_some();
             let conflicts = conflicting_erasures(&rows, &final_states, self.later)?;
             for (subject, why) in &conflicts {
                 if (!loses_realm || subject.is_none()) && has_personal_data(&rows, &final_states, subject)? {
@@ -212,7 +221,9 @@ impl ErasureReplay<'_> {
                     Some(account) if final_states.survivors.contains_key(account) => {
                         wrong.insert(name, MERGED_HINT)
                     }
-                    _ if was_deleted || loss_of_subject(&rows, &final_states, subject)?.is_some() => wrong.remove(&name),
+                    _ if was_deleted || loss_of_subject(&rows, &final_states, subject)?.is_some() => {
+                        wrong.remove(&name)
+                    }
                     _ => wrong.insert(name, NOT_ERASED_HINT),
                 };
             }

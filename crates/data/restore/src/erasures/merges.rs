@@ -175,7 +175,12 @@ impl Merges {
     }
 
     /// The merge that an account had in a history at this time.
-    fn merge_in_history(&self, history: &LedgerHistory, account: &AccountId, at: Stamp) -> Option<&MergeEvent> {
+    fn merge_in_history(
+        &self,
+        history: &LedgerHistory,
+        account: &AccountId,
+        at: Stamp,
+    ) -> Option<&MergeEvent> {
         let last = self
             .events
             .get(account)?

@@ -33,7 +33,9 @@ impl Preflight<'_> {
         // Only a surviving node has entries that the archive lacks. If they were not archived, a
         // later restore would not even see a gap.
         match &self.origin {
-            Origin::Survivor { .. } => archive_remaining_log(&LogArchive::new(&home, id), view, state, keys).await,
+            Origin::Survivor { .. } => {
+                archive_remaining_log(&LogArchive::new(&home, id), view, state, keys).await
+            }
             Origin::Backup(_) => Ok(()),
         }
     }

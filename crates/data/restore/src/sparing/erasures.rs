@@ -9,7 +9,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, realm};
 use holdfast_types::{AccountId, Erasure, Millis};
 
-use super::{PlanLine, ExemptedChanges, UNDELETED, name_of};
+use super::{ExemptedChanges, PlanLine, UNDELETED, name_of};
 use crate::account_history::{AccountHistory, Action, Step};
 use crate::erasures::{Exemption, StatesBeforeSparing, losses};
 

@@ -124,7 +124,10 @@ fn load_trust(checked: CertificateCheck, file: Option<&str>) -> Result<Option<Tr
         (CertificateCheck::Nothing, _) => Ok(None),
         (_, Some(file)) => {
             let checks_name = checked == CertificateCheck::IssuerAndName;
-            Ok(Some(TrustPolicy::from_ca_file(read_certificates(file)?, checks_name)))
+            Ok(Some(TrustPolicy::from_ca_file(
+                read_certificates(file)?,
+                checks_name,
+            )))
         }
         (CertificateCheck::Issuer, None) => Err(refused(
             "anyone can get a certificate that this machine trusts, so verify-ca would prove nothing",

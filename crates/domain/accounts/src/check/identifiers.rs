@@ -89,7 +89,10 @@ impl<'a> Check<'a> {
 
     /// Validates the only identifier of a request, and ends the check. Fails if there are any
     /// violations.
-    fn finish_with_identifier(&mut self, identifier: &'a IdentifierRef) -> Result<IdentifierArg<'a>, Rejection> {
+    fn finish_with_identifier(
+        &mut self,
+        identifier: &'a IdentifierRef,
+    ) -> Result<IdentifierArg<'a>, Rejection> {
         let named = self.check_reference(&"identifier", identifier);
         self.finish()?;
         // `check_reference` adds a violation if it returns `None`, so `finish` has failed in that

@@ -144,7 +144,10 @@ impl<'a> Check<'a> {
             ItemAction::Session(action) => {
                 if !collection.sessions {
                     let is_end = matches!(action, SessionAction::End { .. });
-                    self.require_session_collection(&step.place, if is_end { "parent" } else { "name" }.to_owned());
+                    self.require_session_collection(
+                        &step.place,
+                        if is_end { "parent" } else { "name" }.to_owned(),
+                    );
                 }
                 if let Some(value) = step.value() {
                     self.check_value(step, value, collection.value_bytes_max);

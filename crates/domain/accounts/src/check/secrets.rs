@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Check, NAME_RULE, is_valid_name};
 use crate::NewAccount;
-use crate::limits::{CLOCK_SKEW_MS_MAX, CONSENT_TEXT_BYTES_MAX, CONSENT_DECISIONS_MAX};
+use crate::limits::{CLOCK_SKEW_MS_MAX, CONSENT_DECISIONS_MAX, CONSENT_TEXT_BYTES_MAX};
 
 impl Check<'_> {
     pub(super) fn check_secrets(&mut self, new: &NewAccount) {
@@ -44,7 +44,12 @@ impl Check<'_> {
             "must be below 2^32",
         );
         let consents = &secrets.consents;
-        self.require_at_most("secrets.consent_keys", consents.keys.len(), CONSENT_DECISIONS_MAX, "keys");
+        self.require_at_most(
+            "secrets.consent_keys",
+            consents.keys.len(),
+            CONSENT_DECISIONS_MAX,
+            "keys",
+        );
         for (at, one) in consents.decisions.iter().enumerate() {
             let field = |name| format!("secrets.consents[{at}].{name}");
             self.require(

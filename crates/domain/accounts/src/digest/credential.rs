@@ -3,7 +3,9 @@
 use holdfast_types::{CredentialValue, Millis, Passkey, PasskeyDetails, RecoveryCode, Totp, TotpAlgorithm};
 
 use super::DigestInput;
-use crate::{ImportedCredential, Login, NewCredential, ReplaceCredential, ConsumedLoginProof, UsedCredential};
+use crate::{
+    ConsumedLoginProof, ImportedCredential, Login, NewCredential, ReplaceCredential, UsedCredential,
+};
 
 /// Marks imported credentials. No other data after an account can begin with this tag, so digests
 /// stay unambiguous.

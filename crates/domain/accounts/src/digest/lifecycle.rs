@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use holdfast_types::Millis;
 
 use super::DigestInput;
-use crate::{Lifecycle, NewRestriction, RestoredAccountHistory, Privacy, RestrictionEnd, RestrictionTerms};
+use crate::{Lifecycle, NewRestriction, Privacy, RestoredAccountHistory, RestrictionEnd, RestrictionTerms};
 
 const RESTRICTION_TERMS_TAG: u8 = 0xfe;
 const ACTORS_TAG: u8 = 0xfd;

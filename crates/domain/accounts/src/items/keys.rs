@@ -90,7 +90,9 @@ impl<V: View> PlanDraft<'_, V> {
             return Ok(None);
         };
         self.load_account_inventory(&owner)?;
-        let has_item = self.item_unless_surely_expired(&ItemKey::new(&owner, place))?.is_some();
+        let has_item = self
+            .item_unless_surely_expired(&ItemKey::new(&owner, place))?
+            .is_some();
         if !has_item {
             reached!("items.claim-of-a-dead-item");
         }

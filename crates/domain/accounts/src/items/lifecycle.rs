@@ -2,7 +2,9 @@
 //! (item metadata), not the item rows.
 
 use holdfast_markers::planted;
-use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, ItemTransfer, OnMerge};
+use holdfast_types::{
+    Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, ItemTransfer, OnMerge,
+};
 
 use super::on_merge;
 use crate::draft::{OpResult, PlanDraft};
@@ -71,7 +73,12 @@ pub(crate) fn merge_items<V: View>(
     inventory.is_set_aside = true;
     let mut collections = inventory.collections.iter();
     if collections.any(|(name, tally)| tally.items > 0 && on_merge(config, name) == OnMerge::Move) {
-        begin_item_move(draft, merged, survivor, ItemTransfer::ToSurvivor(survivor.clone()))?;
+        begin_item_move(
+            draft,
+            merged,
+            survivor,
+            ItemTransfer::ToSurvivor(survivor.clone()),
+        )?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 //! an attacker who can request those must not be able to log anyone out.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Collection, Item, ItemPlace, SessionRules, CollectionCounts};
+use holdfast_types::{Collection, CollectionCounts, Item, ItemPlace, SessionRules};
 
 use crate::draft::{OpResult, PlanDraft};
 use crate::{ItemKey, View};
@@ -22,7 +22,9 @@ pub(super) fn is_untracked_login_session(
     key: &String,
     item: &Item,
 ) -> bool {
-    is_login_session(rules, item) && tally.logins.len() < EVICTION_CANDIDATES_MAX && !tally.logins.contains(key)
+    is_login_session(rules, item)
+        && tally.logins.len() < EVICTION_CANDIDATES_MAX
+        && !tally.logins.contains(key)
 }
 
 fn is_login_session(rules: &Collection, item: &Item) -> bool {

@@ -27,7 +27,7 @@ mod working_set;
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    AccountId, AccountState, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, ItemTransfer, OnMerge, Realm,
+    AccountId, AccountState, HELD_ITEMS, Inventory, Item, ItemPlace, ItemTransfer, Millis, OnMerge, Realm,
     RealmConfig, Refusal,
 };
 
@@ -99,7 +99,8 @@ pub fn find_inventory<V: View>(
 ) -> Result<Found<Inventory>, V::Error> {
     let id = stored_id(view, id)?.unwrap_or_else(|| id.clone());
     if !id.is_realm()
-        && let Err(refusal) = require_usable_account(view.account_header(&id)?.map(|account| account.value.state()))
+        && let Err(refusal) =
+            require_usable_account(view.account_header(&id)?.map(|account| account.value.state()))
     {
         return Ok(Found::Refused(refusal));
     }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::planted;
 use holdfast_markers::sizes::ACCOUNT_USE_RESOLUTION_MS;
 use holdfast_types::{
-    Account, AccountId, Actor, Collection, Era, Feature, Inventory, Item, ItemPlace, Millis, UsageOwner,
-    Rejection, SessionStamp, CollectionCounts, Usage,
+    Account, AccountId, Actor, Collection, CollectionCounts, Era, Feature, Inventory, Item, ItemPlace,
+    Millis, Rejection, SessionStamp, Usage, UsageOwner,
 };
 
 use super::{item_bytes, legal_hold_copy, logins};

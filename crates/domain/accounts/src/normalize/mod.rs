@@ -147,7 +147,10 @@ fn legacy_form(new: &NewIdentifier, config: &RealmConfig) -> Option<CanonicalIde
 ///
 /// # Errors
 /// What is wrong with it under today's rules.
-pub fn canonicalize_for_lookup(typed: &IdentifierRef, config: &RealmConfig) -> Result<CanonicalIdentifier, String> {
+pub fn canonicalize_for_lookup(
+    typed: &IdentifierRef,
+    config: &RealmConfig,
+) -> Result<CanonicalIdentifier, String> {
     canonicalize(typed.kind, &typed.value, &typed.issuer, config)
         .or_else(|why| version1::canonicalize(typed.kind, &typed.value, config).ok_or(why))
 }

@@ -9,7 +9,7 @@ use holdfast_types::{AccountId, Item, ItemTransfer, Refusal};
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::items::{earliest, needs_cleanup};
-use crate::{ItemKey, ItemCleanupStep, View};
+use crate::{ItemCleanupStep, ItemKey, View};
 
 /// How long to wait before retrying the cleanup of a full collection whose expired items cannot be
 /// removed yet, because the log clock may be ahead.

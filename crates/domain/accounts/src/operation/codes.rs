@@ -14,7 +14,9 @@ use crate::identifiers::IdentifierList;
 use crate::limits::VERIFICATION_CODES_MAX;
 use crate::side_effects::{invalidate_codes, store_codes};
 use crate::verification::{hash_of_code, hash_of_identifier, is_code, verification_code};
-use crate::{ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, RequiredRight, View, kind};
+use crate::{
+    ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, RequiredRight, View, kind,
+};
 
 const IDENTIFIER_NOT_FOUND: Refusal = Refusal::IdentifierNotFound { index: 0 };
 
@@ -78,7 +80,9 @@ pub(super) fn create_code<'a, V: View>(
 fn account_for_code<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
     let account = super::read_existing_account(draft)?;
     match account.deletion {
-        Some(_) if purpose == CodePurpose::Return => require_reversible_deletion(&account, draft.ctx.safe_time())?,
+        Some(_) if purpose == CodePurpose::Return => {
+            require_reversible_deletion(&account, draft.ctx.safe_time())?
+        }
         _ => super::require_changeable(&account)?,
     }
     Ok(account)
@@ -103,7 +107,12 @@ fn require_trusted_address(account: &Account, to: &Identifier, purpose: CodePurp
 /// Evicts old codes instead of refusing new ones: anyone can request codes, so a refusal could lock
 /// the owner out. Invalid codes stay while there is room, so that a late redemption fails with the
 /// right reason.
-fn evict_code_if_full(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: CodePurpose, log_clock: Millis) {
+fn evict_code_if_full(
+    codes: &mut Vec<VerificationCode>,
+    realm: &Realm,
+    purpose: CodePurpose,
+    log_clock: Millis,
+) {
     if codes.len() >= VERIFICATION_CODES_MAX {
         let worth = |at: &usize| {
             (
@@ -165,7 +174,9 @@ fn consume_code<V: View>(
     if code.use_time.is_some() {
         return Err(OperationError::Refused(Refusal::VerificationCodeUsed));
     }
-    if !code.purpose.adds_identifier() && find_identifier_by_hash(draft.ctx.realm, account, code.identifier).is_none() {
+    if !code.purpose.adds_identifier()
+        && find_identifier_by_hash(draft.ctx.realm, account, code.identifier).is_none()
+    {
         return Err(OperationError::Refused(IDENTIFIER_NOT_FOUND));
     }
     if !code.is_valid(draft.ctx.realm, draft.ctx.log_clock) {
@@ -192,7 +203,10 @@ fn verified_identifiers<V: View>(
     if let Some(old) = replaced {
         list.remove_by_claim_bytes(&old.canonical.claim_bytes());
     }
-    match (find_identifier_by_hash(realm, account, code.identifier), &code.pending) {
+    match (
+        find_identifier_by_hash(realm, account, code.identifier),
+        &code.pending,
+    ) {
         (Some(own), _) => {
             require_trusted_address(account, own, code.purpose)?;
             let proof = Verification {
@@ -217,7 +231,11 @@ fn verified_identifiers<V: View>(
 }
 
 /// The account's identifier that has this hash.
-fn find_identifier_by_hash<'a>(realm: &Realm, account: &'a Account, hash: [u8; 32]) -> Option<&'a Identifier> {
+fn find_identifier_by_hash<'a>(
+    realm: &Realm,
+    account: &'a Account,
+    hash: [u8; 32],
+) -> Option<&'a Identifier> {
     let mut identifiers = account.identifiers.iter();
     identifiers.find(|one| has_hash(realm, &one.canonical, hash))
 }

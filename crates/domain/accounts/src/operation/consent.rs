@@ -13,7 +13,7 @@ use holdfast_types::{
 };
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
-use crate::limits::{CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT_PER_PURPOSE, CONSENT_DECISIONS_MAX};
+use crate::limits::{CONSENT_DECISIONS_MAX, CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT_PER_PURPOSE};
 use crate::{ChangeKind, NewConsent, NewSecrets, Row, RowKey, View, kind};
 
 pub(super) fn record_decision<V: View>(
@@ -271,7 +271,11 @@ pub(super) fn merge_consents<V: View>(
     all.keys.extend(moved.keys);
     all.decisions.extend(moved.decisions);
     all.decisions.sort_by_key(|one| one.time);
-    super::check_count_limit(CONSENT_DECISIONS_MAX, "consents", all.decisions.len().max(all.keys.len()))?;
+    super::check_count_limit(
+        CONSENT_DECISIONS_MAX,
+        "consents",
+        all.decisions.len().max(all.keys.len()),
+    )?;
     destroy_withdrawn_keys(draft, survivor, &mut all);
     for purpose in granted_purposes(&all) {
         if let Some(seed) = key_seed.filter(|_| !has_own_key(&all, &purpose)) {

@@ -7,12 +7,15 @@
 use holdfast_types::{Account, AccountState, ExpiryIndex, ItemPlace, Refusal, Restriction};
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
-use crate::{ChangeKind, ItemKey, UndecryptableData, RowKey, View};
+use crate::{ChangeKind, ItemKey, RowKey, UndecryptableData, View};
 
 /// The code of the restriction that suspends an account whose secrets were discarded.
 pub(super) const SECRETS_LOST: &str = "secrets_lost";
 
-pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: UndecryptableData) -> OpResult<AccountEffect, V> {
+pub(super) fn discard<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    lost: UndecryptableData,
+) -> OpResult<AccountEffect, V> {
     if draft.request.account.is_realm() {
         clear_inventory(draft)?;
         return Ok(AccountEffect::none(Account::of_realm()));
@@ -38,7 +41,8 @@ pub(super) fn discard<V: View>(draft: &mut PlanDraft<'_, V>, lost: Undecryptable
         ..Restriction::default()
     };
     let mut after = before.clone();
-    let is_restricted = may_be_a_factor && super::restriction::add_or_extend_restriction(&mut after, restriction);
+    let is_restricted =
+        may_be_a_factor && super::restriction::add_or_extend_restriction(&mut after, restriction);
     Ok(match is_restricted.then_some(ChangeKind::Updated).or(kind) {
         Some(kind) => AccountEffect::new(kind, Some(before), after).with_reason("the root key was lost"),
         None => AccountEffect::none(before),

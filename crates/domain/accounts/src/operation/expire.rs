@@ -7,7 +7,10 @@ use holdfast_types::{Account, AccountId};
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ItemExpiryBatch, ItemKey, View};
 
-pub(crate) fn expire<V: View>(draft: &mut PlanDraft<'_, V>, step: &ItemExpiryBatch) -> OpResult<AccountEffect, V> {
+pub(crate) fn expire<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    step: &ItemExpiryBatch,
+) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let (realm, safe_time) = (AccountId::realm(), draft.ctx.safe_time());
     draft.load_account_inventory(&realm)?;

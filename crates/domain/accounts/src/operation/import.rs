@@ -5,7 +5,7 @@ use holdfast_types::{Account, AccountState, Refusal};
 
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
-use crate::operation::create::{create_account, check_id_spellings_unused};
+use crate::operation::create::{check_id_spellings_unused, create_account};
 use crate::operation::patch::patch;
 use crate::{ChangeKind, ImportEdit, ImportMode, NewAccount, View};
 

@@ -7,14 +7,17 @@
 use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
 use super::check_count_limit;
-use super::credentials::{replace_value, store, build_credential};
+use super::credentials::{build_credential, replace_value, store};
 use crate::draft::{OpResult, PlanDraft};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::{has_same_secrets, is_retired};
 use crate::{ImportedCredential, View, kind};
 
 /// Stores the credentials of a new account.
-pub(super) fn add_imported_credentials<V: View>(draft: &mut PlanDraft<'_, V>, imported: &[ImportedCredential]) {
+pub(super) fn add_imported_credentials<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    imported: &[ImportedCredential],
+) {
     if !imported.is_empty() {
         let credentials = merge_imported(&[], imported, |_| false, draft.ctx.now);
         let account = &draft.request.account;
@@ -75,7 +78,11 @@ fn merge_imported(
 }
 
 /// The position of the credential that the imported one at position `at` replaces.
-fn replaced_credential_index(before: &[Credential], imported: &[ImportedCredential], at: usize) -> Option<usize> {
+fn replaced_credential_index(
+    before: &[Credential],
+    imported: &[ImportedCredential],
+    at: usize,
+) -> Option<usize> {
     let value = &imported[at].new.value;
     if let CredentialValue::Passkey(_) = value {
         return before.iter().position(|one| one.value.excludes(value));

@@ -4,9 +4,11 @@
 
 use holdfast_types::{Credential, CredentialValue, LoginActivity};
 
-use super::credentials::{replace_value, build_credential};
+use super::credentials::{build_credential, replace_value};
 use crate::draft::{OpResult, PlanDraft};
-use crate::secrets::{has_same_secrets, highest_replay_counters, raise_replay_counters, secret_replay_counters};
+use crate::secrets::{
+    has_same_secrets, highest_replay_counters, raise_replay_counters, secret_replay_counters,
+};
 use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
 
 /// Writes the rows that differ. If the account `is_new`, no stored rows are read.

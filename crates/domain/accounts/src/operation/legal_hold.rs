@@ -12,7 +12,9 @@ pub(super) fn place_hold<V: View>(
     draft: &mut PlanDraft<'_, V>,
     case_reference: &str,
 ) -> OpResult<AccountEffect, V> {
-    draft.check.validate_new_case_reference("case_reference", case_reference);
+    draft
+        .check
+        .validate_new_case_reference("case_reference", case_reference);
     draft.check.finish()?;
     // A legal hold can also be placed on an account that is pending deletion.
     let before = super::read_existing_account(draft)?;
@@ -34,7 +36,9 @@ pub(super) fn lift_hold<V: View>(
     draft: &mut PlanDraft<'_, V>,
     case_reference: &str,
 ) -> OpResult<AccountEffect, V> {
-    draft.check.validate_case_reference("case_reference", case_reference);
+    draft
+        .check
+        .validate_case_reference("case_reference", case_reference);
     draft.check.finish()?;
     let before = super::read_existing_account(draft)?;
     let mut after = before.clone();

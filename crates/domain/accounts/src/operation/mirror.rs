@@ -17,7 +17,8 @@ use crate::check::IdentifierToAdd;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{
-    ChangeKind, MirrorRequest, NewAccount, NewVerification, RestoredAccountHistory, Row, RowKey, SourceRow, View, event, kind,
+    ChangeKind, MirrorRequest, NewAccount, NewVerification, RestoredAccountHistory, Row, RowKey, SourceRow,
+    View, event, kind,
 };
 
 /// The restriction code for an account whose source row cannot be imported.

@@ -78,7 +78,8 @@ pub(super) fn patch<V: View>(
     }
     after.identifiers = list.finish(draft, &found.identifiers)?;
     keep_verify_times(&mut after.identifiers, &found.identifiers, now);
-    let has_new_credentials = super::imported_credentials::update_imported_credentials(draft, &item.credentials)?;
+    let has_new_credentials =
+        super::imported_credentials::update_imported_credentials(draft, &item.credentials)?;
     if after != found {
         return Ok(AccountEffect::new(ChangeKind::Updated, Some(found), after));
     }

@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_WRITE_INTERVAL_MS, RESTRICTIONS_MAX};
-use crate::{ChangeKind, Context, Login, Row, RowKey, ConsumedLoginProof, View, kind};
+use crate::{ChangeKind, ConsumedLoginProof, Context, Login, Row, RowKey, View, kind};
 
 /// The code of the restriction that locks an account after too many failed logins.
 pub const LOCKED_OUT: &str = "login_failures";
@@ -63,7 +63,8 @@ pub(crate) fn record_login<'a, V: View>(
     // During a live migration, using a recovery code must produce a change event, so that the other
     // database learns of it and does not accept the code again.
     let is_followed = draft.ctx.realm.config.mirror.is_some()
-        && (login.used.as_ref()).is_some_and(|used| matches!(used.what, ConsumedLoginProof::RecoveryCode { .. }));
+        && (login.used.as_ref())
+            .is_some_and(|used| matches!(used.what, ConsumedLoginProof::RecoveryCode { .. }));
     let effect = if is_too_many {
         let account = super::read_existing_account(draft)?;
         match with_lockout(draft.ctx, &account) {

@@ -67,7 +67,11 @@ pub(crate) fn restore<'a, V: View>(
 }
 
 /// Sets the times and actors of identifiers, attributes and restrictions from `past`.
-pub(super) fn restore_times(account: &mut Account, identifiers: &[IdentifierToAdd<'_>], past: &RestoredAccountHistory) {
+pub(super) fn restore_times(
+    account: &mut Account,
+    identifiers: &[IdentifierToAdd<'_>],
+    past: &RestoredAccountHistory,
+) {
     let identifier_times: BTreeMap<Vec<u8>, Millis> = identifiers
         .iter()
         .filter_map(|wanted| {
@@ -153,7 +157,12 @@ fn check_deletion(check: &mut Check<'_>, past: &RestoredAccountHistory, deletion
 }
 
 /// Checks that an account that was purged or merged has no data.
-fn check_tombstone(check: &mut Check<'_>, account: &AccountId, new: &NewAccount, past: &RestoredAccountHistory) {
+fn check_tombstone(
+    check: &mut Check<'_>,
+    account: &AccountId,
+    new: &NewAccount,
+    past: &RestoredAccountHistory,
+) {
     let state = match (&past.deletion, &past.merged_into) {
         (deletion, Some(survivor)) => {
             let field = "account.merged_into";

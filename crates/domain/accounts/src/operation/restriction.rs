@@ -56,7 +56,10 @@ pub(super) fn remove<V: View>(
 /// The account to restrict. A pending deletion is no obstacle if the caller sends the etag, and so
 /// knows of it. The caller can then restrict the account before undeleting it, so that it is never
 /// active in between.
-fn read_account_to_restrict<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
+fn read_account_to_restrict<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    etag: Option<&str>,
+) -> OpResult<Account, V> {
     if etag.is_none() {
         return super::read_account_to_change(draft, None);
     }

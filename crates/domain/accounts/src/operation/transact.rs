@@ -47,7 +47,11 @@ pub(crate) fn transact<'a, V: View>(
     for key in std::mem::take(&mut progress.logins) {
         draft.evict_sessions_for(&key)?;
     }
-    super::check_count_limit(LEGAL_HOLD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
+    super::check_count_limit(
+        LEGAL_HOLD_BYTES_MAX,
+        "held_bytes",
+        draft.held_item_bytes() as usize,
+    )?;
     // Limits are checked after all steps, so that a transaction may add one item and delete
     // another.
     for_each_part(&parties, |party| {

@@ -9,7 +9,11 @@ use crate::draft::PlanDraft;
 use crate::{DueAction, DueKey, Row, RowKey, View};
 
 /// Writes and deletes the rows of deadlines for a change of an account's record.
-pub(super) fn update_deadline_rows<V: View>(draft: &mut PlanDraft<'_, V>, before: Option<&Account>, after: &Account) {
+pub(super) fn update_deadline_rows<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    before: Option<&Account>,
+    after: &Account,
+) {
     let had = before.map(deadlines_of).unwrap_or_default();
     let has = deadlines_of(after);
     for gone in had.difference(&has) {

@@ -27,7 +27,10 @@ pub(super) fn preserve_held_revisions<V: View>(
             .find(|old| old.is_for(draft.ctx.realm, &hold.case_reference));
         hold.kept_revision = earlier.and_then(|old| old.kept_revision.or(copy.map(|copy| copy.revision)));
     }
-    let (kept, keeps) = (held_revision_numbers(had), held_revision_numbers(&after.legal_holds));
+    let (kept, keeps) = (
+        held_revision_numbers(had),
+        held_revision_numbers(&after.legal_holds),
+    );
     let key = |revision| {
         let account = after.id.clone();
         RowKey::Held(HeldKey { account, revision })

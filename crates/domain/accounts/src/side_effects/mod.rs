@@ -15,7 +15,7 @@ mod sessions;
 mod usage;
 
 use holdfast_types::{
-    Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, UsageOwner, Secret,
+    Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Secret, UsageOwner,
 };
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
@@ -54,7 +54,11 @@ pub(crate) fn add_credential_effects<V: View>(
         let old = find_password(&change.before);
         let is_rehash = |new: &Credential| change.before.iter().any(|old| new.is_rehash_of(old));
         if !is_new && old != find_password(&change.after) && !change.after.iter().any(is_rehash) {
-            codes::invalidate_on_password_change(draft, &change.account, old.is_none().then_some(&effect.after))?;
+            codes::invalidate_on_password_change(
+                draft,
+                &change.account,
+                old.is_none().then_some(&effect.after),
+            )?;
             reset_login_failures(draft, &change.account)?;
         }
     }

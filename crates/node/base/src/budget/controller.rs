@@ -112,7 +112,13 @@ impl Controller {
 
     /// Computes the concurrency for the next period. `used` is the average number of steps that
     /// were running.
-    fn next_concurrency(&mut self, latencies: &Latencies, used: f64, cores: f64, conditions: ControllerInputs) -> f64 {
+    fn next_concurrency(
+        &mut self,
+        latencies: &Latencies,
+        used: f64,
+        cores: f64,
+        conditions: ControllerInputs,
+    ) -> f64 {
         let is_unused = used < CONCURRENCY_MIN && !self.was_minimum;
         // Work with a deadline exceeds the minimum concurrency, so also check that little bulk work
         // actually ran in this period.
@@ -130,10 +136,13 @@ impl Controller {
             _ if is_idle => CONCURRENCY_INITIAL,
             _ if is_unused => (self.concurrency * 1.25).min(CONCURRENCY_INITIAL),
             Some(slowdown) if !was_probe => {
-                let change = (SLOWDOWN_TARGET / slowdown).clamp(CONCURRENCY_FACTOR_MAX.recip(), CONCURRENCY_FACTOR_MAX);
+                let change = (SLOWDOWN_TARGET / slowdown)
+                    .clamp(CONCURRENCY_FACTOR_MAX.recip(), CONCURRENCY_FACTOR_MAX);
                 // Grow from the concurrency that bulk work actually used, because the effect of
                 // more on request latency has not been measured.
-                self.concurrency.min(used.max(CONCURRENCY_MIN) * CONCURRENCY_FACTOR_MAX) * change
+                self.concurrency
+                    .min(used.max(CONCURRENCY_MIN) * CONCURRENCY_FACTOR_MAX)
+                    * change
             }
             _ => self.concurrency,
         };
@@ -185,8 +194,12 @@ mod tests {
     fn steady_concurrencies(controller: &mut Controller, alone_ms: f64, harm: f64) -> Vec<f64> {
         let (latencies, mut concurrency) = (Latencies::new(), 2.0_f64);
         let period = |_| {
-            latencies.add(0, Duration::from_secs_f64(alone_ms / 1e3 * (1.0 + harm * concurrency)));
-            concurrency = controller.next_concurrency(&latencies, concurrency, 2.0, ControllerInputs::default());
+            latencies.add(
+                0,
+                Duration::from_secs_f64(alone_ms / 1e3 * (1.0 + harm * concurrency)),
+            );
+            concurrency =
+                controller.next_concurrency(&latencies, concurrency, 2.0, ControllerInputs::default());
             concurrency
         };
         (0..620).map(period).collect::<Vec<_>>().split_off(600)
@@ -221,7 +234,10 @@ mod tests {
         for (share, periods) in [(1.0, 6), (0.0, 12)] {
             let mut controller = Controller::default();
             concurrency_after_periods(&mut controller, 5, 5, 0.0);
-            assert_eq!(concurrency_after_periods(&mut controller, 5, 100, 1.0), CONCURRENCY_MIN);
+            assert_eq!(
+                concurrency_after_periods(&mut controller, 5, 100, 1.0),
+                CONCURRENCY_MIN
+            );
             let concurrency = concurrency_after_periods(&mut controller, periods, 5, share);
             assert!(concurrency >= CONCURRENCY_INITIAL, "{share}: {concurrency}");
         }

@@ -116,7 +116,10 @@ impl Throttle {
         let (mut concurrency, mut debt) = (budget.concurrency(), self.debt.lock());
         if concurrency.is_finite() {
             concurrency = concurrency.clamp(self.concurrency_min, self.concurrency_max);
-            debt.seconds = debt.accumulate(concurrency).seconds.clamp(-CREDIT_S_MAX, self.debt_max);
+            debt.seconds = debt
+                .accumulate(concurrency)
+                .seconds
+                .clamp(-CREDIT_S_MAX, self.debt_max);
         } else {
             debt.take_seconds();
         }
@@ -144,7 +147,8 @@ impl Budget {
             }
             if debt.seconds > 0.0 {
                 return Some(
-                    Duration::from_secs_f64(debt.seconds / concurrency).clamp(Duration::from_micros(1), CONTROL_PERIOD),
+                    Duration::from_secs_f64(debt.seconds / concurrency)
+                        .clamp(Duration::from_micros(1), CONTROL_PERIOD),
                 );
             }
             debt.running += 1;
@@ -160,7 +164,8 @@ impl Budget {
     /// An unthrottled permit to prepare the next step of bulk work while the previous one runs.
     /// `None`: the budget allows too little concurrency for that.
     pub fn try_permit_to_prepare(&self) -> Option<StepPermit<'_>> {
-        let has_room = self.concurrency() >= PREPARE_AHEAD_CONCURRENCY && self.used.lock().running < self.concurrent_steps_max();
+        let has_room = self.concurrency() >= PREPARE_AHEAD_CONCURRENCY
+            && self.used.lock().running < self.concurrent_steps_max();
         has_room.then(|| self.issue_permit(None))
     }
 
@@ -171,7 +176,10 @@ impl Budget {
 
     fn issue_permit<'b>(&'b self, throttle: Option<&'b Throttle>) -> StepPermit<'b> {
         self.used.lock().accumulate(0.0).running += 1;
-        StepPermit { budget: self, throttle }
+        StepPermit {
+            budget: self,
+            throttle,
+        }
     }
 }
 
@@ -218,7 +226,10 @@ mod tests {
         assert_eq!(load(2.0, Throttle::with_long_steps(), 10_000).await, 0.45);
         assert_eq!(load(2.0, Throttle::deferrable().cap(0.5), 10).await, 0.5);
         assert_eq!(load(2.0, Throttle::with_deadline().cap(0.1), 10).await, 0.2);
-        assert_eq!(load(f64::INFINITY, Throttle::deferrable().cap(0.5), 10).await, 4.0);
+        assert_eq!(
+            load(f64::INFINITY, Throttle::deferrable().cap(0.5), 10).await,
+            4.0
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -228,7 +239,10 @@ mod tests {
         let run = || budget.run(super::super::Priority::Scheduled, (), |()| 7);
         let mut paused = Box::pin(run());
         assert!(futures::poll!(&mut paused).is_pending());
-        assert_eq!(tokio::time::timeout(10 * CONTROL_PERIOD, run()).await, Ok(((), 7)));
+        assert_eq!(
+            tokio::time::timeout(10 * CONTROL_PERIOD, run()).await,
+            Ok(((), 7))
+        );
     }
 
     #[tokio::test(start_paused = true)]

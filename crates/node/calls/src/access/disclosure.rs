@@ -196,7 +196,11 @@ mod tests {
             );
             assert_eq!(decided(Some(&[role, Pipeline]), AccountSelection::All), counted);
         }
-        for selection in [AccountSelection::Named, AccountSelection::Batch, AccountSelection::Found] {
+        for selection in [
+            AccountSelection::Named,
+            AccountSelection::Batch,
+            AccountSelection::Found,
+        ] {
             assert_eq!(decided(Some(&[Support]), selection), Some((true, Some(10_000))));
         }
         assert_eq!(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_node_write::feature_level;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
@@ -25,7 +25,8 @@ impl ExecuteOnLeader<Calls> for AuditStep {
         _permit: Option<Arc<Permit>>,
     ) -> Result<AuditReply, Failure> {
         let feature = self.parts.iter().filter_map(kind_of).map(super::feature_of).max();
-        feature_level::ensure_feature(&calls.writer, feature.unwrap_or(Feature::AuditLog), call.deadline).await?;
+        feature_level::ensure_feature(&calls.writer, feature.unwrap_or(Feature::AuditLog), call.deadline)
+            .await?;
         let stored = calls
             .writer
             .change("the audit log", ReadFreshness::Applied, |view| {

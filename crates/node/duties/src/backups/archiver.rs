@@ -39,7 +39,9 @@ pub async fn archive_log(backups: Arc<Backups>) {
     };
     // Storage requests fail fast, because the next check resumes where the last one failed. They
     // run at normal priority, or the archive would fall behind on a busy node.
-    let place = open_backup_location(&backups, section, Priority::Normal).await.fail_fast();
+    let place = open_backup_location(&backups, section, Priority::Normal)
+        .await
+        .fail_fast();
     let mut archiver = Archiver::new(&backups, section, place);
     loop {
         archiver.track_voters();

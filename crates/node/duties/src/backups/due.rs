@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{
-    BackupError, ContiguousLogSuffix, Encryption, Key, KeyCheckMark, LogArchive, Manifest, Place, scheduled_name,
+    BackupError, ContiguousLogSuffix, Encryption, Key, KeyCheckMark, LogArchive, Manifest, Place,
+    scheduled_name,
 };
 use holdfast_markers::sizes;
 use holdfast_types::Millis;

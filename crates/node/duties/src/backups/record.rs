@@ -9,7 +9,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::ExecuteOnLeader;
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::schema::backup::{self as row, Backup};
 use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::convert::{members, time};
@@ -51,7 +51,10 @@ impl ExecuteOnLeader<Backups> for v1::RecordBackupRequest {
                     Some(found) => ExpectedRowState::Stamp(found.stamp),
                     None => ExpectedRowState::Absent,
                 };
-                Ok(WriteDecision::write(row::mutation(&backup, expect), backup.clone()))
+                Ok(WriteDecision::write(
+                    row::mutation(&backup, expect),
+                    backup.clone(),
+                ))
             },
         );
         let newest = change.await?;

@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn followers_archive_the_log_before_the_leader() {
-        let due = |leader| [1, 2, 3].map(|me| ArchiveTurn::new(me, leader, &[1, 2, 3], MINUTE).due_age.as_secs());
+        let due =
+            |leader| [1, 2, 3].map(|me| ArchiveTurn::new(me, leader, &[1, 2, 3], MINUTE).due_age.as_secs());
         assert_eq!(due(Some(1)), [56, 48, 52]);
         assert_eq!(due(Some(3)), [48, 52, 56]);
         assert_eq!(due(None), [48, 52, 56]);

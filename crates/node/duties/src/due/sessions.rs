@@ -29,7 +29,10 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
         let count = urgent.unwrap_or(CHANGES_PER_ENTRY).min(DUE_ACTIONS_PER_READ_MAX);
         let read = task.read(move |input| {
             let until = until.unwrap_or(input.safe_time);
-            Ok((Some(until), session_deadlines_due_at(&*input.view, until, after, count)?))
+            Ok((
+                Some(until),
+                session_deadlines_due_at(&*input.view, until, after, count)?,
+            ))
         });
         let due;
         (until, due) = budget::run_unthrottled_if(urgent.is_some(), read).await?;

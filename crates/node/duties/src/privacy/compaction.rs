@@ -74,7 +74,9 @@ async fn compact(privacy: &Privacy, task: &Task, order: Order) -> Result<(), Fai
                     + COMPACTION_WINDOW
                         .mul_f64(ratio)
                         .min(Duration::from_secs_f64(done_bytes as f64 / BYTES_PER_SECOND_MIN));
-                while Instant::now() < due && privacy.stages()?.asked <= shard.group.last_compacted_erasure_number() {
+                while Instant::now() < due
+                    && privacy.stages()?.asked <= shard.group.last_compacted_erasure_number()
+                {
                     task.pause(due.saturating_duration_since(Instant::now()).min(LOG_CLOCK_TICK))
                         .await;
                 }

@@ -71,7 +71,9 @@ async fn require_key_lost_on_this_node(
         let wrapped: Vec<_> = keys.iter().map(WrappedKey::to_wrapped).collect();
         match root.unwrap(&wrapped).await {
             Ok(opened) if !opened.is_empty() => return Err("the leader's root key opens the keys".into()),
-            Err(error) if error.may_be_transient() => return Err(format!("this may only be an outage: {error}")),
+            Err(error) if error.may_be_transient() => {
+                return Err(format!("this may only be an outage: {error}"));
+            }
             _ => {}
         }
     }
@@ -80,7 +82,9 @@ async fn require_key_lost_on_this_node(
 
 /// Fails with an explanation if another member may still be able to decrypt the secrets.
 async fn require_key_lost_on_other_nodes(shard: &Shard) -> Result<(), String> {
-    for other in overviews::fetch_from_other_members(shard, Deadline::after(Duration::from_secs(3)), false).await {
+    for other in
+        overviews::fetch_from_other_members(shard, Deadline::after(Duration::from_secs(3)), false).await
+    {
         let id = other.node_id;
         match other.status.and_then(|status| status.privacy) {
             None => {

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Keys, Ledger, LedgerCopier, OldestBackupTimes, Place, RelatedLedgerCursors};
+use holdfast_backup::{
+    BackupError, Keys, Ledger, LedgerCopier, OldestBackupTimes, Place, RelatedLedgerCursors,
+};
 use holdfast_markers::{crash_point, reached};
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::proposal;

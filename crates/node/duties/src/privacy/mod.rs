@@ -27,7 +27,7 @@ use holdfast_node_base::metric_definitions::{ERASURE_UNCLEAN_SECONDS, SECRETS_SE
 use holdfast_node_members::overviews;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::Writer;
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{self, ledger::Stages};
 use holdfast_types::{Feature, Millis};
@@ -120,7 +120,9 @@ impl Privacy {
 
     /// Each member's progress in erasing data and unwrapping encryption keys, sorted by node ID.
     pub async fn member_progress(&self) -> Vec<v1::MemberPrivacy> {
-        let others = overviews::fetch_from_other_members(&self.shard, Deadline::after(Duration::from_secs(3)), false).await;
+        let others =
+            overviews::fetch_from_other_members(&self.shard, Deadline::after(Duration::from_secs(3)), false)
+                .await;
         let others = others.into_iter().map(|other| v1::MemberPrivacy {
             node_id: other.node_id,
             privacy: other.status.and_then(|status| status.privacy),

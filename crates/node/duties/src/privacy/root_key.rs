@@ -36,7 +36,10 @@ pub async fn unwrap_keys(shard: Arc<Shard>) {
         if stored.stamp.is_none() && shard.keys.root().is_ok() {
             // A new cluster uses its first data keys immediately. So check for them after each
             // applied log entry.
-            let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + LOG_CLOCK_TICK).await;
+            let _timeout = shard
+                .group
+                .wait_applied(applied + 1, Instant::now() + LOG_CLOCK_TICK)
+                .await;
         } else if shard.keys.progress().problem.is_some() {
             sleep(RETRY_PAUSE).await;
         } else {

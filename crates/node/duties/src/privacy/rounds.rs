@@ -45,7 +45,9 @@ pub async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> 
     advance(&privacy.writer, |stages| stages.begun = stages.begun.max(number)).await?;
     loop {
         let rows_are_left = task
-            .read(move |input| redaction::has_purged_rows_to_delete(&input.view, number, input.state.stamp.millis()))
+            .read(move |input| {
+                redaction::has_purged_rows_to_delete(&input.view, number, input.state.stamp.millis())
+            })
             .await?;
         let why = "the items of purged accounts, or the rows of a purged realm, are still being deleted";
         privacy.set_erasure_blocker(Stage::Ordered, rows_are_left.then(|| why.to_owned()));

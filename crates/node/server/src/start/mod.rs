@@ -304,7 +304,10 @@ async fn wait_for_servers(servers: Vec<JoinHandle<()>>, within: Duration) -> Vec
     let deadline = Deadline::after(within);
     let mut left = Vec::new();
     for mut server in servers {
-        if tokio::time::timeout(deadline.remaining(), &mut server).await.is_err() {
+        if tokio::time::timeout(deadline.remaining(), &mut server)
+            .await
+            .is_err()
+        {
             left.push(server);
         }
     }

@@ -101,7 +101,10 @@ pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Hea
         .add_service(public!(RealmServiceServer));
     let admin = transport::with_health_and_reflection(admin, health);
     let peer = transport::peer_server()
-        .add_service(transport::require_peer_certificate(observer.shard.group.peer_service(), tls))
+        .add_service(transport::require_peer_certificate(
+            observer.shard.group.peer_service(),
+            tls,
+        ))
         .add_service(transport::require_peer_certificate(forward, tls));
 
     let past = |phase| {

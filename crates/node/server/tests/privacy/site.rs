@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, Generations, Keys, LaterErasures, LedgerProblem, ErasureLineage, Place};
+use holdfast_backup::{BackupError, ErasureLineage, Generations, Keys, LaterErasures, LedgerProblem, Place};
 use holdfast_consensus::{AmendableState, NewCluster, PeerAddresses, Survivor};
 use holdfast_restore::{Origin, Preflight, ReappliedErasures, RestoreHost, RestoreOptions, ScratchStore};
 use holdfast_storage::engine::Engine;

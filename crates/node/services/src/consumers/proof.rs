@@ -12,7 +12,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::Consumer;
 use holdfast_storage::schema::ledger;
 use holdfast_storage::schema::{change::ChangeLog, clock};
-use holdfast_types::{SnapshotDelivery, Erasure, Millis, Stamp, StreamPosition};
+use holdfast_types::{Erasure, Millis, SnapshotDelivery, Stamp, StreamPosition};
 use holdfast_wire::convert::cursor::Cursor;
 
 /// The most erasure ledger entries that one acknowledgement reads. The next acknowledgement
@@ -58,7 +58,9 @@ pub(super) fn confirmed_purge_progress(
         }
         // The change log has no event for the purge of a realm, so a cursor proves progress only up
         // to just before that purge.
-        KnownRealm::Purged(purged) => timestamp_at_position(view, &cursor.position)?.min(stamp_before(purged.stamp)),
+        KnownRealm::Purged(purged) => {
+            timestamp_at_position(view, &cursor.position)?.min(stamp_before(purged.stamp))
+        }
     };
     // Receipts never say that a consumer has acknowledged a purge from before its registration.
     let registered = stamp_before(clock::corrections(view)?.stamp_at(Millis(consumer.create_time_ms + 1)));

@@ -101,7 +101,11 @@ impl ItemSender {
     /// Starts evaluating a job while earlier jobs are still running. Returns the results of its
     /// first items. `None`: this node is not the leader, the CPU budget for bulk work is used up,
     /// or the attempt failed. The regular attempt then reports any error.
-    async fn try_early_evaluation(&self, steps: &ImportSteps, turn: &JobTurn) -> Option<Vec<v1::ImportItemResult>> {
+    async fn try_early_evaluation(
+        &self,
+        steps: &ImportSteps,
+        turn: &JobTurn,
+    ) -> Option<Vec<v1::ImportItemResult>> {
         let calls = &*self.calls;
         let call = self.call_with_deadline(Deadline::after(ITEM_RETRY_WINDOW));
         proposal::leader_term(&calls.shard).ok()?;
@@ -111,7 +115,10 @@ impl ItemSender {
             .ok()?;
         let permit = Some(self.permit.clone());
         let too_late = async {
-            if tokio::time::timeout(EARLY_JOB_WAIT_MAX, turn.wait()).await.is_ok() {
+            if tokio::time::timeout(EARLY_JOB_WAIT_MAX, turn.wait())
+                .await
+                .is_ok()
+            {
                 pending().await
             }
         };

@@ -23,7 +23,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::realms;
-use holdfast_node_write::change::{WriteDecision, ReadFreshness};
+use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_node_write::{feature_level, proposal};
 use holdfast_storage::schema::import::{self as row, ImportProgress, ImportSegment};
 use holdfast_types::{Feature, Millis, RequestId};
@@ -79,9 +79,9 @@ impl ExecuteOnLeader<Streams> for ImportCheckpoint {
                 if before.is_some_and(|before| is_same_progress(before, &progress)) {
                     return Ok(WriteDecision::keep(progress));
                 }
-                let expect = found
-                    .as_ref()
-                    .map_or(ExpectedRowState::Absent, |found| ExpectedRowState::Stamp(found.stamp));
+                let expect = found.as_ref().map_or(ExpectedRowState::Absent, |found| {
+                    ExpectedRowState::Stamp(found.stamp)
+                });
                 let mutation = row::mutation(realm, options.import_id, &call.caller, &progress, expect);
                 Ok(WriteDecision::write(mutation, progress))
             });

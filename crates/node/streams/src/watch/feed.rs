@@ -13,7 +13,7 @@ use holdfast_storage::schema;
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::change::{ChangeLog, ChangeRow};
 use holdfast_types::{
-    Account, AccountId, AccountState, Caller, SnapshotDelivery, Millis, Realm, Stamp, StreamPosition,
+    Account, AccountId, AccountState, Caller, Millis, Realm, SnapshotDelivery, Stamp, StreamPosition,
 };
 use holdfast_wire::convert::changes::{self, Filter};
 use holdfast_wire::convert::cursor::Cursor;

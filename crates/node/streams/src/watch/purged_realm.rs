@@ -16,7 +16,9 @@ use holdfast_node_shard::{SHARD, Shard, reads};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer;
 use holdfast_storage::schema::purged_realm::{FormerAccount, PurgedRealm};
-use holdfast_types::{Account, AccountId, Deletion, SnapshotDelivery, Millis, RealmId, Stamp, StreamPosition};
+use holdfast_types::{
+    Account, AccountId, Deletion, Millis, RealmId, SnapshotDelivery, Stamp, StreamPosition,
+};
 use holdfast_wire::convert::cursor::Cursor;
 use holdfast_wire::convert::{accounts, changes, time};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
@@ -88,7 +90,8 @@ pub(super) async fn send_purges(
         if is_idle {
             tokio::time::sleep(IDLE_PAUSE).await;
             super::require_recent_quorum(shard)?;
-            if position.accounts.is_complete() && !needs_consumer_ack(shard, &realm, &subscription.consumer)? {
+            if position.accounts.is_complete() && !needs_consumer_ack(shard, &realm, &subscription.consumer)?
+            {
                 outbox.wait_until_read().await?;
                 return Err(purged_error(
                     &realm,
@@ -114,7 +117,9 @@ fn next_accounts(
         _ => return Ok(Vec::new()),
     };
     let last = found.get(MESSAGE_PURGES_MAX - 1);
-    *delivered = last.map_or(SnapshotDelivery::All, |(id, _)| SnapshotDelivery::Through(Some(id.clone())));
+    *delivered = last.map_or(SnapshotDelivery::All, |(id, _)| {
+        SnapshotDelivery::Through(Some(id.clone()))
+    });
     Ok(found)
 }
 

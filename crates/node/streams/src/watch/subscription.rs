@@ -9,7 +9,8 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::consumer;
 use holdfast_types::{
-    SnapshotDelivery, FieldViolation, Millis, Realm, RealmId, RealmNumber, Rejection, Role, Stamp, StreamPosition,
+    FieldViolation, Millis, Realm, RealmId, RealmNumber, Rejection, Role, SnapshotDelivery, Stamp,
+    StreamPosition,
 };
 use holdfast_wire::convert::changes::{CURSOR_FIELD, Filter, Start, TOKEN_FIELD, WatchAccounts};
 use holdfast_wire::status::{Problem, Reason};
@@ -55,8 +56,8 @@ impl Subscription {
                 .stamp
                 .is_some();
         if let Some(cursor) = &cursor {
-            let belongs =
-                (cursor.cluster, cursor.shard, cursor.realm) == (shard.node.cluster_id_prefix(), SHARD, number);
+            let belongs = (cursor.cluster, cursor.shard, cursor.realm)
+                == (shard.node.cluster_id_prefix(), SHARD, number);
             check_position_origin(CURSOR_FIELD, belongs, cursor.position.index <= fresh.index + 1)?;
         } else if !is_registered {
             // A deleted realm serves only existing consumers, because they must still delete their
@@ -74,7 +75,10 @@ impl Subscription {
             let begun = cursor
                 .map(|cursor| cursor.position)
                 .filter(StreamPosition::is_of_purged_realm);
-            let position = begun.unwrap_or(StreamPosition::ending(fresh.index + 1, SnapshotDelivery::Through(None)));
+            let position = begun.unwrap_or(StreamPosition::ending(
+                fresh.index + 1,
+                SnapshotDelivery::Through(None),
+            ));
             return Ok((StreamStart::Ending(position), subscription));
         };
         let mut feed = Box::new(Feed {

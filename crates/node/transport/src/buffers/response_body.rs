@@ -17,8 +17,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
 
-use super::holder::{CALL_OVERHEAD_BYTES, MemoryCharge, HeldMemory, MemoryHolder, Size};
-use super::{ResponseBacklog, ConnectionBuffers, Protocol};
+use super::holder::{CALL_OVERHEAD_BYTES, HeldMemory, MemoryCharge, MemoryHolder, Size};
+use super::{ConnectionBuffers, Protocol, ResponseBacklog};
 use crate::connect_protocol;
 
 /// The size of an HTTP/2 frame.
@@ -110,7 +110,9 @@ impl ResponseBody {
         };
         content.rest = message;
         self.holder.begin_message();
-        let charge = content.charge.get_or_insert_with(|| MemoryCharge::new(&self.holder));
+        let charge = content
+            .charge
+            .get_or_insert_with(|| MemoryCharge::new(&self.holder));
         let fits = charge.grow_to(bytes, size);
         if !fits {
             self.holder.buffers.pool.count_refusal();

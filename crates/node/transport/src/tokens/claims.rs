@@ -25,7 +25,9 @@ impl Claims {
     }
 
     pub(super) fn is_from(&self, issuer: &IssuerSection) -> bool {
-        issuer.accepted_iss_values().any(|spelling| self.0["iss"] == **spelling)
+        issuer
+            .accepted_iss_values()
+            .any(|spelling| self.0["iss"] == **spelling)
     }
 
     /// Whether a claim has this value, or lists it.

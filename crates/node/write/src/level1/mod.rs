@@ -40,8 +40,8 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::evaluation::{
-    EVALUATIONS_MAX, NoPlanReason, applied_answer, contention_error, count_evaluation, current_stamp, evaluate_on_rows,
-    outcome_label, require_disk_space_for, require_rights,
+    EVALUATIONS_MAX, NoPlanReason, applied_answer, contention_error, count_evaluation, current_stamp,
+    evaluate_on_rows, outcome_label, require_disk_space_for, require_rights,
 };
 use super::proposal::{ProposalOutcome, leader_term, proposal_outcome, propose};
 use super::wait_for_answer;

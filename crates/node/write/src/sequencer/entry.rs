@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use holdfast_accounts::{Request, Versioned};
 use holdfast_consensus::ProposeError;
-use holdfast_machine::{Body, Command, SequencedChange, Mutation, Reply, SequencedWrites, State, add_row, envelope};
+use holdfast_machine::{
+    Body, Command, Mutation, Reply, SequencedChange, SequencedWrites, State, add_row, envelope,
+};
 use holdfast_markers::sizes::PIPELINED_ENTRY_REQUESTS_MIN;
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
@@ -18,7 +20,7 @@ use holdfast_types::{AccessRules, Family, Rejection, Stamp};
 use holdfast_wire::status::Reason;
 
 use super::tally::OutcomeCounts;
-use super::{InFlightEntries, EvaluatedItem};
+use super::{EvaluatedItem, InFlightEntries};
 use crate::evaluator::{EvaluationResult, Evaluator, IS_VERIFIED, PlannedWrite};
 use crate::jobs::{Answer, Job, RawMutation};
 use crate::queue::QueueItem;
@@ -87,7 +89,11 @@ pub(super) struct FinishedEntry {
 
 impl<'c> Entry<'c> {
     /// Begins an entry on top of the entries in flight.
-    pub(super) fn begin(writer: &'c Arc<Writer>, chain: &InFlightEntries, term: u64) -> Result<Self, Failure> {
+    pub(super) fn begin(
+        writer: &'c Arc<Writer>,
+        chain: &InFlightEntries,
+        term: u64,
+    ) -> Result<Self, Failure> {
         let in_progress = chain.written.iter().cloned().collect();
         let on = Evaluator::new(&writer.shard, term, in_progress, chain.tip.clone())?;
         let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);
@@ -182,7 +188,11 @@ impl<'c> Entry<'c> {
 
     /// Adds the writes of a job's requests to the entry. Returns the answers to send once the entry
     /// is applied, or `None` if a request needs a row that is not in memory.
-    async fn add_requests(&mut self, job: &mut Job, replaced: &mut Vec<RollbackValue>) -> Option<Vec<Answer>> {
+    async fn add_requests(
+        &mut self,
+        job: &mut Job,
+        replaced: &mut Vec<RollbackValue>,
+    ) -> Option<Vec<Answer>> {
         let (length, is_import) = (job.requests.len(), job.is_import());
         let mut answers = Vec::with_capacity(length);
         let mut outcomes = Vec::with_capacity(length);
@@ -332,7 +342,11 @@ impl<'c> Entry<'c> {
 
     /// Adds the rows of one change to the entry, with the next timestamp. Fails if its secrets
     /// cannot be encrypted.
-    fn add_write(&mut self, mut mutation: Mutation, replaced: &mut Vec<RollbackValue>) -> Result<(), EngineError> {
+    fn add_write(
+        &mut self,
+        mut mutation: Mutation,
+        replaced: &mut Vec<RollbackValue>,
+    ) -> Result<(), EngineError> {
         keys::seal(&mut mutation.writes, self.key_id, &self.writer.shard.keys.ring)?;
         let stamp = self.on.state.stamp.next(self.on.wall);
         self.on.state.stamp = stamp;

@@ -263,9 +263,7 @@ impl RunningServer {
         let _ = match response {
             Err(status) => {
                 say(MessageKind::Refuses(status.code()));
-                answers
-                    .send(ResponseFrame::Head(Err(wire_status(&status))))
-                    .await
+                answers.send(ResponseFrame::Head(Err(wire_status(&status)))).await
             }
             Ok(response) => {
                 let (metadata, mut messages) = wire_response(response);

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    AccessChange, AccessRules, Actor, CallerPattern, OTHER_CALLERS, CALLER_PATTERN_PREFIX, RealmId, RealmRoles, Rejection,
-    Role, SerialNumber, is_verified_name,
+    AccessChange, AccessRules, Actor, CALLER_PATTERN_PREFIX, CallerPattern, OTHER_CALLERS, RealmId,
+    RealmRoles, Rejection, Role, SerialNumber, is_verified_name,
 };
 
 use super::accounts::realm_name;
@@ -131,7 +131,10 @@ pub fn revoke_certificate(message: v1::RevokeCertificateRequest) -> Result<Revok
 pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerRequest, Rejection> {
     let mut check = Check::new();
     let name = &message.caller;
-    if !(1..=CALLER_BYTES_MAX).contains(&name.len()) || name == OTHER_CALLERS || name.starts_with(CALLER_PATTERN_PREFIX) {
+    if !(1..=CALLER_BYTES_MAX).contains(&name.len())
+        || name == OTHER_CALLERS
+        || name.starts_with(CALLER_PATTERN_PREFIX)
+    {
         check.wrong(
             "caller",
             format!("must be the name of one caller, with 1 to {CALLER_BYTES_MAX} bytes"),

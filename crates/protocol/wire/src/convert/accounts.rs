@@ -449,7 +449,8 @@ fn read_new_attribute(
         Value::BoolValue(yes) => AttributeValue::Bool(yes),
         Value::BytesValue(bytes) => AttributeValue::Bytes(bytes.to_vec()),
         Value::TimestampValue(timestamp) => {
-            let (seconds, nanos) = time::read_exact_time(check, &format!("{}.timestamp_value", path()), timestamp)?;
+            let (seconds, nanos) =
+                time::read_exact_time(check, &format!("{}.timestamp_value", path()), timestamp)?;
             AttributeValue::Timestamp(seconds, nanos)
         }
         Value::StringListValue(list) => AttributeValue::Strings(list.values),

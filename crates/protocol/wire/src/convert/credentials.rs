@@ -240,7 +240,10 @@ fn parse_passkey_selector(
 }
 
 /// Parses the realm and the account from a request's `name`.
-fn parse_name_selector(check: &mut Check, message: &v1::GetLoginRecordRequest) -> Option<(RealmId, LoginAccount)> {
+fn parse_name_selector(
+    check: &mut Check,
+    message: &v1::GetLoginRecordRequest,
+) -> Option<(RealmId, LoginAccount)> {
     reject_identifier(check, message, "name");
     if !message.passkey_raw_id.is_empty() {
         check.wrong("passkey_raw_id", "must be left out if `name` is set");

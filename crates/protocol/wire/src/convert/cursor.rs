@@ -22,7 +22,7 @@
 
 use bytes::Bytes;
 use holdfast_types::{
-    AccountId, SnapshotDelivery, Millis, OlderChange, RealmNumber, ShardId, Stamp, StreamPosition,
+    AccountId, Millis, OlderChange, RealmNumber, ShardId, SnapshotDelivery, Stamp, StreamPosition,
 };
 
 use super::changes::Filter;

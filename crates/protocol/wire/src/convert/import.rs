@@ -282,7 +282,11 @@ fn read_secrets(
     (credentials, Some(Box::new(secrets)))
 }
 
-fn read_account_with_secrets(check: &mut Check, account: v1::Account, (credentials, secrets): ItemSecrets) -> NewAccount {
+fn read_account_with_secrets(
+    check: &mut Check,
+    account: v1::Account,
+    (credentials, secrets): ItemSecrets,
+) -> NewAccount {
     NewAccount {
         credentials,
         secrets,

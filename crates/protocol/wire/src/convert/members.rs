@@ -56,7 +56,9 @@ pub fn add_learner(
 }
 
 /// Reads a PromoteMember request: the learner and the options.
-pub fn promote_member(message: v1::PromoteMemberRequest) -> Result<(NodeId, MembershipChangeOptions), Rejection> {
+pub fn promote_member(
+    message: v1::PromoteMemberRequest,
+) -> Result<(NodeId, MembershipChangeOptions), Rejection> {
     let mut check = Check::new();
     let node = read_node_id(&mut check, "node_id", message.node_id);
     let terms = read_change_options(
@@ -69,7 +71,9 @@ pub fn promote_member(message: v1::PromoteMemberRequest) -> Result<(NodeId, Memb
 }
 
 /// Reads a RemoveMember request: the member and the options.
-pub fn remove_member(message: v1::RemoveMemberRequest) -> Result<(NodeId, MembershipChangeOptions), Rejection> {
+pub fn remove_member(
+    message: v1::RemoveMemberRequest,
+) -> Result<(NodeId, MembershipChangeOptions), Rejection> {
     // RemoveMember has the same fields as PromoteMember.
     promote_member(v1::PromoteMemberRequest {
         node_id: message.node_id,

@@ -67,7 +67,11 @@ pub(super) fn check_patch_state(check: &mut Check, path: &str, account: &v1::Acc
 }
 
 /// Reads the account's times and its deletion.
-pub(super) fn read_timestamps(check: &mut Check, path: &str, account: &v1::Account) -> RestoredAccountHistory {
+pub(super) fn read_timestamps(
+    check: &mut Check,
+    path: &str,
+    account: &v1::Account,
+) -> RestoredAccountHistory {
     let deletion = read_deletion(check, path, account);
     let mut since = |field: String, timestamp: Option<Timestamp>| {
         let timestamp = timestamp?;

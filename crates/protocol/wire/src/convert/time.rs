@@ -29,7 +29,11 @@ pub fn duration_ms(ms: u64) -> prost_types::Duration {
 }
 
 /// Checks that protobuf allows the instant, and returns it as (seconds, nanoseconds).
-pub fn read_exact_time(check: &mut Check, field: &str, timestamp: prost_types::Timestamp) -> Option<(i64, i32)> {
+pub fn read_exact_time(
+    check: &mut Check,
+    field: &str,
+    timestamp: prost_types::Timestamp,
+) -> Option<(i64, i32)> {
     let ok = TIMESTAMP_SECONDS.contains(&timestamp.seconds) && (0..1_000_000_000).contains(&timestamp.nanos);
     if !ok {
         check.wrong(

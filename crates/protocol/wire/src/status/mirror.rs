@@ -47,6 +47,10 @@ pub(super) fn account_differs(paths: &[String]) -> Problem {
 /// The paths that a comparison found to differ: subfields where it names them, else whole fields.
 pub fn differing_paths(result: &v1::ImportItemResult) -> String {
     let violations = result.violations.iter();
-    let paths = violations.map(|one| one.description.strip_prefix(DIFFERING_PATHS_PREFIX).unwrap_or(&one.field));
+    let paths = violations.map(|one| {
+        one.description
+            .strip_prefix(DIFFERING_PATHS_PREFIX)
+            .unwrap_or(&one.field)
+    });
     paths.collect::<Vec<_>>().join(", ")
 }

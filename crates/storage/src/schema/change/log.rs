@@ -127,7 +127,9 @@ impl<'v> ChangeLog<'v> {
         // The previous entry may have later changes that are not older than the stamp.
         match self.last_before(start)? {
             Some(last) if last.stamp >= stamp => {
-                let mut places = self.rows(last.index..start, Direction::Forward).map(position_of_row);
+                let mut places = self
+                    .rows(last.index..start, Direction::Forward)
+                    .map(position_of_row);
                 places
                     .find(|place| !matches!(place, Ok(place) if place.stamp < stamp))
                     .transpose()

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use holdfast_accounts::{ItemKey, ItemCleanupStep, View as _, item_bytes, kind, needs_cleanup};
+use holdfast_accounts::{ItemCleanupStep, ItemKey, View as _, item_bytes, kind, needs_cleanup};
 use holdfast_keys::Keyring;
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
-use holdfast_types::{AccountId, Inventory, Item, ItemPlace, Millis, ItemTransfer, Realm, RowKind, SessionId};
+use holdfast_types::{
+    AccountId, Inventory, Item, ItemPlace, ItemTransfer, Millis, Realm, RowKind, SessionId,
+};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
 use crate::engine::{Direction, EngineError, View};

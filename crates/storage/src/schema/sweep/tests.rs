@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{Outcome, Plan, Row, RowKey, Search, View as _, SearchPredicate};
+use holdfast_accounts::{Outcome, Plan, Row, RowKey, Search, SearchPredicate, View as _};
 use holdfast_machine::{Body, Command, Reply, State, apply};
 use holdfast_types::{Account, AccountState, Deletion, Millis, SearchField, ShardEpoch, ShardId};
 

@@ -11,7 +11,7 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 use tonic::Code;
 
 use crate::messages;
-use crate::target::{Extension, LoginResponseSummary, Login};
+use crate::target::{Extension, Login, LoginResponseSummary};
 
 const LOGIN_METHOD: &str = "password";
 const SESSION_TTL_S: i64 = 86_400;

@@ -211,7 +211,12 @@ pub(super) async fn fail_disk_at(
 }
 
 /// Breaks all connections of the node that passes the point, after `passes` earlier passes.
-pub(super) async fn reset_connections_at(run: &FaultContext, point: &str, passes: u64, duration: Duration) -> bool {
+pub(super) async fn reset_connections_at(
+    run: &FaultContext,
+    point: &str,
+    passes: u64,
+    duration: Duration,
+) -> bool {
     arm_fault_and_wait(run, point, passes, CrashEffect::Reset, duration)
         .await
         .is_some()

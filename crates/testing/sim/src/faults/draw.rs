@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 use holdfast_types::SplitMix64;
 
 pub use self::regions::draw_regions;
-use crate::config::{DamagedPart, PermanentFault, Fault, BootstrapCrash, IdentityPart, Node, ScheduledFault, Target};
+use crate::config::{
+    BootstrapCrash, DamagedPart, Fault, IdentityPart, Node, PermanentFault, ScheduledFault, Target,
+};
 
 /// No faults happen in this time at the start, so that there is data to lose.
 const WARM_UP_MS: u64 = 3_000;
@@ -280,7 +282,12 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
 
 /// In one of twelve runs, replaces the faults by a story (a multi-step fault). Faults of the links
 /// between clients and nodes are kept.
-pub fn draw_multi_step_fault(choices: &mut SplitMix64, faults: &mut Vec<ScheduledFault>, nodes: u64, safety_ms: u64) {
+pub fn draw_multi_step_fault(
+    choices: &mut SplitMix64,
+    faults: &mut Vec<ScheduledFault>,
+    nodes: u64,
+    safety_ms: u64,
+) {
     if choices.below(12) > 0 {
         return;
     }
@@ -308,7 +315,10 @@ fn add_trigger_faults(choices: &mut SplitMix64, faults: &mut Vec<ScheduledFault>
         | Fault::DiskFailsAt { point, .. }
         | Fault::ResetAt { point, .. } = &scheduled.fault
         {
-            for (number, fault) in faults_reaching_crash_point(point, choices, nodes).into_iter().enumerate() {
+            for (number, fault) in faults_reaching_crash_point(point, choices, nodes)
+                .into_iter()
+                .enumerate()
+            {
                 let after_ms = 200 + TRIGGER_FAULT_INTERVAL_MS * number as u64;
                 provocations.push(ScheduledFault {
                     at_ms: scheduled.at_ms + after_ms,

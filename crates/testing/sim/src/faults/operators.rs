@@ -14,7 +14,9 @@ use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::membership::{add_and_promote_node, ensure_learner, fetch_members, replace_member, update_addresses};
+use self::membership::{
+    add_and_promote_node, ensure_learner, fetch_members, replace_member, update_addresses,
+};
 use super::FaultContext;
 use crate::cluster::{Cluster, admin_address, machine_id_of_member, member_addresses};
 use crate::config::Target;
@@ -41,7 +43,11 @@ pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
     let id = run.cluster.add_machine_for_joining();
     run.cluster.membership_changes().joining.insert(id);
     let cluster = run.cluster.clone();
-    on_operators_machine(run, async move { add_and_promote_node(&cluster, id, until).await }).await;
+    on_operators_machine(
+        run,
+        async move { add_and_promote_node(&cluster, id, until).await },
+    )
+    .await;
     sleep_until(until).await;
     !run.cluster.membership_changes().joining.contains(&id)
 }

@@ -83,7 +83,10 @@ async fn corrupt_digest(disk: &FaultyDisk) {
     const HEALTHY_DISK_EXPECTATION: &str = "no other fault affects this disk";
     let engine = disk.open().expect(HEALTHY_DISK_EXPECTATION);
     let key = layout::state_key(ShardId(0));
-    let stored = engine.view().get(Family::Meta, &key).expect(HEALTHY_DISK_EXPECTATION);
+    let stored = engine
+        .view()
+        .get(Family::Meta, &key)
+        .expect(HEALTHY_DISK_EXPECTATION);
     let mut state = State::decode(&stored.unwrap_or_default()).expect(HEALTHY_DISK_EXPECTATION);
     state.digest[0] ^= 1;
     let mut batch = Batch::default();
@@ -98,7 +101,11 @@ pub(super) async fn pause_snapshot_transfer(run: &FaultContext, duration: Durati
     for id in run.cluster.voters() {
         operators::trigger_snapshot(run, Target::Node(id), POLL_INTERVAL).await;
     }
-    let failures = || run_end::coverage_mark_counts().get("snapshot.send-failed").copied();
+    let failures = || {
+        run_end::coverage_mark_counts()
+            .get("snapshot.send-failed")
+            .copied()
+    };
     let cluster = &run.cluster;
     let receiver = cluster.add_machine_for_joining();
     let pause = async {

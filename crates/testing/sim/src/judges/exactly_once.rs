@@ -62,7 +62,9 @@ fn request_answer(call: &Operation) -> Option<RequestAnswer<'_>> {
             ..
         } => Some(RequestAnswer::Made(*revision, Some(*action))),
         Outcome::DefinitelyNot(Reason::EtagMismatch { .. }) => Some(RequestAnswer::EtagMismatch),
-        Outcome::DefinitelyNot(reason) if reason.is_recorded_for_retries() => Some(RequestAnswer::Refused(reason)),
+        Outcome::DefinitelyNot(reason) if reason.is_recorded_for_retries() => {
+            Some(RequestAnswer::Refused(reason))
+        }
         _ => None,
     }
 }
@@ -145,7 +147,8 @@ fn check_refused_without_effect(request: &Request<'_>, evidence: &Evidence<'_>, 
         _ => false,
     };
     let alone_creates = creates(request.input) && !others().any(|other| creates(other.input));
-    let alone_deletes = request.input.may_lead_to_purge() && !others().any(|other| other.input.may_lead_to_purge());
+    let alone_deletes =
+        request.input.may_lead_to_purge() && !others().any(|other| other.input.may_lead_to_purge());
     for (view, seen_by) in track.views.values() {
         let trace = if request.input.fingerprint() == Some(view.fingerprint.as_str()) {
             "its display name"

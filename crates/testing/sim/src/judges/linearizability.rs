@@ -324,7 +324,11 @@ mod tests {
         };
         let mut history = History::default();
         history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
-        history.ok((20, 30), lifecycle_input("a", LifecycleChange::Hold), changed(held));
+        history.ok(
+            (20, 30),
+            lifecycle_input("a", LifecycleChange::Hold),
+            changed(held),
+        );
         history.ok((40, 50), delete("a"), changed(pending(3, true)));
         let mut kept = history.clone();
         kept.ok((80, 90), get("a"), Output::Purged);

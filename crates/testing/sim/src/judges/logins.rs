@@ -33,7 +33,9 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
     let of = |account: &str| by_account.get(account).map_or(&[][..], Vec::as_slice);
     for event in events {
         let wrong = match &event.fact {
-            LoginFact::Used { secret, mark } => check_secret_reuse(event, *mark, uses.entry(secret).or_default()),
+            LoginFact::Used { secret, mark } => {
+                check_secret_reuse(event, *mark, uses.entry(secret).or_default())
+            }
             LoginFact::CodeRedeemed { code, purpose, .. } => {
                 check_secret_reuse(event, 1, uses.entry(code).or_default())
                     .or_else(|| find_code_invalidation(event, code, purpose, of(&event.account)))

@@ -444,7 +444,13 @@ impl MockService {
     }
 }
 
-fn update_identifier_claims(rows: &mut ServiceRows, account: &str, before: &Account, after: &Account, now_ms: u64) {
+fn update_identifier_claims(
+    rows: &mut ServiceRows,
+    account: &str,
+    before: &Account,
+    after: &Account,
+    now_ms: u64,
+) {
     let identifiers = |account: &Account| match account {
         Account::Present(Present { identifiers, .. }) => identifiers.clone(),
         Account::Absent | Account::Purged => Default::default(),

@@ -126,7 +126,10 @@ impl Present {
 
     /// The account's state in the API, derived from its pending deletion and its restrictions.
     pub(crate) fn state(&self) -> State {
-        match (self.pending, self.restricted || fingerprint_restricts(&self.fingerprint)) {
+        match (
+            self.pending,
+            self.restricted || fingerprint_restricts(&self.fingerprint),
+        ) {
             (true, _) => State::PendingDeletion,
             (false, true) => State::Suspended,
             (false, false) => State::Active,

@@ -294,7 +294,9 @@ impl<'h> ReplayState<'_, 'h> {
         {
             let deletes = |at: &usize| {
                 let request = &self.evidence.requests[*at];
-                request.input.may_lead_to_purge() && request.may_have_effect() && request.invoked < observed.returned()
+                request.input.may_lead_to_purge()
+                    && request.may_have_effect()
+                    && request.invoked < observed.returned()
             };
             let requests = self.evidence.tracks.get(account).map(|track| &track.requests);
             if pending || requests.is_some_and(|requests| requests.iter().any(deletes)) {

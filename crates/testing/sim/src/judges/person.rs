@@ -146,7 +146,8 @@ impl Person {
 
     /// Whether the cluster still has to purge one of the accounts by itself.
     pub fn has_pending_purge(&self) -> bool {
-        let holders = [FIRST_ACCOUNT, SECOND_ACCOUNT].map(|side| &self.accounts[self.surviving_account_index(side)]);
+        let holders =
+            [FIRST_ACCOUNT, SECOND_ACCOUNT].map(|side| &self.accounts[self.surviving_account_index(side)]);
         holders
             .iter()
             .any(|one| one.stage == ErasureStage::Pending && !one.is_held)
@@ -252,7 +253,10 @@ impl Person {
             return Err(Violation::new("nothing lost", message));
         }
         if std::mem::take(&mut self.must_be_separate) && is_merged {
-            let message = format!("{} is merged again, although that was undone", self.ids[SECOND_ACCOUNT]);
+            let message = format!(
+                "{} is merged again, although that was undone",
+                self.ids[SECOND_ACCOUNT]
+            );
             return Err(Violation::new("nothing forgotten", message));
         }
         // If a restore left it unknown whether the accounts are merged, compare each account with
@@ -265,7 +269,9 @@ impl Person {
             }
         });
         self.is_merged = is_merged;
-        if std::mem::take(&mut self.is_second_open) && self.accounts[SECOND_ACCOUNT].stage != ErasureStage::Gone {
+        if std::mem::take(&mut self.is_second_open)
+            && self.accounts[SECOND_ACCOUNT].stage != ErasureStage::Gone
+        {
             self.accounts[SECOND_ACCOUNT].stage = read[self.surviving_account_index(SECOND_ACCOUNT)].stage;
             self.due_ms[SECOND_ACCOUNT] = 0;
         }
@@ -366,7 +372,9 @@ mod tests {
         let mut person = Person::new("p");
         person.apply(FIRST_ACCOUNT, Effect::Activated);
         person.apply(SECOND_ACCOUNT, Effect::Activated);
-        deeds.iter().for_each(|deed| person.apply(FIRST_ACCOUNT, deed.clone()));
+        deeds
+            .iter()
+            .for_each(|deed| person.apply(FIRST_ACCOUNT, deed.clone()));
         person
     }
 
@@ -489,7 +497,10 @@ mod tests {
     #[test]
     fn a_withdrawal_destroys_the_second_key_only_during_a_merge() {
         let apart = person_with_keys(&[Effect::Withdrew]);
-        assert_eq!(apart.judge_erasure(SECOND_ACCOUNT, false, &[]), Err("has lost its key"));
+        assert_eq!(
+            apart.judge_erasure(SECOND_ACCOUNT, false, &[]),
+            Err("has lost its key")
+        );
         let person = person_with_keys(&[Effect::Merged(true), Effect::Withdrew, Effect::Merged(false)]);
         for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
             assert_eq!(person.judge_erasure(side, false, &[]), Ok(()));

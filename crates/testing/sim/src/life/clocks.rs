@@ -33,7 +33,10 @@ const IGNORED_CLOCK_JUMP_MS_MAX: u64 = 20_000;
 
 impl LifeContext<'_> {
     pub(super) async fn skew_all_clocks(&self, by_ms: i64, for_ms: u64, restarts: bool) -> JudgeResult {
-        let (counter, request_id) = (format!("count-{}", self.highest_applied_index()), self.request_id());
+        let (counter, request_id) = (
+            format!("count-{}", self.highest_applied_index()),
+            self.request_id(),
+        );
         self.put_item_with_ttl("before", LONG_TTL_MS).await?;
         self.check_increment_applied_once(&counter, &request_id).await?;
         let who = self.sign_up("clocks-").await?;

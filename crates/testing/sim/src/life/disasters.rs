@@ -13,7 +13,7 @@ use holdfast_types::{NodeId, ShardId};
 use uuid::Uuid;
 
 use super::people::RequestKind;
-use super::{JudgeResult, LifeContext, CLIENT_WORK_DURATION, wait_until_or_report};
+use super::{CLIENT_WORK_DURATION, JudgeResult, LifeContext, wait_until_or_report};
 use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person};
@@ -154,7 +154,8 @@ impl LifeContext<'_> {
             .matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) == ErasureStage::Active)
             .first()
         {
-            self.send_request(*who, FIRST_ACCOUNT, RequestKind::Delete).await?;
+            self.send_request(*who, FIRST_ACCOUNT, RequestKind::Delete)
+                .await?;
         }
         // An erasure must survive a restore only once the cluster reports it as recorded in the
         // erasure ledger. Waiting for that report also tests that it is true.

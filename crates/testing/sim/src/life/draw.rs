@@ -2,7 +2,9 @@
 
 use std::num::NonZeroU64;
 
-use crate::config::{Chapter, Configuration, PermanentFault, Fault, Life, RealmRules, Regions, Target, Workload};
+use crate::config::{
+    Chapter, Configuration, Fault, Life, PermanentFault, RealmRules, Regions, Target, Workload,
+};
 use crate::workload::dice::Dice;
 
 /// The id of this module's random number stream, which keeps its choices independent of other
@@ -42,7 +44,11 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
     if dice.percent_chance(60) {
         let size_ms = [600_000, 18_000_000, 3_456_000_000][dice.below(3) as usize];
         chapters.push(Chapter::WrongClocks {
-            by_ms: if dice.percent_chance(70) { size_ms } else { -size_ms },
+            by_ms: if dice.percent_chance(70) {
+                size_ms
+            } else {
+                -size_ms
+            },
             for_ms: if dice.percent_chance(80) {
                 dice.between(3_000, 10_000)
             } else {

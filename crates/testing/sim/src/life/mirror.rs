@@ -4,7 +4,7 @@
 use holdfast_client::{ImportOptions, v1};
 
 use super::calls::{call, import_result};
-use super::{JudgeResult, LifeContext, CLIENT_WORK_DURATION};
+use super::{CLIENT_WORK_DURATION, JudgeResult, LifeContext};
 use crate::config::Fault;
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord};

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::calls::{change, item_name};
 use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
-use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person, OwnedRecord, SECOND_ACCOUNT};
+use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};
 use crate::privacy::{PURPOSE, REALM, account_name, marker};
 use crate::trace;
 

@@ -5,7 +5,7 @@ use holdfast_client::v1;
 
 use super::calls::{call, collection_name};
 use super::{JudgeResult, LifeContext, wait_until_or_report};
-use crate::judges::person::{Account, ErasureStage, Person, OwnedRecord};
+use crate::judges::person::{Account, ErasureStage, OwnedRecord, Person};
 use crate::privacy::{PURPOSE, REALM, account_name};
 use crate::trace;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_accounts::{View as _, find_final_survivor, kind};
 use holdfast_backup::{
-    BackupError, ChosenBackup, Generations, Keys, LaterErasures, Ledger, ErasureLineage, Manifest, Place,
+    BackupError, ChosenBackup, ErasureLineage, Generations, Keys, LaterErasures, Ledger, Manifest, Place,
 };
 use holdfast_consensus::{NewCluster, PeerAddresses, PointInTime};
 use holdfast_restore::{Origin, Preflight, Report, RestoreHost, RestoreOptions, ScratchStore};

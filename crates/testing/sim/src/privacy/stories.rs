@@ -12,7 +12,7 @@ use super::{
     purpose_keys, retry_until, set_retention,
 };
 use crate::history::PERSON_ID_PREFIX;
-use crate::judges::person::{Effect, FIRST_ACCOUNT, Person, OwnedRecord, SECOND_ACCOUNT};
+use crate::judges::person::{Effect, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};
 use crate::trace;
 use crate::workload::convert::token_index;
 use crate::workload::dice::Dice;
@@ -58,7 +58,11 @@ impl PrivacyWorkload {
         for number in 1.. {
             drop(Box::pin(consumer.catch_up(self)).await);
             let person = Person::new(&format!("{PERSON_ID_PREFIX}{number}"));
-            if Box::pin(story.run_scenario(&person, &mut consumer)).await.is_err() || Instant::now() >= until {
+            if Box::pin(story.run_scenario(&person, &mut consumer))
+                .await
+                .is_err()
+                || Instant::now() >= until
+            {
                 return;
             }
             sleep(Duration::from_millis(story.dice.between(100, 1_500))).await;

@@ -148,7 +148,9 @@ impl Consumer {
             start: match *start {
                 FeedStart::Now => None,
                 FeedStart::Snapshot => Some(Start::Snapshot(v1::SnapshotStart {})),
-                FeedStart::After(message) => Some(Start::Cursor(self.recorder.message_cursor(message).into())),
+                FeedStart::After(message) => {
+                    Some(Start::Cursor(self.recorder.message_cursor(message).into()))
+                }
             },
             include_accounts: true,
             ..v1::WatchAccountsRequest::default()

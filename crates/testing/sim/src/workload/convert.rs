@@ -6,7 +6,9 @@ use holdfast_client::{ClientError, v1};
 use holdfast_types::ConsistencyToken;
 
 use super::request::fingerprint_of;
-use crate::history::{AccountView, ChangeKind, FeedChange, Outcome, Output, Reason, SUPPORT_RESTRICTION_CODE, State};
+use crate::history::{
+    AccountView, ChangeKind, FeedChange, Outcome, Output, Reason, SUPPORT_RESTRICTION_CODE, State,
+};
 
 /// The identifiers in one element of a request's list of changes. A refusal contains only the
 /// element's index, so the identifier is looked up here.
@@ -47,7 +49,10 @@ pub(super) fn view(account: &v1::Account) -> Option<AccountView> {
         state,
         update_time_ms: account.update_time.as_ref().map_or(0, millis),
         purge_time_ms: account.purge_time.as_ref().map(millis),
-        restricted: account.restrictions.iter().any(|one| one.code == SUPPORT_RESTRICTION_CODE),
+        restricted: account
+            .restrictions
+            .iter()
+            .any(|one| one.code == SUPPORT_RESTRICTION_CODE),
         held: !account.legal_holds.is_empty(),
     })
 }

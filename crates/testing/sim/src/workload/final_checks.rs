@@ -49,7 +49,10 @@ pub async fn probe(cluster: &Arc<Cluster>, recorder: &Recorder, timeout: Duratio
     let caller = new_caller(PROBE_CLIENT_NUMBER, endpoints, recorder)?;
     let work = cluster.operators_machine().spawn(async move {
         let until = Instant::now() + timeout;
-        let mut dice = Dice::new(caller.recorder.call_count() as u64, u64::from(PROBE_CLIENT_NUMBER));
+        let mut dice = Dice::new(
+            caller.recorder.call_count() as u64,
+            u64::from(PROBE_CLIENT_NUMBER),
+        );
         loop {
             let account = format!("probe.{}", caller.recorder.call_count());
             let fingerprint = caller.recorder.next_fingerprint(PROBE_CLIENT_NUMBER);

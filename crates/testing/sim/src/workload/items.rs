@@ -16,7 +16,8 @@ use holdfast_client::CallOptions;
 use tokio::time::{Instant, sleep};
 
 use self::calls::{
-    BRIEF_COLLECTION_TTL_MS, COLLECTIONS, KEYS, PairClient, UNIQUE_COLLECTIONS, all_items, items_of_account, key_count,
+    BRIEF_COLLECTION_TTL_MS, COLLECTIONS, KEYS, PairClient, UNIQUE_COLLECTIONS, all_items, items_of_account,
+    key_count,
 };
 pub(super) use self::realms::declare_collections;
 use super::Recorder;
@@ -26,8 +27,8 @@ use super::retries::DeferredRetry;
 use crate::cluster::Cluster;
 use crate::config::Configuration;
 use crate::history::{
-    AccountIndex, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent, REALM_ITEMS_INDEX,
-    Precondition,
+    AccountIndex, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent, Precondition,
+    REALM_ITEMS_INDEX,
 };
 
 /// The id of this module's random number stream, which keeps its choices independent of other
@@ -100,7 +101,9 @@ pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
             let all: Vec<ItemAddress> = all_items().collect();
             match Box::pin(pair.batch_get(&all)).await {
                 Ok(answer) => record_call(&own, &pair, invoked, ItemCall::Read(None, all), Some(answer)),
-                Err(error) => own.record_violation(format!("the items of pair {number} cannot be read: {error}")),
+                Err(error) => {
+                    own.record_violation(format!("the items of pair {number} cannot be read: {error}"))
+                }
             }
         }
     });
@@ -268,7 +271,10 @@ impl ItemClient {
     }
 
     async fn read_realm_items(&mut self) {
-        let (invoked, place) = (now_ns(), self.draw_item(REALM_ITEMS_INDEX, &[Collection::Unowned]));
+        let (invoked, place) = (
+            now_ns(),
+            self.draw_item(REALM_ITEMS_INDEX, &[Collection::Unowned]),
+        );
         let answer = calls::definite_answer(self.pair.get(place).await);
         self.record_read(invoked, ItemCall::Read(None, vec![place]), answer);
         self.list(place).await;
@@ -358,7 +364,9 @@ impl ItemClient {
             // whether a moved item collided with an existing key.
             ItemAddress(0, Collection::Moved, _) => None,
             _ if self.dice.percent_chance(40) => Some(self.dice.between(1, 2_000)),
-            ItemAddress(_, collection, _) => (collection == Collection::Brief).then_some(BRIEF_COLLECTION_TTL_MS),
+            ItemAddress(_, collection, _) => {
+                (collection == Collection::Brief).then_some(BRIEF_COLLECTION_TTL_MS)
+            }
         }
     }
 

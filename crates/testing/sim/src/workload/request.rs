@@ -127,7 +127,10 @@ pub(super) fn fingerprint_of(account: &v1::Account) -> Option<&str> {
     };
     let codes = |account: &v1::Account| -> Vec<String> {
         let codes = account.restrictions.iter().map(|restriction| &restriction.code);
-        codes.filter(|code| *code != SUPPORT_RESTRICTION_CODE).cloned().collect()
+        codes
+            .filter(|code| *code != SUPPORT_RESTRICTION_CODE)
+            .cloned()
+            .collect()
     };
     let values = |account: &v1::Account| -> Vec<_> {
         let attributes = account.attributes.iter();
@@ -426,7 +429,10 @@ mod tests {
             assert_eq!(fingerprint_of(&stale), None);
             let mut free = whole;
             free.restrictions.clear();
-            assert_eq!(fingerprint_of(&free).is_none(), fingerprint_restricts(fingerprint));
+            assert_eq!(
+                fingerprint_of(&free).is_none(),
+                fingerprint_restricts(fingerprint)
+            );
         }
         let mut tombstone = v1::Account::default();
         assert_eq!(fingerprint_of(&tombstone), Some(""));

@@ -256,7 +256,9 @@ impl SessionClient {
         let answer = self.transact(id, vec![removal, session_write(&key, "")]).await;
         self.record_session_or_stamp_use(id, invoked, &old, &answer, &SESSION_ENDED_REASONS);
         self.record_session_ending(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
-        answer.ok().map(|()| self.record_session_creation(id, invoked, key, old))
+        answer
+            .ok()
+            .map(|()| self.record_session_creation(id, invoked, key, old))
     }
 
     async fn log_out(&mut self, id: &str, key: String) -> Option<()> {
@@ -407,7 +409,11 @@ impl SessionClient {
 
 /// Picks one of the newest entries. Prefers the last one, which is the most likely to be valid.
 fn pick_recent(dice: &mut Dice, all: &[String]) -> Option<String> {
-    let count = if dice.percent_chance(50) { 1 } else { RECENT_SESSION_COUNT };
+    let count = if dice.percent_chance(50) {
+        1
+    } else {
+        RECENT_SESSION_COUNT
+    };
     dice.pick(&all[all.len().saturating_sub(count)..]).cloned()
 }
 

@@ -234,7 +234,9 @@ impl Worker {
 
     /// Any account of the pool.
     pub(super) fn random_account(&mut self) -> String {
-        self.caller.pool.random_account(&mut self.dice, self.workload.hot_share)
+        self.caller
+            .pool
+            .random_account(&mut self.dice, self.workload.hot_share)
     }
 
     /// Chooses how to send a call: usually through the production client, and sometimes as a single

@@ -26,7 +26,9 @@ pub async fn run(pass: &mut ErasureCompactionPass) -> Option<CompactionBlocker> 
                 assert!((done_before..=total_bytes).contains(&done_bytes));
                 done_before = done_bytes;
             }
-            Progress::Waiting(CompactionBlocker::ObsoleteFiles) => tokio::time::sleep(Duration::from_millis(20)).await,
+            Progress::Waiting(CompactionBlocker::ObsoleteFiles) => {
+                tokio::time::sleep(Duration::from_millis(20)).await
+            }
             Progress::Waiting(obstacle) => return Some(obstacle),
         }
     }
@@ -67,12 +69,21 @@ pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
         "bound",
     ];
     for text in gone {
-        assert!(subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")), "{text} before");
+        assert!(
+            subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")),
+            "{text} before"
+        );
     }
-    assert_eq!(run(&mut ErasureCompactionPass::begin(engine).expect("it begins")).await, None);
+    assert_eq!(
+        run(&mut ErasureCompactionPass::begin(engine).expect("it begins")).await,
+        None
+    );
     for _ in 0..2 {
         for text in gone.iter().chain(&["cleared"]) {
-            assert!(!subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")), "{text} after");
+            assert!(
+                !subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")),
+                "{text} after"
+            );
         }
         assert!(subject.has_text("personal-alive"));
         let expected = pairs(&[("a", "new"), ("b", "personal-alive")]);
@@ -101,7 +112,10 @@ pub async fn a_pass_waits_for_earlier_copies<S: Subject>(subject: S) {
     assert_eq!(run(&mut pass).await, Some(CompactionBlocker::OpenView));
     assert!(get(&*view, "a").is_some());
     drop(view);
-    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::KeptView("monday".into())));
+    assert_eq!(
+        run(&mut pass).await,
+        Some(CompactionBlocker::KeptView("monday".into()))
+    );
     assert!(get(&*monday, "a").is_some());
     kept.release("monday").await.expect("it is released");
     assert_eq!(run(&mut pass).await, Some(CompactionBlocker::StagedTables));
@@ -120,7 +134,10 @@ pub async fn a_pass_waits_for_a_view_that_is_kept_during_it<S: Subject>(subject:
     write(&*engine, put("a", "new"));
     let mut pass = ErasureCompactionPass::begin(engine.clone()).expect("it begins");
     drop(engine.kept_views().keep("monday").await.expect("it is kept"));
-    assert_eq!(run(&mut pass).await, Some(CompactionBlocker::KeptView("monday".into())));
+    assert_eq!(
+        run(&mut pass).await,
+        Some(CompactionBlocker::KeptView("monday".into()))
+    );
     assert!(subject.has_text("personal-text"));
     let released = engine.kept_views().release("monday").await;
     released.expect("it is released");

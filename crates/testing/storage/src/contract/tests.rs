@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::faulty::{FaultyDisk, FaultyEngine};
-use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, WriteStallState, Usage, View};
+use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, Usage, View, WriteStallState};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::ErasureCompactor;
-use holdfast_storage::staging::{StagedTable, TableStaging, StagingLimits};
+use holdfast_storage::staging::{StagedTable, StagingLimits, TableStaging};
 
 /// The bug planted in an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

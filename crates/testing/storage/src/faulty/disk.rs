@@ -18,7 +18,7 @@ use super::image::Image;
 use super::kept::KeptViewMap;
 use super::remnants::{OldRowTracker, row_contains};
 use super::staging::StoredTable;
-use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, WriteStallState, View};
+use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, View, WriteStallState};
 
 /// The current faults of a disk. The default is a healthy disk. [`FaultyDisk::configure`] changes
 /// the faults while the disk is in use.

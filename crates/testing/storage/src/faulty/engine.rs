@@ -15,7 +15,7 @@ use super::disk::{Disk, FlippedRows, Shared};
 use super::image::Image;
 use super::slow_reads;
 use holdfast_storage::engine::{
-    Batch, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, WriteStallState, Usage, View,
+    Batch, Direction, Engine, EngineError, NonBlockingRead, Row, Seq, Usage, View, WriteStallState,
 };
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::ErasureCompactor;
@@ -236,7 +236,8 @@ impl Engine for FaultyEngine {
 
     fn stall(&self) -> WriteStallState {
         // A dead engine does not block writes, but rejects them.
-        self.disk().map_or(WriteStallState::None, |disk| disk.faults.stall)
+        self.disk()
+            .map_or(WriteStallState::None, |disk| disk.faults.stall)
     }
 }
 

@@ -12,7 +12,7 @@ use holdfast_types::Family;
 use super::FaultyEngine;
 use super::remnants::RowVersion;
 use holdfast_storage::engine::{Engine, EngineError};
-use holdfast_storage::rewriting::{CompactionBlocker, Progress, Rewrite, ErasureCompactor};
+use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactor, Progress, Rewrite};
 
 /// How long a compaction step takes, in addition to its flush.
 const STEP_DURATION: Duration = Duration::from_millis(10);

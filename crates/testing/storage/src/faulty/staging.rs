@@ -10,7 +10,7 @@ use holdfast_types::Family;
 use super::FaultyEngine;
 use super::remnants::row_contains;
 use holdfast_storage::engine::{EngineError, Row};
-use holdfast_storage::staging::{StagedTable, TableStaging, StagingLimits};
+use holdfast_storage::staging::{StagedTable, StagingLimits, TableStaging};
 
 /// A staged table with its rows.
 pub(super) struct StoredTable {

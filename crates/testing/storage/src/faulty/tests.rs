@@ -9,7 +9,7 @@ use holdfast_types::Family;
 
 use super::*;
 use holdfast_storage::engine::{Batch, Direction, Engine, EngineError, Seq, WriteStallState};
-use holdfast_storage::rewriting::{CompactionBlocker, Progress, ErasureCompactor};
+use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactor, Progress};
 use holdfast_storage::staging::TableStaging;
 
 fn put(key: u64, value: &'static str) -> Batch {

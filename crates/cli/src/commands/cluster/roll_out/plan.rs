@@ -226,7 +226,9 @@ impl ClusterView {
                     .node_in_pod(pod_of(member))
                     .filter(|node| node.node_id == member.node_id);
                 if let Some(why) = next::restart_blocker(member.node_id, node, leader) {
-                    return Err(transient_failure(format!("{why}; fix that before you remove voters")));
+                    return Err(transient_failure(format!(
+                        "{why}; fix that before you remove voters"
+                    )));
                 }
             }
         }

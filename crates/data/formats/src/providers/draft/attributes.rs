@@ -148,7 +148,12 @@ impl AccountDraft {
             let mut is_harmless = true;
             for (path, text) in line.values {
                 let mut value = Value::from(text);
-                match self.mapping.clone().mark_seen_and_get_meaning(&path).filter(|_| path != name) {
+                match self
+                    .mapping
+                    .clone()
+                    .mark_seen_and_get_meaning(&path)
+                    .filter(|_| path != name)
+                {
                     Some(meaning) => self.add_value(meaning, &path, value.take())?,
                     None => self.screen_scalar(&path, &mut value),
                 }

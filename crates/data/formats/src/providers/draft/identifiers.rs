@@ -157,7 +157,13 @@ impl AccountDraft {
     }
 
     /// Adds an identifier that failed local validation, so that the cluster accepts or rejects it.
-    fn add_unvalidated_identifier(&mut self, kind: IdentifierKind, issuer: &str, value: &str, verified: bool) {
+    fn add_unvalidated_identifier(
+        &mut self,
+        kind: IdentifierKind,
+        issuer: &str,
+        value: &str,
+        verified: bool,
+    ) {
         let new = new_identifier(kind, issuer, value);
         let is_same = |known: &IdentifierJson| (&known.kind, &known.value) == (&new.kind, &new.value);
         let known = self.account.identifiers.iter().position(is_same);

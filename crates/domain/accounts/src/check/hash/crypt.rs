@@ -36,7 +36,11 @@ pub(super) fn violation(text: &str) -> Option<&'static str> {
         return Some(NOT_A_HASH);
     }
     let fields: Vec<&str> = rest.split('$').collect();
-    let ends_with = |length| fields.last().is_some_and(|end| looks_like_encoded_bytes(end, length));
+    let ends_with = |length| {
+        fields
+            .last()
+            .is_some_and(|end| looks_like_encoded_bytes(end, length))
+    };
     let (is_whole, otherwise) = match scheme {
         "2a" | "2b" | "2x" | "2y" => {
             let is_whole = matches!(fields[..], [_, end] if end.len() == BCRYPT_CHARACTERS);

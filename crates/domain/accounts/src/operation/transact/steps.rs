@@ -8,7 +8,9 @@ use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Milli
 
 use super::sessions;
 use crate::draft::{OpResult, PlanDraft};
-use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemStepResults, RequiredRight, StepPath, View};
+use crate::{
+    Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemStepResults, RequiredRight, StepPath, View,
+};
 
 /// What a transaction's steps have done so far.
 #[derive(Default)]

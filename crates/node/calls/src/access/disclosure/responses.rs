@@ -73,7 +73,9 @@ fn accounts_of_transaction(request: &v1::TransactRequest) -> Vec<&str> {
 fn selection_of_search(search: &v1::SearchAccountsRequest) -> AccountSelection {
     match &search.query {
         None => AccountSelection::All,
-        Some(Query::Time(range)) if range.start_time.is_none() && range.end_time.is_none() => AccountSelection::All,
+        Some(Query::Time(range)) if range.start_time.is_none() && range.end_time.is_none() => {
+            AccountSelection::All
+        }
         Some(_) => AccountSelection::Found,
     }
 }

@@ -1,6 +1,6 @@
 //! Converts RecordLogin and CompleteLogin.
 
-use holdfast_accounts::{Login, Operation, ConsumedLoginProof, UsedCredential};
+use holdfast_accounts::{ConsumedLoginProof, Login, Operation, UsedCredential};
 use holdfast_types::Rejection;
 
 use super::credential_id;
@@ -99,7 +99,12 @@ fn read_used_credential(check: &mut Check, used: Used) -> Option<UsedCredential>
             let what = ConsumedLoginProof::RecoveryCode { index: used.index };
             ("recovery_code", used.credential_id, used.etag, what)
         }
-        Used::Password(used) => ("password", used.credential_id, used.etag, ConsumedLoginProof::Password),
+        Used::Password(used) => (
+            "password",
+            used.credential_id,
+            used.etag,
+            ConsumedLoginProof::Password,
+        ),
         Used::Totp(used) => {
             let what = ConsumedLoginProof::Totp {
                 time_step: used.time_step,

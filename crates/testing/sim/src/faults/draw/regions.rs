@@ -32,7 +32,8 @@ pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
 /// a multi-step fault replaces the drawn faults. A cluster admits no read replica while it has only
 /// the features of release 0.1.0.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
-    let is_story = |one: &ScheduledFault| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
+    let is_story =
+        |one: &ScheduledFault| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
     if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.starts_at_feature_level_1() {
         return;
     }

@@ -161,7 +161,9 @@ impl EffectTimeWindow {
         if let Some(revision) = made {
             let seen = track.revision_reached_at(revision).map(|(since, _)| since);
             return EffectTimeWindow {
-                after: request.invoked.max(track.revision_not_exceeded_until(revision - 1)),
+                after: request
+                    .invoked
+                    .max(track.revision_not_exceeded_until(revision - 1)),
                 before: Some(seen.unwrap_or(NEVER).min(request.answered)),
                 made: true,
             };

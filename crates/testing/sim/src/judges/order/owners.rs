@@ -107,7 +107,12 @@ fn find_ownerships<'h>(
         let from = *first.get_or_insert(revision);
         let end = match holds(revision + 1) {
             Some(true) => continue,
-            Some(false) => OwnershipEnd::After(last_position_before_revision(track, revision + 1, evidence, answered)),
+            Some(false) => OwnershipEnd::After(last_position_before_revision(
+                track,
+                revision + 1,
+                evidence,
+                answered,
+            )),
             None if may_have_lost_identifier(track, revision, identifier, evidence) => OwnershipEnd::Open,
             None => OwnershipEnd::Never,
         };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Edge, DependencyGraph};
+use super::{DependencyGraph, Edge};
 
 impl DependencyGraph {
     /// The strongly connected components with more than one member (Tarjan 1972, without

@@ -4,7 +4,7 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
     AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
-    ItemCall, ItemView, REALM_ITEMS_INDEX, Precondition,
+    ItemCall, ItemView, Precondition, REALM_ITEMS_INDEX,
 };
 use crate::workload::convert::{duration, millis};
 

@@ -31,7 +31,11 @@ pub(in crate::workload) async fn declare_collections(
     let options = CallOptions::deadline(Duration::from_secs(10));
     let collections = [
         (Collection::Aside, v1::OnMerge::SetAside, None),
-        (Collection::Brief, v1::OnMerge::Delete, Some(BRIEF_COLLECTION_TTL_MS)),
+        (
+            Collection::Brief,
+            v1::OnMerge::Delete,
+            Some(BRIEF_COLLECTION_TTL_MS),
+        ),
         (Collection::Moved, v1::OnMerge::Move, None),
         (Collection::Credit, v1::OnMerge::SetAside, None),
         (Collection::Reserved, v1::OnMerge::SetAside, None),
@@ -147,7 +151,8 @@ impl ItemClient {
                     .await
                     .is_ok_and(|count| count > 0)
             {
-                self.recorder.record_violation("a deleted realm shows its items".into());
+                self.recorder
+                    .record_violation("a deleted realm shows its items".into());
             }
             sleep(RETRY_DELAY * 4).await;
         }
@@ -167,7 +172,8 @@ impl ItemClient {
             .create_realm(create_realm_request(TEMPORARY_REALM, config, &["share"]), options)
             .await?;
         if self.count_items_on_first_page().await? > 0 {
-            self.recorder.record_violation("a new realm has items of another".into());
+            self.recorder
+                .record_violation("a new realm has items of another".into());
         }
         self.pair.create(0).await?;
         let counter = ItemAddress(REALM_ITEMS_INDEX, Collection::Unowned, 0);

@@ -196,7 +196,12 @@ impl SessionClient {
     }
 
     /// Looks up a session, and extends (slides) its expiry now or later.
-    pub(super) async fn check_and_slide_session(&mut self, id: &str, collection: &str, key: &str) -> Option<()> {
+    pub(super) async fn check_and_slide_session(
+        &mut self,
+        id: &str,
+        collection: &str,
+        key: &str,
+    ) -> Option<()> {
         let (_, slide) = self.read_session(id, collection, key).await?;
         self.known
             .lock()
@@ -284,7 +289,13 @@ impl SessionClient {
         Some(())
     }
 
-    fn record_device_session(&self, id: &str, (invoked, returned): (u64, u64), key: String, from: SessionOrStamp) {
+    fn record_device_session(
+        &self,
+        id: &str,
+        (invoked, returned): (u64, u64),
+        key: String,
+        from: SessionOrStamp,
+    ) {
         let session = SessionOrStamp::Session(key.clone());
         self.recorder.record_session(SessionEvent {
             invoked,
