@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The options that store a position in the feed. They conflict with the `--by-…` and `--until`
 /// filters, because the position would move past the filtered changes.
-const CHECKPOINT_OPTIONS: [&str; 4] = ["to", "cursor_file", "snapshot", "acknowledge"];
+const OPTIONS_THAT_STORE_POSITION: [&str; 4] = ["to", "cursor_file", "snapshot", "acknowledge"];
 
 /// Stream the changes of accounts (CDC): as JSON Lines, into a PostgreSQL table or to NATS.
 ///
@@ -67,16 +67,16 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "FILE")]
     from_export: Option<PathBuf>,
     /// End before this time, or this long ago. `0s` is now.
-    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age, conflicts_with_all = CHECKPOINT_OPTIONS)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_or_age, conflicts_with_all = OPTIONS_THAT_STORE_POSITION)]
     until: Option<Timestamp>,
     /// Only changes that this caller made. `--caller` is your own name.
-    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = CHECKPOINT_OPTIONS)]
+    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = OPTIONS_THAT_STORE_POSITION)]
     by_caller: Option<String>,
     /// Only changes with this actor. `--actor` is your own name.
-    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = CHECKPOINT_OPTIONS)]
+    #[arg(long, value_name = "NAME", value_parser = not_empty, conflicts_with_all = OPTIONS_THAT_STORE_POSITION)]
     by_actor: Option<String>,
     /// Only changes that this import made.
-    #[arg(long, value_name = "UUID", value_parser = RequestId::parse, conflicts_with_all = CHECKPOINT_OPTIONS)]
+    #[arg(long, value_name = "UUID", value_parser = RequestId::parse, conflicts_with_all = OPTIONS_THAT_STORE_POSITION)]
     by_import: Option<RequestId>,
     /// Add the account to each change, as it is now.
     #[arg(long)]

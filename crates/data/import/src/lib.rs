@@ -1,7 +1,7 @@
-//! Turns a file into items, and reports their results. `holdfast import` sends the items to a
-//! cluster, and `holdfast load` makes a new cluster of them.
+//! Converts a file's records into accounts to import, and reports the result of each.
+//! `holdfast import` sends the accounts to a cluster, and `holdfast load` creates a new cluster.
 //!
-//! [`Input`] opens the file and makes its [`survey`]. [`lines`] converts the records on all cores.
+//! [`Input`] opens the file and pre-scans it ([`survey`]). [`lines`] converts records on all cores.
 //! [`Report`] gets each record and its result, in the order of the file, and lists the [`rejects`].
 //!
 //! The crate declares the options that both commands share. It prints nothing and calls no node.

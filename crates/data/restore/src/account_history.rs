@@ -365,7 +365,7 @@ pub(crate) fn add_stricter_restrictions(all: &mut Vec<Restriction>, others: &[Re
 
 /// Whether a read failed because the row cannot be decrypted. A damaged row counts too, because
 /// decrypting with a different key of the same ID gives that error.
-fn is_sealed<T>(read: &Result<T, EngineError>) -> bool {
+fn is_decryption_failure<T>(read: &Result<T, EngineError>) -> bool {
     matches!(
         read,
         Err(EngineError::Locked { .. } | EngineError::Damaged { .. })

@@ -246,7 +246,7 @@ impl<'t> AccountComparison<'t> {
 
     /// The callers that have changed a credential, in whichever account. If none is known, this
     /// falls back on those who moved it, changed any credential, or merged the account.
-    fn credential_authors(&self, id: Option<CredentialId>) -> Attribution {
+    fn callers_that_changed_credential(&self, id: Option<CredentialId>) -> Attribution {
         let id = id.map(|id| id.to_string()).unwrap_or_default();
         let changes = |moves: bool| {
             Attribution::from_steps(self.group.steps().filter(|step| {
@@ -433,7 +433,8 @@ impl<'t> AccountComparison<'t> {
         let holder = credential_holders.last().copied().unwrap_or(&self.last.id);
         let last = self.history.credentials(None, self.realm, holder)?;
         let Some((restored, last)) = restored.zip(last) else {
-            let attribution = Some(self.credential_authors(None)).filter(|one| !one.authors.is_empty());
+            let attribution =
+                Some(self.callers_that_changed_credential(None)).filter(|one| !one.authors.is_empty());
             let changed =
                 attribution.map(|attribution| self.finding(Change::CredentialsChanged, None, attribution));
             return Ok(AccountFindings {
@@ -467,7 +468,7 @@ impl<'t> AccountComparison<'t> {
         let mut name = |change, one: &Credential, used: Option<Millis>| {
             let attribution = match used {
                 Some(_) => Attribution::default(),
-                None => self.credential_authors(Some(one.id)),
+                None => self.callers_that_changed_credential(Some(one.id)),
             };
             let part = Part::Credential(one.id, one.value.kind());
             found.push(Finding {
@@ -480,7 +481,7 @@ impl<'t> AccountComparison<'t> {
             let new = last
                 .iter()
                 .find(|new| has_same_secret(old, new) && !self.is_revoked_secret(old, new));
-            let is_back = || new.is_some() || self.credential_authors(Some(old.id)).is_spared;
+            let is_back = || new.is_some() || self.callers_that_changed_credential(Some(old.id)).is_spared;
             let used = new.and_then(|new| last_code_use(old, &code_use_times(new)));
             match used.or_else(|| self.earlier_code_use(old).filter(|_| is_back())) {
                 Some(time) => name(Change::CodesUsed, old, Some(time)),

@@ -326,7 +326,7 @@ impl<'a> LaterChanges<'a> {
             Box::pin(self.write_start_record(state.view(), is_known, &changes.ending, host)).await?;
         }
         Box::pin(self.read_related_logs(state, erasure_replay, &mut changes, host)).await?;
-        host.finish_findings(&changes)?;
+        host.flush_findings(&changes)?;
         Ok(changes)
     }
 

@@ -167,7 +167,7 @@ pub trait RestoreHost {
     ///
     /// # Errors
     /// If the findings cannot be stored.
-    fn finish_findings(&mut self, _changes: &Changes) -> Result<(), BackupError> {
+    fn flush_findings(&mut self, _changes: &Changes) -> Result<(), BackupError> {
         Ok(())
     }
 }

@@ -407,10 +407,8 @@ impl<'b> JobChangeTracker<'b> {
                     .from
                     .as_ref()
                     .is_some_and(|one| !one.is_unexpired(self.now));
-            match (
-                any_event_touches(&own, &change.field),
-                any_event_touches(&others, &change.field),
-            ) {
+            let is_by_job = any_event_touches(&own, &change.field);
+            match (is_by_job, any_event_touches(&others, &change.field)) {
                 (true, false) => {
                     let tied_set = tied_sets
                         .iter()

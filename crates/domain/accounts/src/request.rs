@@ -195,7 +195,7 @@ impl Operation {
     }
 
     /// Whether Holdfast initiates the operation's changes, so that they do not count as account
-    /// activity. A failed login changes the account only to lock it.
+    /// activity. That includes failed logins, which change the account only to lock it.
     pub(crate) fn is_maintenance(&self) -> bool {
         matches!(
             self,

@@ -154,8 +154,8 @@ impl SteadyTime {
         *known = (log != Stamp(0)).then_some(anchor);
     }
 
-    /// Records that the real time is at least `passed`. If `is_now`, `passed` is another member's
-    /// current steady time, and not only a lower bound.
+    /// Advances this clock to `passed`, a time that is known to be in the past. `is_now` says that
+    /// it is another member's current time. After such a report, later ones are ignored.
     pub fn record_lower_bound(&self, passed: Stamp, is_now: bool, log: Stamp) {
         let mut known = self.0.lock();
         let mut anchor = TimeAnchor::reuse_or_new(*known, log);

@@ -82,7 +82,7 @@ impl SlowRequests {
     }
 
     /// Resets the per-second limit of log lines, and logs how many slow requests it suppressed.
-    pub fn begin_next_second(&self) {
+    pub fn advance_rate_window(&self) {
         let ended = {
             let mut state = self.state.lock();
             std::mem::take(&mut state.in_this_second)
@@ -180,7 +180,7 @@ mod tests {
             (latest.len(), seconds(&latest[0]), seconds(&latest[49])),
             (50, 60, 11)
         );
-        slow.begin_next_second();
+        slow.advance_rate_window();
         assert_eq!(slow.state.lock().in_this_second, 0);
     }
 

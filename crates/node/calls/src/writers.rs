@@ -77,7 +77,7 @@ impl WriteCountsByCaller {
 
     /// Begins the counts of a new second, and forgets idle callers. To be called once a second,
     /// when the load counters are sampled.
-    pub fn begin_next_second(&self, now: Millis) {
+    pub fn advance_rate_window(&self, now: Millis) {
         let (callers, began) = &mut *self.0.lock();
         *began = now;
         callers.retain(|_, counts| {
@@ -114,7 +114,7 @@ mod tests {
         for actor in ["a", "b", "c", "b"] {
             writers.count_writes("job", actor, &[Ok::<(), ()>(())]);
         }
-        writers.begin_next_second(Millis(9_000));
+        writers.advance_rate_window(Millis(9_000));
         writers.count_writes("job", "d", &[Err::<(), ()>(())]);
         let job = writers.recent(Duration::ZERO).remove(0);
         let seconds = [job.last_success_time, job.last_time].map(|time| time.unwrap().seconds);
@@ -135,9 +135,9 @@ mod tests {
             (job.writes, job.writes_per_second, job.refusals_per_second)
         };
         assert_eq!(job(), (2, 1.0, 0.5));
-        (0..WINDOW_SECONDS).for_each(|_| writers.begin_next_second(Millis(1)));
+        (0..WINDOW_SECONDS).for_each(|_| writers.advance_rate_window(Millis(1)));
         assert_eq!(job(), (2, 0.0, 0.0));
-        writers.begin_next_second(Millis(IDLE_TTL_MS));
+        writers.advance_rate_window(Millis(IDLE_TTL_MS));
         assert_eq!(recent(), []);
     }
 }

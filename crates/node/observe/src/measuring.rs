@@ -32,7 +32,7 @@ pub struct OverviewData {
 
 fn measure_for_overview(observer: &Observer, realms: &RealmMeasurements) {
     let now = observer.node.clock.now();
-    observer.calls.writers.begin_next_second(now);
+    observer.calls.writers.advance_rate_window(now);
     // A read error can be ignored here, because it has already stopped the node.
     let Ok(facts) = events::current_facts(observer) else {
         return;
@@ -63,7 +63,7 @@ pub async fn measure(observer: Arc<Observer>) {
         measure_for_overview(&observer, &realms);
         let staleness = observer.shard.group.staleness();
         observer.calls.load.sample(observer.node.clock.now(), staleness);
-        observer.calls.slow_requests.begin_next_second();
+        observer.calls.slow_requests.advance_rate_window();
         observer
             .streams
             .watchers

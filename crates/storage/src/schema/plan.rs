@@ -294,16 +294,8 @@ mod tests {
         );
         let stranger = AccountId::new("bob").unwrap();
         let both = rows.accounts(&[stranger, account.id.clone()]).unwrap();
-        assert_eq!(
-            both,
-            [
-                None,
-                Some(Versioned {
-                    value: account.clone(),
-                    stamp
-                })
-            ]
-        );
+        let value = account.clone();
+        assert_eq!(both, [None, Some(Versioned { value, stamp })]);
 
         let delete = plan(
             names

@@ -1,8 +1,8 @@
 //! Sessions: the session fields of an item's record, and session deadlines.
 //!
 //! The key of a deadline is the prefix, realm (4 bytes), time (8), account id, `/`, collection, `/`
-//! and the session's key. These rows sort after the other deadlines, and have no bucket. So a
-//! realm's due sessions are adjacent, and a scan reads no blocks of later deadlines.
+//! and the session's key. These keys have their own range, sorted by realm and time. So a scan for
+//! a realm's expired sessions reads adjacent rows, and none that are due later.
 
 use std::ops::Bound;
 

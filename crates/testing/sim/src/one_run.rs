@@ -58,10 +58,10 @@ const EXTRA_TASKS_MAX: usize = 40;
 
 /// The name of the `unlucky!` injection point that makes a new cluster bootstrap as if release
 /// 0.1.0 had created it.
-const LEVEL_1_BOOTSTRAP_MARK: &str = "founding.at-level-1";
+const BOOTSTRAP_AT_LEVEL_1: &str = "founding.at-level-1";
 /// The name of the `unlucky!` injection point that makes a new cluster bootstrap as if the last
 /// release had created it.
-const LAST_RELEASE_BOOTSTRAP_MARK: &str = "founding.at-last-release";
+const BOOTSTRAP_AS_LAST_RELEASE: &str = "founding.at-last-release";
 
 /// Runs a configuration in this process, prints its trace and its summary, and writes a report if
 /// it fails. Then ends the process, with exit code 0 if the run passed, and 1 if it failed.
@@ -120,7 +120,7 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 
 /// Production code uses `unlucky!` where an unlikely but allowed event can happen. In runs with an
 /// odd seed, this makes one in four of them happen. In the others, none does.
-/// [`LEVEL_1_BOOTSTRAP_MARK`] and [`LAST_RELEASE_BOOTSTRAP_MARK`] are not random: the run's
+/// [`BOOTSTRAP_AT_LEVEL_1`] and [`BOOTSTRAP_AS_LAST_RELEASE`] are not random: the run's
 /// configuration sets them.
 fn install_unlikely_event_hook(configuration: &Configuration) {
     let is_level_1 = configuration.starts_at_feature_level_1();
@@ -129,8 +129,8 @@ fn install_unlikely_event_hook(configuration: &Configuration) {
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_fault_injection_hook(Box::new(move |name| match name {
-        LEVEL_1_BOOTSTRAP_MARK => is_level_1,
-        LAST_RELEASE_BOOTSTRAP_MARK => is_upgraded,
+        BOOTSTRAP_AT_LEVEL_1 => is_level_1,
+        BOOTSTRAP_AS_LAST_RELEASE => is_upgraded,
         // Never interrupt backups in a long life (a run with restores). Such a run waits for each
         // cluster's first backup, and a retry would come only a minute later.
         "backup.interrupted" if is_life => false,

@@ -163,7 +163,7 @@ fn role_name(role: &Role) -> &'static str {
 }
 
 /// The ID and the backup location of the restored cluster that has replaced this one, if any.
-fn successor(role: &Role) -> (Option<&str>, Option<&str>) {
+fn successor_id_and_location(role: &Role) -> (Option<&str>, Option<&str>) {
     match role {
         Role::Claimed(id) => (Some(id), None),
         Role::Replaced(new) => (Some(&new.cluster_id), new.place.as_deref()),
@@ -172,7 +172,7 @@ fn successor(role: &Role) -> (Option<&str>, Option<&str>) {
 }
 
 fn cluster_json(one: &Summary) -> Value {
-    let (replaced_by, its_place) = successor(&one.role);
+    let (replaced_by, its_place) = successor_id_and_location(&one.role);
     json!({
         "cluster_id": one.cluster_id,
         "generation": one.generation,
@@ -196,7 +196,7 @@ fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
         return Ok(());
     }
     let row = |one: &Summary| {
-        let (new, place) = successor(&one.role);
+        let (new, place) = successor_id_and_location(&one.role);
         let parts =
             [(" by ", new), (" in ", place)].map(|(word, part)| part.map(|part| format!("{word}{part}")));
         let moment = one.from_time.map(|time| format!(" as of {}", time_text(time)));

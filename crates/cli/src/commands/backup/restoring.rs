@@ -359,7 +359,7 @@ impl RestoreHost for TerminalRestoreHost {
         self.left_out.write_finding(finding)
     }
 
-    fn finish_findings(&mut self, changes: &Changes) -> Result<(), BackupError> {
+    fn flush_findings(&mut self, changes: &Changes) -> Result<(), BackupError> {
         self.progress = None;
         self.left_out.finish(changes)
     }

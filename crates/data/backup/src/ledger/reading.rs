@@ -248,7 +248,7 @@ impl LedgerReader<'_> {
         if has_forked {
             read.history = Some(LedgerHistory::from_stages(cluster, &self.stages).forked_after(certain));
         } else {
-            // A gap among the entries that the state already has does not matter.
+            // Read again from `last`, to report only gaps among the entries that the state lacks.
             if !read.gaps.is_empty() {
                 read = self.read_after(cluster, copies, last).await?;
             }

@@ -36,7 +36,7 @@ pub struct Record {
     pub text: Vec<u8>,
     /// The account, or the error.
     pub account: Result<AccountJson, String>,
-    /// The credentials and other data of another program's user, which are not part of the account.
+    /// What a record from another system has besides the account, such as credentials.
     pub rest: ExtraData,
 }
 

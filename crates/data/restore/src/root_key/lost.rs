@@ -53,8 +53,9 @@ pub(super) async fn give_up_secrets(
         .map_err(|error| BackupError::Erasures(format!("the secrets cannot be given up: {error}")))
 }
 
-/// The merges in this state that were undone later: the name of each merged account, and its
-/// survivor. They cannot be undone here, because only sealed rows say which data belongs to whom.
+/// The account merges in the backup that the old cluster undid afterwards: the name of each merged
+/// account, and its survivor. A restore without the root key cannot repeat the undo, because only
+/// encrypted rows say which data belongs to whom.
 pub(super) fn irreversible_merges(
     view: &dyn View,
     later: &LaterErasures,

@@ -19,8 +19,9 @@ use super::{CHANGES_PER_ENTRY, URGENT_LOG_ENTRIES_MAX};
 use crate::runner::{Task, is_temporary};
 use crate::{PROPOSAL_TIMEOUT, item_cleanup};
 
-/// Removes each session whose deadline has passed, or postpones its deadline. Later deadlines wait
-/// for the next round, so that a busy realm does not starve the others.
+/// Handles each session whose stored deadline has passed: deletes it, or moves the deadline if the
+/// session was extended. Sessions that become due during this call wait for the next one, so that a
+/// busy realm does not starve the others.
 pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> {
     let mut pace = CleanupPacer::new(calls.writer.items_written());
     let (mut until, mut after) = (None, None);

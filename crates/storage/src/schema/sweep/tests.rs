@@ -271,13 +271,13 @@ fn a_dropped_index_leaves_no_rows_and_can_be_declared_again() {
 #[test]
 fn a_sweep_begins_again_when_the_indexes_change() {
     let mut replica = Replica::new();
-    for number in 0..ACCOUNTS_MAX + 10 {
+    for number in 0..BATCH_ACCOUNTS_MAX + 10 {
         replica.store(&named_account(&format!("a{number}"), "Ann"));
     }
     replica.declare_indexes(&["display_name"]);
     assert_eq!(replica.sweep_percent(), 0);
     let step = replica.step().unwrap();
-    assert_eq!(guarded_accounts(&step), ACCOUNTS_MAX);
+    assert_eq!(guarded_accounts(&step), BATCH_ACCOUNTS_MAX);
     let (first, twin) = (replica.round().unwrap(), replica.round().unwrap());
     replica.run_round(first);
     assert!(!replica.apply(twin.end), "another leader has ended this round");
@@ -288,7 +288,7 @@ fn a_sweep_begins_again_when_the_indexes_change() {
     let late = super::step(&*replica.view(), &outdated.realm, &outdated.portions[0]);
     assert!(late.unwrap().is_none());
     assert!(!replica.apply(outdated.end));
-    assert_eq!(guarded_accounts(&replica.step().unwrap()), ACCOUNTS_MAX);
+    assert_eq!(guarded_accounts(&replica.step().unwrap()), BATCH_ACCOUNTS_MAX);
     replica.sweep();
-    assert_eq!(replica.rows(), 2 * (ACCOUNTS_MAX + 10));
+    assert_eq!(replica.rows(), 2 * (BATCH_ACCOUNTS_MAX + 10));
 }

@@ -218,7 +218,7 @@ pub(crate) fn observations(operation: &Operation) -> Vec<Observation<'_>> {
     let Some(output) = successful_output(operation) else {
         return Vec::new();
     };
-    let freshness = operation.input.consistency().map_or(Freshness::Old, freshness);
+    let freshness = operation.input.consistency().map_or(Freshness::Old, freshness_of);
     observations_in(operation, output, freshness)
 }
 

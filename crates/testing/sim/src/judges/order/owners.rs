@@ -199,8 +199,8 @@ fn last_position_before_revision(
         .observations
         .iter()
         .filter_map(|observed| match observed.seen {
-            // A write's answer shows the account right after that write, but a later write may be
-            // in the same log entry. So subtract 1 from a write's position.
+            // A later write in the same log entry may have produced the revision. So a write's
+            // response proves only that the revision was absent one position earlier.
             ObservedState::View(view) if view.revision < revision => {
                 let is_read = observed.by.input.consistency().is_some();
                 Some(log_position(observed.by)?.saturating_sub(u64::from(!is_read)))
