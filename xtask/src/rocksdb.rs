@@ -99,7 +99,25 @@ pub(crate) fn library(arch: Arch) -> Result<PathBuf, Failure> {
     if !directory.join("librocksdb.a").exists() {
         sources.compile(&directory)?;
     }
+    add_static_cpp_library(arch, &directory)?;
     Ok(directory)
+}
+
+/// Puts the compiler's static libstdc++ beside RocksDB, where the linker looks first. A program
+/// that used the shared one would not start on a system with an older GCC, such as Debian 12.
+fn add_static_cpp_library(arch: Arch, directory: &Path) -> Result<(), Failure> {
+    const NAME: &str = "libstdc++.a";
+    let link = directory.join(NAME);
+    if link.exists() {
+        return Ok(());
+    }
+    let mut compiler = Command::new(arch.tool("c++"));
+    let found = workspace::output_of("c++", compiler.arg(format!("-print-file-name={NAME}")).output())?;
+    // A compiler without that library prints only its name. Then the shared one is linked.
+    match Path::new(found.trim()) {
+        path if path.is_absolute() => run(Command::new("ln").arg("-sf").arg(path).arg(link)),
+        _ => Ok(()),
+    }
 }
 
 /// Whether the user has set `ROCKSDB_LIB_DIR`. Cargo also sets it for xtask, from the file that an
@@ -163,15 +181,15 @@ impl Sources {
         [FLAGS, self.arch.crc_flags, DEFINITIONS, TUNING].concat()
     }
 
-    /// The name of the output directory. It is different for each release of RocksDB, compiler and
-    /// set of flags.
+    /// The name of the output directory. It is different for each compiler, set of flags, and
+    /// release of RocksDB or of a compression library.
     fn key(&self) -> Result<String, Failure> {
         let compiler = Command::new(self.arch.tool("c++"))
             .arg("--version")
             .output()
             .map_err(|why| format!("cannot run c++: {why}"))?;
         let mut hasher = DefaultHasher::new();
-        (compiler.stdout, self.flags(), FILES_AT_ONCE).hash(&mut hasher);
+        (compiler.stdout, self.flags(), FILES_AT_ONCE, &self.lz4, &self.zstd).hash(&mut hasher);
         let release = self.rocksdb.file_name().unwrap_or_default().to_string_lossy();
         Ok(format!("{release}-{:016x}", hasher.finish()))
     }

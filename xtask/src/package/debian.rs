@@ -76,10 +76,11 @@ fn libraries(stage: &Stage) -> Result<String, Failure> {
         "Source: holdfast\n\nPackage: holdfast\nArchitecture: any\n",
     )?;
     let mut find = Command::new("dpkg-shlibdeps");
-    if let Some(root) = stage.arch.cross_root() {
-        find.arg(format!("-l{root}/lib"))
-            .env("DEB_HOST_ARCH", stage.arch.name);
-    }
+    // Debian's libraries come first. Another compiler may have installed its own, in no package.
+    match stage.arch.cross_root() {
+        Some(root) => find.arg(format!("-l{root}/lib")).env("DEB_HOST_ARCH", stage.arch.name),
+        None => find.arg(format!("-l/lib/{}-linux-gnu", stage.arch.cpu)),
+    };
     find.arg("-O").arg(&stage.program).current_dir(&sources);
     let found = output_of("dpkg-shlibdeps", find.output())?;
     found
