@@ -24,7 +24,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   move              a move from a live PostgreSQL, and back
   restore           refusals, the plan for a million later bans, and their repetition
   undo              undoing a large job, and logins beside it
-  ycsb              YCSB's workloads A, B, C and F, beside PostgreSQL; needs a JDK 17 and Maven
+  ycsb              YCSB's workloads A, B, C and F, beside PostgreSQL; needs a JDK 25 and Maven
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
 cargo xtask bench costs [OPTION ...]      count instructions, allocations and engine reads for each call, and
                                           compare them with the stored counts; --help lists the options
@@ -111,6 +111,6 @@ fn build_ycsb() -> Result<PathBuf, Failure> {
         .current_dir(workspace::root().join("clients/java"));
     // Standard output is for the tables.
     workspace::run(maven.stdout(std::io::stderr()))
-        .map_err(|why| format!("cannot build benches/ycsb, which needs a JDK 17 and Maven: {why}"))?;
+        .map_err(|why| format!("cannot build benches/ycsb, which needs a JDK 25 and Maven: {why}"))?;
     Ok(workspace::root().join("benches/ycsb/target/ycsb.jar"))
 }

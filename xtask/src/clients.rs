@@ -44,8 +44,8 @@ pub(crate) const LANGUAGES: [Language; 4] = [
     Language {
         name: "python",
         toolchain: (
-            "Python 3.11 with venv and pip",
-            "python3 -c 'import ensurepip, pip, sys; assert sys.version_info >= (3, 11)'",
+            "Python 3.15 with venv and pip",
+            "python3 -c 'import ensurepip, pip, sys; assert sys.version_info >= (3, 15)'",
         ),
         check: r#"
             stamp="$(python3 -c 'import sys; print(sys.executable, sys.version)') $(cat pyproject.toml constraints.txt | sha256sum)"
@@ -70,8 +70,8 @@ pub(crate) const LANGUAGES: [Language; 4] = [
     Language {
         name: "typescript",
         toolchain: (
-            "Node.js 20 with npm",
-            "npm --version && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'",
+            "Node.js 26 with npm",
+            "npm --version && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'",
         ),
         check: r#"
             node_modules
@@ -97,7 +97,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
     },
     Language {
         name: "go",
-        toolchain: ("Go 1.26 and npm", "go list -m && npm --version"),
+        toolchain: ("Go 1.27 and npm", "go list -m && npm --version"),
         check: r#"
             gofmt -d . | (! grep .)
             go vet ./...
@@ -120,8 +120,8 @@ pub(crate) const LANGUAGES: [Language; 4] = [
     Language {
         name: "java",
         toolchain: (
-            "a JDK 17 and Maven",
-            "mvn --version && javac --release 17 --version",
+            "a JDK 25 and Maven 3.10",
+            "mvn --version && javac --release 25 --version",
         ),
         check: r#"
             shopt -s nullglob

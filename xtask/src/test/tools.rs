@@ -15,9 +15,10 @@ use crate::{Failure, prerequisites, workspace};
 enum Source {
     /// Packages of Debian.
     Debian(&'static str),
-    /// A package of conda-forge, and those of its programs that go into the `PATH`.
+    /// A package of conda-forge (`NAME` or `NAME=VERSION`), and those of its programs that go into
+    /// the `PATH`.
     CondaForge(&'static str, &'static str),
-    /// A script that installs a program of npm or Go in `$TOOLS/bin`, or a target of Rust.
+    /// A script that installs a program in `$TOOLS/bin`, or a target of Rust.
     Script(&'static str),
 }
 
@@ -30,7 +31,7 @@ type Tool = (&'static str, Source, &'static str);
 static TOOLS: &[Tool] = &[
     ("unit", Debian("fiu-utils"), "type fiu-run"),
     ("e2e-short unit e2e pods", Debian("iproute2"), "type ip"),
-    ("clients-short e2e-short clients e2e tour pods promise", Debian("curl jq"), "type curl jq"),
+    ("clients-short e2e-short clients e2e tour pods promise release:libraries", Debian("curl jq"), "type curl jq"),
     ("e2e-short e2e image pods release:program", Debian("dpkg-dev"), "type dpkg-shlibdeps"),
     ("clients-short e2e-short clients e2e promise", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
     ("e2e", Debian("nats-server"), "type nats-server || ls /usr/sbin/nats-server"),
@@ -38,9 +39,9 @@ static TOOLS: &[Tool] = &[
     ("e2e-short clients e2e pods", Debian("openssl"), "type openssl"),
     ("e2e", Debian("prometheus"), "type promtool"),
     ("clients-short e2e-short clients e2e promise", Debian("chromium chromium-driver"), "type chromium chromedriver"),
-    ("clients-short e2e-short clients e2e release:libraries promise", Debian("python3-venv python3-pip"), "python3 -c 'import ensurepip, pip'"),
-    ("clients-short clients e2e release:libraries promise", Debian("default-jdk-headless"), "type javac"),
-    ("clients-short clients e2e release:libraries promise", Debian("maven"), "type mvn"),
+    ("clients-short e2e-short clients e2e release:libraries promise", CondaForge("python=3.15", "python3"), "python3 -c 'import ensurepip, pip, sys; assert sys.version_info >= (3, 15)'"),
+    ("clients-short clients e2e release:libraries promise", CondaForge("openjdk=25", "java javac jar javadoc keytool"), "javac --release 25 --version"),
+    ("clients-short clients e2e release:libraries promise", Script(INSTALL_MAVEN), r"mvn --version | grep -E 'Maven (3\.[1-9][0-9]|[4-9])'"),
     ("image pods release:image", Debian("mmdebstrap podman runc"), "type mmdebstrap podman runc"),
     ("pods", Debian("catatonit nftables python3"), "type catatonit nft python3"),
     ("promise", Debian("rsync"), "type rsync"),
@@ -52,7 +53,7 @@ static TOOLS: &[Tool] = &[
     ("scripts", CondaForge("actionlint", "actionlint"), "type actionlint"),
     ("e2e-short unit sim e2e", CondaForge("cargo-nextest", "cargo-nextest"), "type cargo-nextest"),
     ("deny", CondaForge("cargo-deny", "cargo-deny"), "type cargo-deny"),
-    ("clients-short clients e2e release:libraries promise", CondaForge("nodejs", "node npm npx"), "type npm && node --version | grep -E '^v[2-9][0-9]'"),
+    ("clients-short clients e2e release:libraries promise", CondaForge("nodejs=26", "node npm npx"), "type npm && node --version | grep -E '^v(2[6-9]|[3-9][0-9])'"),
     // From 1.21 on, Go fetches the toolchain that a module asks for.
     ("clients-short e2e-short clients e2e porcupine pods", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
     ("e2e", CondaForge("seaweedfs", "weed"), "type weed"),
@@ -66,6 +67,17 @@ static TOOLS: &[Tool] = &[
     ("e2e", Script(r#"npm install --silent --global --prefix "$TOOLS" --ignore-scripts azurite@3.37.0"#), "type azurite-blob"),
     ("e2e", Script(r#"GOBIN="$TOOLS/bin" CGO_ENABLED=0 go install -gcflags='all=-N -l' github.com/fsouza/fake-gcs-server@v1.56.1"#), "type fake-gcs-server"),
 ];
+
+/// Debian 12 and conda-forge have only older releases.
+const INSTALL_MAVEN: &str = r#"set -euo pipefail
+release=3.10.3
+mkdir -p "$TOOLS/bin"
+curl --fail --silent --show-error --location --output "$TOOLS/maven.tar.gz" \
+    https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$release/apache-maven-$release-bin.tar.gz
+sha256sum --check --quiet <<<"b1700e1b386c37af31b844749c33b478b7074646af6bd7f399eede47538176a1  $TOOLS/maven.tar.gz"
+tar --extract --file "$TOOLS/maven.tar.gz" --directory "$TOOLS"
+ln -sf "$TOOLS/apache-maven-$release/bin/mvn" "$TOOLS/bin"
+"#;
 
 /// The installer of micromamba's makers.
 const INSTALL_MICROMAMBA: &str = "bash <(curl -L https://micro.mamba.pm/install.sh)";
@@ -124,10 +136,12 @@ pub(crate) fn check_installers(steps: &[&str]) -> Result<(), Failure> {
 /// Installs as much as possible of what these steps lack. An error names the rest.
 pub(crate) fn install(steps: &[&str]) -> Result<(), Failure> {
     check_installers(steps)?;
-    let (mut debian, mut failures) = (Vec::new(), Vec::new());
-    for source in lacking(TOOLS, steps) {
+    let lacking: Vec<&Source> = lacking(TOOLS, steps).collect();
+    // Debian's packages come first, because scripts use them.
+    let mut failures = Vec::from_iter(from_debian(&lacking).err());
+    for source in lacking {
         match source {
-            Debian(packages) => debian.extend(packages.split(' ')),
+            Debian(_) => {}
             Script(script) => {
                 println!("Running: {script}");
                 let ended = workspace::run(Command::new("bash").args(["-c", script]).env("TOOLS", home()?));
@@ -139,17 +153,27 @@ pub(crate) fn install(steps: &[&str]) -> Result<(), Failure> {
             }
         }
     }
-    if !debian.is_empty() {
-        let by_hand = format!(
-            "install these as root, or what your system calls them:\n  apt-get install {}",
-            debian.join(" ")
-        );
-        failures.extend(prerequisites::install(&debian, &by_hand).err());
-    }
     match failures.is_empty() {
         true => Ok(()),
         false => Err(failures.join("\n")),
     }
+}
+
+/// Installs the Debian packages among `sources`.
+fn from_debian(sources: &[&Source]) -> Result<(), Failure> {
+    let packages = sources.iter().filter_map(|source| match source {
+        Debian(packages) => Some(packages.split(' ')),
+        _ => None,
+    });
+    let packages: Vec<&str> = packages.flatten().collect();
+    if packages.is_empty() {
+        return Ok(());
+    }
+    let by_hand = format!(
+        "install these as root, or what your system calls them:\n  apt-get install {}",
+        packages.join(" ")
+    );
+    prerequisites::install(&packages, &by_hand)
 }
 
 fn succeeds(script: &str) -> bool {
@@ -175,7 +199,7 @@ pub(super) fn postgres(version: u32) -> Result<PathBuf, Failure> {
 
 /// Only `programs` are linked, so that the package's dependencies hide no program of the system.
 fn from_conda_forge(home: &Path, package: &str, programs: &str) -> Result<(), Failure> {
-    let (prefix, links) = (home.join(package), home.join("bin"));
+    let (prefix, links) = (home.join(package.replace('=', "-")), home.join("bin"));
     fs::create_dir_all(&links).map_err(|why| format!("cannot write to {}: {why}", home.display()))?;
     create_environment(&prefix, package)?;
     let programs = programs.split(' ').map(|name| prefix.join("bin").join(name));

@@ -151,7 +151,7 @@ impl Turn<'_> {
     fn run_ycsb(&self, mut command: Command, ycsb: &Ycsb, count: usize) -> Result<Vec<Reading>> {
         let (lines, writer) = std::io::pipe()?;
         command.stdout(writer.try_clone()?).stderr(writer);
-        let mut child = command.spawn().context("cannot run `java`; YCSB needs Java 17")?;
+        let mut child = command.spawn().context("cannot run `java`; YCSB needs Java 25")?;
         // The command would keep the pipe open.
         drop(command);
         let followed = self.follow_ycsb(lines, child.id(), count);
