@@ -8,8 +8,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -32,7 +32,7 @@ func must[T any](value T, err error) T {
 }
 
 func requestID() string {
-	return must(uuid.NewV7()).String()
+	return uuid.NewV7().String()
 }
 
 // startNode runs a node whose realm has the collection "codes", and finds no unverified address.

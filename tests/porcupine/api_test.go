@@ -13,8 +13,7 @@ import (
 	"net/http"
 	"syscall"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 const realm = "realms/default"
@@ -29,7 +28,7 @@ func (f fields) with(name string, value any) fields {
 }
 
 func (f fields) withRequestID() fields {
-	return f.with("requestId", uuid.Must(uuid.NewV7()).String())
+	return f.with("requestId", uuid.NewV7().String())
 }
 
 type itemMessage struct {

@@ -16,8 +16,8 @@ import (
 	"os"
 	"strings"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -102,7 +102,7 @@ func main() {
 		Parent:  "realms/default",
 		Account: &holdfastv1.Account{Identifiers: []*holdfastv1.Identifier{email}},
 		// One ID for all attempts, so that the change takes effect once.
-		RequestId: uuid.Must(uuid.NewV7()).String(),
+		RequestId: uuid.NewV7().String(),
 	}
 	// The channel gives up after five attempts, which an election may outlast.
 	for end := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {

@@ -75,11 +75,11 @@ type LifecycleServiceClient interface {
 	EndSessions(ctx context.Context, in *EndSessionsRequest, opts ...grpc.CallOption) (*EndSessionsResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
-	//   - all identifiers of the other account; its own primary ones stay primary;
-	//   - the credentials that it can have besides its own: one password, one set of recovery codes,
-	//     each passkey once;
-	//   - the attributes and restrictions that it does not have. If both have a restriction, the later
-	//     end counts.
+	// - all identifiers of the other account; its own primary ones stay primary;
+	// - the credentials that it can have besides its own: one password, one set of recovery codes,
+	//   each passkey once;
+	// - the attributes and restrictions that it does not have. If both have a restriction, the later
+	//   end counts.
 	//
 	// Display name, locale, time zone, labels and logins do not move. The other account is then
 	// MERGED, with the survivor in `merged_into`, and cannot be changed. The merge can be undone
@@ -235,11 +235,11 @@ type LifecycleServiceServer interface {
 	EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
-	//   - all identifiers of the other account; its own primary ones stay primary;
-	//   - the credentials that it can have besides its own: one password, one set of recovery codes,
-	//     each passkey once;
-	//   - the attributes and restrictions that it does not have. If both have a restriction, the later
-	//     end counts.
+	// - all identifiers of the other account; its own primary ones stay primary;
+	// - the credentials that it can have besides its own: one password, one set of recovery codes,
+	//   each passkey once;
+	// - the attributes and restrictions that it does not have. If both have a restriction, the later
+	//   end counts.
 	//
 	// Display name, locale, time zone, labels and logins do not move. The other account is then
 	// MERGED, with the survivor in `merged_into`, and cannot be changed. The merge can be undone
