@@ -34,6 +34,6 @@ writeFileSync("src/gen/secrets.ts", secrets);
 
 rmSync("dist", { recursive: true, force: true });
 mkdirSync("dist/cjs", { recursive: true });
-// Jest and Node.js 20 cannot `require` ES modules, so there is a second build.
+// Jest and other CommonJS programs `require` the package, so there is a second build.
 writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 copyFileSync("../../LICENSE", "dist/LICENSE");

@@ -5,7 +5,7 @@
 // ID, because all attempts have the same one. Other changes are repeated only while no attempt can
 // have had an effect.
 
-import { randomBytes } from "node:crypto";
+import { randomUUIDv7 } from "node:crypto";
 import {
   clone,
   create,
@@ -52,11 +52,7 @@ export interface Options {
 
 /** A UUIDv7 (RFC 9562), for the option `requestId` of one change. */
 export function newRequestId(): string {
-  const bytes = randomBytes(16);
-  bytes.writeUIntBE(Date.now(), 0, 6);
-  bytes.writeUInt8((bytes.readUInt8(6) & 0x0f) | 0x70, 6);
-  bytes.writeUInt8((bytes.readUInt8(8) & 0x3f) | 0x80, 8);
-  return bytes.toString("hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  return randomUUIDv7();
 }
 
 /** The request itself if it has the field, or else the requests in a batch. */

@@ -85,7 +85,7 @@ export class Client {
     options: Options = {},
   ): AsyncGenerator<Response<M>> {
     check(method.input.field.pageToken, `${method.name} has no pages`);
-    for (let page = request; ; ) {
+    for (let page = request; ;) {
       const response = await this.call(method, page, options);
       const pageToken = (response as { nextPageToken?: string }).nextPageToken;
       yield response;

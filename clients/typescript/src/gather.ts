@@ -51,10 +51,8 @@ export class Gather {
     if (call.attempts > 1 || now < connection.lacksBatchesUntil) {
       return this.wire.send(call, connection, limitMs);
     }
-    const own: Waiting = { call, deadline: now + limitMs, resolve() {} };
-    const outcome = new Promise<Outcome>((resolve) => {
-      own.resolve = resolve;
-    });
+    const { promise: outcome, resolve } = Promise.withResolvers<Outcome>();
+    const own: Waiting = { call, deadline: now + limitMs, resolve };
     const queue = this.#queue(connection).add(own);
     const giveUp = (reply: Outcome) => {
       queue.delete(own);

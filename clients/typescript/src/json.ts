@@ -1,6 +1,5 @@
 // The JSON of items. A value is kept exactly, or it is refused.
 
-import { randomUUID } from "node:crypto";
 import { inspect } from "node:util";
 import { check } from "./config.js";
 import { hiddenJson, Secret } from "./secrets.js";
@@ -10,7 +9,6 @@ const DOUBLE_DIGITS = 17;
 const DOUBLE_MIN_NORMAL = 2 ** -1022;
 /** A text without such a part has no number that `JSON.parse` would change. */
 const MAY_BE_INEXACT = /[\d.]{16}|\d[eE][+-]?\d{3}/;
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 /**
  * A JSON text that is stored as it is, such as the `json` of an item. In the value of an item, it
@@ -27,14 +25,8 @@ export class JsonText {
 /** What the text means. An integer that no `number` can hold is a `bigint`. */
 export function parse(text: string): unknown {
   if (!MAY_BE_INEXACT.test(text)) return JSON.parse(text);
-  // Node.js 20 does not show a reviver the source of a number, so it travels in a string.
-  const mark = randomUUID();
-  const marked = text.replace(STRING_OR_NUMBER, (token) =>
-    token.startsWith('"') || fitsNumber(token) ? token : `"${mark}${token}"`,
-  );
-  return JSON.parse(marked, (_, value) => {
-    if (typeof value !== "string" || !value.startsWith(mark)) return value;
-    const token = value.slice(mark.length);
+  return JSON.parse(text, (_, value, { source: token }) => {
+    if (typeof value !== "number" || token === undefined || fitsNumber(token)) return value;
     return isInteger(token) ? BigInt(token) : new JsonText(token);
   });
 }

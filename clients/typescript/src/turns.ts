@@ -31,10 +31,7 @@ export class Turns {
       call.note(new Failure("RESOURCE_EXHAUSTED", why, { neverSent: true }));
       throw call.error();
     }
-    let wake = () => {};
-    const turn = new Promise<void>((resolve) => {
-      wake = resolve;
-    });
+    const { promise: turn, resolve: wake } = Promise.withResolvers<void>();
     this.#waiting.add(wake);
     await pause(call.leftMs, call.signal, turn);
     if (this.#waiting.delete(wake)) throw call.error();

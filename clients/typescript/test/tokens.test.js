@@ -87,7 +87,7 @@ async function startNode() {
   /** @param {string} words */
   const run = (words) => promisify(execFile)(PROGRAM, [...words.split(" "), ...ops]);
   // A new cluster takes rules for tokens once it has its first realm.
-  for (const end = Date.now() + 60_000; !(await run("account list").catch(() => false)); ) {
+  for (const end = Date.now() + 60_000; !(await run("account list").catch(() => false));) {
     assert.ok(Date.now() < end, log);
     await sleep(20);
   }
@@ -173,7 +173,7 @@ describe("tokens", { timeout: 300_000 }, () => {
     });
     await accounts.create({ id: "ada", username: "ada" });
     writeFileSync(tokenFile, token({ sub: "stranger" }));
-    for (const end = performance.now() + 1000; performance.now() < end; ) await sleep(100);
+    for (const end = performance.now() + 1000; performance.now() < end;) await sleep(100);
     await assert.rejects(accounts.get("ada"), { reason: "ROLE_MISSING" });
   });
 
