@@ -102,11 +102,11 @@ def run(
     asyncio.run(main())
 
 
-def read(client: AsyncClient, name: str = "") -> "asyncio.Future[Any]":
+def read(client: AsyncClient, name: str = "") -> asyncio.Future[Any]:
     return asyncio.ensure_future(client.call(v1.GetAccountRequest(name=name)))
 
 
-def change(client: AsyncClient) -> "asyncio.Future[Any]":
+def change(client: AsyncClient) -> asyncio.Future[Any]:
     return asyncio.ensure_future(client.call(v1.CreateAccountRequest()))
 
 

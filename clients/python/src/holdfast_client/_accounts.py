@@ -118,7 +118,7 @@ class AsyncAccounts(Typed):
         states: Sequence[v1.AccountState] = (),
         page_size: int = 0,
         **options: Unpack[Options],
-    ) -> AsyncGenerator[Account, None]:
+    ) -> AsyncGenerator[Account]:
         request = v1.ListAccountsRequest(
             parent=self._client.realm, states=states, page_size=page_size
         )

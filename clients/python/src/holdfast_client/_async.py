@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import replace
-from typing import Any, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from grpc import StatusCode as Code
 
@@ -26,8 +26,6 @@ from ._observe import log
 from ._sessions import AsyncSessions
 from ._transaction import AsyncTransaction
 from ._values import key_of
-
-R = TypeVar("R")
 
 
 class AsyncClient:
@@ -56,14 +54,12 @@ class AsyncClient:
         """Collects conditions and changes in up to 25 accounts. `commit` makes all or none."""
         return AsyncTransaction(self)
 
-    async def call(self, request: Request[R], **options: Unpack[Options]) -> R:
+    async def call[R](self, request: Request[R], **options: Unpack[Options]) -> R:
         """Calls the method that takes this request. A change gets a request ID if it has none."""
         response: R = await self._caller.unary(Call(request, options, self.config))
         return response
 
-    async def pages(
-        self, request: Request[R], **options: Unpack[Options]
-    ) -> AsyncGenerator[R, None]:
+    async def pages[R](self, request: Request[R], **options: Unpack[Options]) -> AsyncGenerator[R]:
         """All responses of a method that lists or searches. The timeout is for each page."""
         page: Any = type(request)()
         page.CopyFrom(request)
@@ -74,13 +70,13 @@ class AsyncClient:
             if not page.page_token:
                 return
 
-    def stream(self, request: Request[R], **options: Unpack[Options]) -> AsyncGenerator[R, None]:
+    def stream[R](self, request: Request[R], **options: Unpack[Options]) -> AsyncGenerator[R]:
         """The messages of a stream, such as an export. It raises an error if it breaks."""
         return self._caller.stream(Call(request, options, self.config))
 
     async def watch(
         self, request: v1.WatchAccountsRequest | None = None, **options: Unpack[Options]
-    ) -> AsyncGenerator[v1.WatchAccountsResponse, None]:
+    ) -> AsyncGenerator[v1.WatchAccountsResponse]:
         """Follows the changes of the realm, by default from now. No change is missed or repeated.
 
         Store each message's `cursor` once its changes are processed. A stream that breaks or falls

@@ -6,7 +6,7 @@ The calls of all threads meet on that loop, and so share batches.
 import functools
 import os
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, Unpack
+from typing import Any, Concatenate, Self, Unpack
 
 from . import _process, v1
 from ._accounts import AccountUpdate, AsyncAccounts
@@ -24,15 +24,12 @@ from ._sessions import AsyncSessions
 from ._transaction import Steps, TransactionResult
 from ._values import Account, Item
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 
 class _Blocking:
     def __init__(self, inner: Any, config: Config) -> None:
         self._inner, self._config = inner, config
 
-    def _wait(self, work: Callable[[], Awaitable[R]]) -> R:
+    def _wait[R](self, work: Callable[[], Awaitable[R]]) -> R:
         trace = current_trace(self._config.traceparent)
 
         async def run() -> R:
@@ -41,9 +38,9 @@ class _Blocking:
 
         return _process.wait(run())
 
-    def _iterate(self, start: Callable[[], AsyncGenerator[R, None]]) -> Generator[R, None, None]:
+    def _iterate[R](self, start: Callable[[], AsyncGenerator[R]]) -> Generator[R]:
         # If the caller leaves early, asyncio closes `source` on its loop once it is unreferenced.
-        source: AsyncGenerator[R, None] | None = None
+        source: AsyncGenerator[R] | None = None
         pid = os.getpid()
 
         async def step() -> list[R]:
@@ -59,7 +56,7 @@ class _Blocking:
                 raise RuntimeError("this iteration began before a fork: begin one in this process")
 
 
-def _blocking(
+def _blocking[**P, R](
     method: Callable[Concatenate[Any, P], Awaitable[R]],
 ) -> Callable[Concatenate[Any, P], R]:
     @functools.wraps(method)
@@ -69,11 +66,11 @@ def _blocking(
     return call
 
 
-def _iterating(
-    method: Callable[Concatenate[Any, P], AsyncGenerator[R, None]],
-) -> Callable[Concatenate[Any, P], Generator[R, None, None]]:
+def _iterating[**P, R](
+    method: Callable[Concatenate[Any, P], AsyncGenerator[R]],
+) -> Callable[Concatenate[Any, P], Generator[R]]:
     @functools.wraps(method)
-    def call(self: _Blocking, /, *args: P.args, **kwargs: P.kwargs) -> Generator[R, None, None]:
+    def call(self: _Blocking, /, *args: P.args, **kwargs: P.kwargs) -> Generator[R]:
         return self._iterate(lambda: method(self._inner, *args, **kwargs))
 
     return call
@@ -239,15 +236,15 @@ class Client(_Blocking):
         """Collects conditions and changes in up to 25 accounts. `commit` makes all or none."""
         return Transaction(self._inner)
 
-    def call(self, request: Request[R], **options: Unpack[Options]) -> R:
+    def call[R](self, request: Request[R], **options: Unpack[Options]) -> R:
         """Calls the method that takes this request. A change gets a request ID if it has none."""
         return self._wait(lambda: self._inner.call(request, **options))
 
-    def pages(self, request: Request[R], **options: Unpack[Options]) -> Generator[R, None, None]:
+    def pages[R](self, request: Request[R], **options: Unpack[Options]) -> Generator[R]:
         """All responses of a method that lists or searches. The timeout is for each page."""
         return self._iterate(lambda: self._inner.pages(request, **options))
 
-    def stream(self, request: Request[R], **options: Unpack[Options]) -> Generator[R, None, None]:
+    def stream[R](self, request: Request[R], **options: Unpack[Options]) -> Generator[R]:
         """The messages of a stream, such as an export. It raises an error if it breaks."""
         return self._iterate(lambda: self._inner.stream(request, **options))
 

@@ -77,7 +77,7 @@ class Caller:
         finally:
             turns.give_back()
 
-    async def stream(self, call: Call) -> AsyncGenerator[Any, None]:
+    async def stream(self, call: Call) -> AsyncGenerator[Any]:
         """The messages of a stream. It is repeated like any call until the first has arrived."""
         if not call.method.descriptor.server_streaming or call.method.descriptor.client_streaming:
             raise TypeError(f"{call.method.path} is not a stream of responses to one request")
@@ -95,7 +95,7 @@ class Caller:
         finally:
             stream.close()
 
-    async def _repeat(self, call: Call, send: "_Send", lane: Lane | None = None) -> Any:
+    async def _repeat(self, call: Call, send: _Send, lane: Lane | None = None) -> Any:
         """The first attempt waits in `lane`, which then also chooses its node."""
         nodes = self._nodes_for(call)
         if not nodes and not call.node:
@@ -177,7 +177,7 @@ class Caller:
         call.bearer = token
         return True
 
-    async def _attempt(self, call: Call, send: "_Send", address: str, limit: float) -> Any:
+    async def _attempt(self, call: Call, send: _Send, address: str, limit: float) -> Any:
         """The result of one attempt, or its Failure."""
         connection, began = self.channels.to(address), time.monotonic()
         call.attempts += 1

@@ -15,7 +15,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Protocol, TypedDict, TypeVar
+from typing import Any, Protocol, TypedDict
 
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
@@ -28,16 +28,14 @@ from ._errors import Failure, HoldfastError, OutcomeUnknownError, invalid, refus
 from ._observe import current_trace, given_trace, tell
 from ._secrets import Secret
 
-R_co = TypeVar("R_co", covariant=True)
-
 TIMEOUT_S = 10
 _TOKEN = re.compile(r"([\w-]{4})*[\w-]{2,4}={0,2}", re.ASCII)
 
 
-class Request(Protocol[R_co]):
+class Request[R](Protocol):
     """A request of `v1`. Only type checkers see this method."""
 
-    def __response__(self) -> R_co: ...
+    def __response__(self) -> R: ...
 
 
 class Options(TypedDict, total=False):
@@ -94,6 +92,7 @@ _METHODS = dict(_methods())
 
 def new_request_id() -> str:
     """A UUIDv7 (RFC 9562), for the option `request_id` of one change."""
+    # Not uuid.uuid7(): after a fast clock is corrected, its IDs stay in the future and are refused.
     value = time.time_ns() // 1_000_000 << 80 | secrets.randbits(80)
     return str(uuid.UUID(int=value & ~(0xF << 76 | 0x3 << 62) | 0x7 << 76 | 0x2 << 62))
 

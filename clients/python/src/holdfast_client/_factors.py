@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from . import v1
 from ._secrets import Secret
@@ -73,18 +73,17 @@ class Passkey:
 
 
 Factor = Password | Totp | RecoveryCodes | Passkey
-F_co = TypeVar("F_co", bound=Factor | None, covariant=True)
 
 
 @dataclass(frozen=True)
-class StoredCredential(Generic[F_co]):
+class StoredCredential[F: Factor | None]:
     id: str
     etag: str
     display_name: str
     create_time: datetime
     update_time: datetime | None
     last_use_time: datetime | None
-    factor: F_co
+    factor: F
     """None for a kind that is newer than this library."""
 
 

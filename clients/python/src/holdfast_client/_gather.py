@@ -35,7 +35,7 @@ _CODES = {code.value[0]: code for code in Code}
 class _Waiting(NamedTuple):
     call: Call
     deadline: float
-    reply: "asyncio.Future[Reply | None]"
+    reply: asyncio.Future[Reply | None]
     """None: the call was not carried out, and must be sent alone."""
 
 

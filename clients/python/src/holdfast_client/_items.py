@@ -218,7 +218,7 @@ class AsyncItems(Typed):
         include_realm_items: bool = False,
         page_size: int = 0,
         **options: Unpack[Options],
-    ) -> AsyncGenerator[Item, None]:
+    ) -> AsyncGenerator[Item]:
         """The items from `start_key` up to but without `end_key`, which is the greater of the two.
 
         `include_realm_items` is for a list with `-` as both its account and its collection.

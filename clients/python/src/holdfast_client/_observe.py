@@ -8,11 +8,8 @@ import re
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TypeVar
 
 from grpc import StatusCode
-
-T = TypeVar("T")
 
 log = logging.getLogger("holdfast_client")
 
@@ -40,7 +37,7 @@ class Attempt:
     """A name of `v1.Reason` without `REASON_`. Empty after a success, and without an answer."""
 
 
-def tell(name: str, listener: Callable[[T], object], news: T) -> None:
+def tell[T](name: str, listener: Callable[[T], object], news: T) -> None:
     try:
         listener(news)
     except Exception:

@@ -6,11 +6,9 @@ import os
 import sys
 import threading
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _forks
-
-R = TypeVar("R")
 
 # Each call ends by its own deadline while the loop runs. A loop that is silent this long is stuck.
 STUCK_S = 30
@@ -42,7 +40,7 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_forget_loop)
 
 
-def wait(work: Coroutine[Any, Any, R]) -> R:
+def wait[R](work: Coroutine[Any, Any, R]) -> R:
     """Runs `work` on the loop of this process."""
     global _loop
     with _lock:

@@ -15,7 +15,7 @@ class Secret:
     __slots__ = ("_value",)
     _value: builtins.bytes
 
-    def __init__(self, value: "Secret | str | builtins.bytes") -> None:
+    def __init__(self, value: Secret | str | builtins.bytes) -> None:
         if isinstance(value, Secret):
             value = value.bytes()
         self._value = value.encode() if isinstance(value, str) else memoryview(value).tobytes()

@@ -5,7 +5,7 @@ import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import Any, Unpack
 
 from grpc import StatusCode as Code
 
@@ -19,9 +19,7 @@ from ._observe import log
 from ._secrets import Secret
 from ._typed import Typed, found
 from ._values import Account, Item, content_of
-
-if TYPE_CHECKING:
-    from ._async import AsyncClient
+lazy from ._async import AsyncClient
 
 _TOKEN_BYTES = 32
 # How long a check waits for its slide.
@@ -71,7 +69,7 @@ class ListedSession:
 class AsyncSessions(Typed):
     """The sessions of one collection. A token may be any text, or None for a missing cookie."""
 
-    def __init__(self, client: "AsyncClient", collection: str) -> None:
+    def __init__(self, client: AsyncClient, collection: str) -> None:
         super().__init__(client)
         self._collection = collection
 

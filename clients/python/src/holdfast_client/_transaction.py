@@ -4,17 +4,13 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from . import v1
 from ._calls import Options
 from ._edit import Edit
 from ._values import Account, Item, Value, content_of, expiry_of, key_of, new_account
-
-if TYPE_CHECKING:
-    from ._async import AsyncClient
-
-R = TypeVar("R")
+lazy from ._async import AsyncClient
 
 NEW_ACCOUNT = "#new"
 """Stands for the account that a transaction creates, if the cluster chooses its ID."""
@@ -35,7 +31,7 @@ class TransactionResult:
 class Steps:
     """The steps of a transaction. Those for items mean the same as in `client.items`."""
 
-    def __init__(self, client: "AsyncClient") -> None:
+    def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._parts: dict[str, v1.TransactionPart] = {}
         self._incremented: list[str] = []
@@ -227,7 +223,7 @@ class Steps:
             created,
         )
 
-    def _in_order_of(self, steps: list[str], results: Iterable[R]) -> list[R]:
+    def _in_order_of[R](self, steps: list[str], results: Iterable[R]) -> list[R]:
         """A response has its results account by account. `steps` has the account of each step."""
         order = [at for id in self._parts for at, step in enumerate(steps) if step == id]
         return [result for _, result in sorted(zip(order, results, strict=True))]

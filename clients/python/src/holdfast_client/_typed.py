@@ -4,16 +4,11 @@ import asyncio
 import inspect
 import time
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, TypeVar
 
 from . import v1
 from ._calls import TIMEOUT_S, Options, backoff
 from ._errors import HoldfastError, InvalidArgumentError, NotFoundError, OutcomeUnknownError
-
-if TYPE_CHECKING:
-    from ._async import AsyncClient
-
-R = TypeVar("R")
+lazy from ._async import AsyncClient
 
 _ABSENT = {
     "ACCOUNT_NOT_FOUND",
@@ -25,11 +20,11 @@ _ABSENT = {
 
 
 class Typed:
-    def __init__(self, client: "AsyncClient") -> None:
+    def __init__(self, client: AsyncClient) -> None:
         self._client = client
 
 
-async def found(response: Awaitable[R], typed: str = "") -> R | None:
+async def found[R](response: Awaitable[R], typed: str = "") -> R | None:
     """None if what was asked for does not exist. `typed` names a field that strangers fill in:
     a malformed value there finds nothing."""
     try:
@@ -52,7 +47,7 @@ async def awaited(returned: object) -> object:
 class Rounds(Typed):
     """A read and a write that begin again if another caller was first, until the timeout."""
 
-    def __init__(self, client: "AsyncClient", context: v1.RequestContext | None) -> None:
+    def __init__(self, client: AsyncClient, context: v1.RequestContext | None) -> None:
         super().__init__(client)
         self.options: Options = {} if context is None else {"context": context}
         self._deadline = time.monotonic() + (client.config.timeout or TIMEOUT_S)

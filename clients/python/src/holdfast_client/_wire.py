@@ -124,7 +124,7 @@ class Stream:
             from_thread(answer.get_loop(), resolve, answer, result)
 
 
-def resolve(answer: "asyncio.Future[Any]", result: Any) -> None:
+def resolve(answer: asyncio.Future[Any], result: Any) -> None:
     if not answer.done():
         answer.set_result(result)
 
