@@ -112,7 +112,7 @@ def check_passkey(
                 credential_public_key=b64decode(passkey["publicKey"]),
                 credential_current_sign_count=0,  # Holdfast compares the counters.
             )
-        except (WebAuthnException, LookupError, ValueError):
+        except WebAuthnException, LookupError, ValueError:
             continue
         flags = {"backupState": signed.credential_backed_up, "userVerified": True}
         return {"passkey": use(one, signCount=signed.new_sign_count, **flags)}

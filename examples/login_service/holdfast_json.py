@@ -6,7 +6,6 @@ use TLS, and HOLDFAST_TLS_CERT and HOLDFAST_TLS_KEY if the nodes require a certi
 
 import json
 import os
-import secrets
 import ssl
 import time
 import uuid
@@ -76,10 +75,7 @@ def call(rpc: str, /, **fields: Any) -> Json:
 
 def change(rpc: str, /, **fields: Any) -> Json:
     """Calls a method that changes something. However often it is sent, it has one effect."""
-    # A UUIDv7 (RFC 9562). Python 3.14 has uuid.uuid7().
-    value = time.time_ns() // 1_000_000 << 80 | secrets.randbits(80)
-    value = value & ~(0xF << 76 | 0x3 << 62) | 0x7 << 76 | 0x2 << 62
-    return call(rpc, requestId=str(uuid.UUID(int=value)), **fields)
+    return call(rpc, requestId=str(uuid.uuid7()), **fields)
 
 
 def read_error(response: HTTPError) -> tuple[CallError, bool]:
@@ -88,7 +84,7 @@ def read_error(response: HTTPError) -> tuple[CallError, bool]:
         answer = json.load(response)
         details = {detail["type"]: detail["debug"] for detail in answer["details"]}
         reason = details["google.rpc.ErrorInfo"]["reason"]
-    except (HTTPException, LookupError, OSError, ValueError):
+    except HTTPException, LookupError, OSError, ValueError:
         # The response did not come from a node, but from a proxy, for example.
         return CallError(response.code, "", str(response)), response.code >= 500
     error = CallError(response.code, reason, answer["message"])

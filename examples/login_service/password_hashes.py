@@ -44,7 +44,7 @@ def verify(password: str, stored: str) -> bool:
         return matches(password.encode(errors="surrogatepass"), stored)
     except UnicodeError:
         return False  # The old program could not have encoded this password.
-    except (ValueError, LookupError, OverflowError, struct.error, UnsupportedAlgorithm):
+    except ValueError, LookupError, OverflowError, struct.error, UnsupportedAlgorithm:
         raise UnknownHash("the hash is damaged, or has unknown settings") from None
 
 

@@ -13,7 +13,6 @@ import time
 import uuid
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import grpc
 from google.rpc import error_details_pb2, status_pb2
@@ -26,9 +25,6 @@ PASSING = (
     grpc.StatusCode.DEADLINE_EXCEEDED,
     grpc.StatusCode.RESOURCE_EXHAUSTED,
 )
-
-Request = TypeVar("Request")
-Response = TypeVar("Response")
 
 
 def connect(addresses: str) -> grpc.Channel:
@@ -53,14 +49,11 @@ def connect(addresses: str) -> grpc.Channel:
 
 
 def request_id() -> str:
-    """Generates a UUIDv7 (RFC 9562). Python 3.14 has uuid.uuid7()."""
-    value = time.time_ns() // 1_000_000 << 80 | int.from_bytes(os.urandom(10), "big")
-    value = value & ~(0xF << 76) | 0x7 << 76
-    value = value & ~(0x3 << 62) | 0x2 << 62
-    return str(uuid.UUID(int=value))
+    """A request ID must be a UUIDv7."""
+    return str(uuid.uuid7())
 
 
-def settle(
+def settle[Request, Response](
     call: Callable[[Request], Response], request: Request, patience_s: float = 60
 ) -> Response:
     """Repeats a call until its outcome is known.

@@ -3,9 +3,7 @@
 Usage: story.py GENERATED_DIRECTORY HOST:PORT
 """
 
-import os
 import sys
-import time
 import uuid
 
 if len(sys.argv) != 3:
@@ -15,14 +13,6 @@ sys.path.insert(0, sys.argv[1])
 import grpc
 from google.protobuf import field_mask_pb2
 from holdfast.v1 import account_pb2, account_service_pb2, account_service_pb2_grpc
-
-
-def request_id() -> str:
-    """A UUIDv7 (RFC 9562). Python 3.14 has uuid.uuid7()."""
-    value = (time.time_ns() // 1_000_000) << 80 | int.from_bytes(os.urandom(10), "big")
-    value = value & ~(0xF << 76) | 0x7 << 76
-    value = value & ~(0x3 << 62) | 0x2 << 62
-    return str(uuid.UUID(int=value))
 
 
 def main() -> None:
@@ -38,7 +28,7 @@ def main() -> None:
                 display_name="Guido",
                 identifiers=[account_pb2.Identifier(kind=email, value="Guido@Example.com", primary=True)],
             ),
-            request_id=request_id(),
+            request_id=str(uuid.uuid7()),
         ),
         timeout=10,
     )
@@ -59,7 +49,7 @@ def main() -> None:
             update_mask=field_mask_pb2.FieldMask(paths=["display_name"]),
             set_attributes={"pep": account_pb2.Attribute(int64_value=8)},
             etag=found.account.etag,
-            request_id=request_id(),
+            request_id=str(uuid.uuid7()),
         ),
         timeout=10,
     )

@@ -22,7 +22,7 @@ const PYTHON_PACKAGES: [&str; 12] = [
     "cryptography",
     "grpcio-tools",
     "pyotp==2.12.5",
-    "webauthn==3.0.1",
+    "webauthn==3.1.0",
     "fido2==0.9.3",
     "soft-webauthn==0.1.3",
     "mypy",
@@ -227,9 +227,11 @@ impl Toolkit {
         let ruff = || tool.clone().env("RUFF_NO_CACHE", "true").args(["-m", "ruff"]);
         Ok(Self {
             linters: vec![
-                ruff().arg("check").args([&example, &service, &crowds]),
                 ruff()
-                    .args(["format", "--check"])
+                    .args(["check", "--target-version", "py315"])
+                    .args([&example, &service, &crowds]),
+                ruff()
+                    .args(["format", "--check", "--target-version", "py315"])
                     .args([&example, &service, &crowds]),
                 tool.clone()
                     .env("MYPYPATH", &typed)
