@@ -36,7 +36,7 @@ enum {
     // Limits how long one busy region can hold up packets that are due.
     READS_IN_A_ROW = 16,
 };
-static const int64_t SECOND_NS = 1000000000;
+static constexpr int64_t SECOND_NS = 1000000000;
 
 struct packet {
     struct packet *next;
@@ -56,14 +56,14 @@ static int64_t one_way_ns[REGIONS_MAX];
 static struct link links[REGIONS_MAX][REGIONS_MAX];
 static volatile uint64_t *sent_bytes;
 
-static void require(int is_done, const char *what) {
+static void require(bool is_done, const char *what) {
     if (!is_done) {
         perror(what);
         exit(1);
     }
 }
 
-static int64_t now_ns(void) {
+static int64_t now_ns() {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
     return now.tv_sec * SECOND_NS + now.tv_nsec;
@@ -89,8 +89,8 @@ static void receive(int from) {
         if (length <= REGION_AT || bytes[HEADER_BYTES] >> 4 != 4 || bytes[REGION_AT] >= regions) continue;
         int to = bytes[REGION_AT];
         struct packet *packet = malloc(sizeof *packet + length);
-        require(packet != NULL, "cannot keep a packet");
-        packet->next = NULL;
+        require(packet != nullptr, "cannot keep a packet");
+        packet->next = nullptr;
         packet->due_ns = now_ns() + (one_way_ns[from] > one_way_ns[to] ? one_way_ns[from] : one_way_ns[to]);
         packet->length = length;
         memcpy(packet->bytes, bytes, length);
@@ -102,7 +102,7 @@ static void receive(int from) {
 }
 
 // Delivers the packets that are due. Returns when the next one is, but at most a second from now.
-static int64_t deliver(void) {
+static int64_t deliver() {
     int64_t now = now_ns(), next_ns = now + SECOND_NS;
     for (int from = 0; from < regions; from++) {
         for (int to = 0; to < regions; to++) {
@@ -128,7 +128,7 @@ int main(int count, char **arguments) {
     int counters = open(arguments[1], O_RDWR | O_CREAT | O_TRUNC, 0644);
     size_t size = regions * sizeof *sent_bytes;
     require(counters >= 0 && ftruncate(counters, size) == 0, "cannot create the counters");
-    sent_bytes = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, counters, 0);
+    sent_bytes = mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_SHARED, counters, 0);
     require(sent_bytes != MAP_FAILED, "cannot map the counters");
     for (int region = 0; region < regions; region++) {
         one_way_ns[region] = atoll(arguments[2 + region]) * 1000000 / 2;
@@ -141,7 +141,7 @@ int main(int count, char **arguments) {
         int64_t wait_ns = deliver() - now_ns();
         if (wait_ns < 0) wait_ns = 0;
         struct timespec wait = {wait_ns / SECOND_NS, wait_ns % SECOND_NS};
-        if (ppoll(devices, regions, &wait, NULL) <= 0) continue;
+        if (ppoll(devices, regions, &wait, nullptr) <= 0) continue;
         for (int region = 0; region < regions; region++) {
             if (devices[region].revents & POLLIN) receive(region);
         }

@@ -21,10 +21,10 @@ struct disk {
 /* Other libraries may read files before this one is set up. */
 static struct disk unset, *disk = &unset;
 
-__attribute__((constructor)) static void set_up(void) {
+[[gnu::constructor]] static void set_up() {
     const char *path = getenv("HOLDFAST_SLOW_DISK");
     int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
-    disk = mmap(NULL, sizeof *disk, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    disk = mmap(nullptr, sizeof *disk, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     /* A node with a fast disk would give wrong results. */
     if (disk == MAP_FAILED) abort();
     close(file);
@@ -41,7 +41,7 @@ static void delay(_Atomic uint64_t *us) {
 }
 
 /* A cloud's disk counts a larger read as several. */
-#define READ_BYTES_MAX (256 * 1024)
+static constexpr int READ_BYTES_MAX = 256 * 1024;
 
 /* Reads take turns in the order of their arrival. An idle disk saves no turns for later. */
 static void wait_for_turn(ssize_t bytes) {
@@ -54,7 +54,7 @@ static void wait_for_turn(ssize_t bytes) {
     do turn = next > now ? next : now;
     while (!atomic_compare_exchange_weak(&disk->next_turn_ns, &next, turn + length));
     time = (struct timespec){turn / second, turn % second};
-    while (turn > now && clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &time, NULL) == EINTR) {}
+    while (turn > now && clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &time, nullptr) == EINTR) {}
 }
 
 /* Drops a part of a file from the page cache. The kernel drops only whole pages. */
@@ -69,8 +69,8 @@ static ssize_t forget(int file, off_t offset, ssize_t bytes) {
 /* The part of each file that this thread has asked the kernel to read ahead. That is one read of
  * the disk, and the small reads of a compaction within it are none.
  */
-#define FILES 64
-static __thread struct ahead {
+static constexpr int FILES = 64;
+static thread_local struct ahead {
     int file;
     off_t from, to;
 } ahead[FILES];
@@ -79,13 +79,13 @@ static struct ahead *ahead_of(int file) {
     return &ahead[(unsigned)file % FILES];
 }
 
-static int is_read_ahead(int file, off_t offset) {
+static bool is_read_ahead(int file, off_t offset) {
     struct ahead *part = ahead_of(file);
     return part->file == file && part->from <= offset && offset < part->to;
 }
 
 #define REAL(name) \
-    static __typeof__(name) *real; \
+    static typeof(name) *real; \
     if (!real) real = dlsym(RTLD_NEXT, #name)
 
 #define SYNC(name) \

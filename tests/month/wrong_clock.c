@@ -10,7 +10,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static long ahead_s(void) {
+static long ahead_s() {
     char text[16];
     int file = open("clock", O_RDONLY | O_CLOEXEC);
     if (file < 0) return 0;

@@ -35,7 +35,7 @@ impl SlowDisk {
     pub(crate) fn new(home: &Path) -> Result<SlowDisk> {
         let (source, library) = (home.join("slow_disk.c"), home.join("slow_disk.so"));
         fs::write(&source, include_str!("../slow_disk.c"))?;
-        let options = ["-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"];
+        let options = ["-std=c23", "-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"];
         output_of(Command::new("cc").args(options).args([&library, &source]))?;
         Ok(SlowDisk { library })
     }

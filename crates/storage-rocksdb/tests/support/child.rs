@@ -33,7 +33,7 @@ impl FaultyLibc {
         let root = tempfile::tempdir().unwrap();
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/faulty_libc.c");
         let status = Command::new("cc")
-            .args(["-shared", "-fPIC", "-O1", "-o"])
+            .args(["-std=c23", "-shared", "-fPIC", "-O1", "-o"])
             .args([&root.path().join("faulty_libc.so"), &source])
             .arg("-ldl")
             .status();

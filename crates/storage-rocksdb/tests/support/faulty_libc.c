@@ -45,12 +45,12 @@ static const char *uncut;
 static atomic_long counted;
 static int trace = -1, hit = -1;
 
-static void die(void) {
+[[noreturn]] static void die() {
     syscall(SYS_kill, getpid(), SIGKILL);
     for (;;) pause();
 }
 
-__attribute__((constructor)) static void set_up(void) {
+[[gnu::constructor]] static void set_up() {
     const char *fault = getenv("HOLDFAST_FAULT"), *path = getenv("HOLDFAST_FAULT_TRACE"), *hits = getenv("HOLDFAST_FAULT_HIT");
     if (fault && sscanf(fault, "%15s %4095s %ld %15s", calls, files, &chosen, action) != 4) {
         fprintf(stderr, "HOLDFAST_FAULT is not understood: %s\n", fault);
@@ -61,7 +61,7 @@ __attribute__((constructor)) static void set_up(void) {
     if (hits) hit = open(hits, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600);
 }
 
-static int path_of(int fd, char *path) {
+static bool path_of(int fd, char *path) {
     char link[64];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t len = readlink(link, path, PATH_MAX - 1);
@@ -161,7 +161,7 @@ NAME(rename, (const char *from, const char *to), (from, to), from, to)
 NAME(link, (const char *from, const char *to), (from, to), from, to)
 NAME(unlink, (const char *path), (path), path, path)
 
-static int stays(int fd) {
+static bool stays(int fd) {
     char path[PATH_MAX];
     return uncut && path_of(fd, path) && fnmatch(uncut, path, 0) == 0;
 }
