@@ -18,7 +18,7 @@ new_id() {
 MONTH=$(mktemp --directory --tmpdir holdfast-month.XXXXXX)
 BACKUPS=$MONTH/backups
 CLUSTER=$(new_id)
-cc -std=c23 -shared -fPIC -O2 -o "$MONTH/wrong_clock.so" "$HERE/wrong_clock.c"
+gcc -std=c23 -shared -fPIC -O2 -o "$MONTH/wrong_clock.so" "$HERE/wrong_clock.c"
 
 clean_up() {
     local code=$?

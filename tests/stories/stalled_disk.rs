@@ -20,7 +20,7 @@ const STALL: Duration = Duration::from_secs(4);
 fn start() -> (Cluster, Vec<File>) {
     let mut cluster = Cluster::lay_out(Options::default());
     fs::write(cluster.path().join("slow.c"), SLOW_DISK).unwrap();
-    let mut compiler = Command::new("cc");
+    let mut compiler = Command::new("gcc");
     compiler.args(["-std=c23", "-shared", "-fPIC", "-o", "slow.so", "slow.c", "-ldl"]);
     assert!(compiler.current_dir(cluster.path()).status().unwrap().success());
     let mut disks = Vec::new();

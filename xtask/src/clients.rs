@@ -81,7 +81,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             # The same tools check the console's page.
             console=(../../crates/node/transport/src/console ../../tests/stories/console)
             npx biome lint --error-on-warnings "${console[@]}"
-            npx tsc --ignoreConfig --noEmit --allowJs --checkJs --strict --target es2022 --types '' \
+            npx tsc --ignoreConfig --noEmit --allowJs --checkJs --strict --target es2026 --types '' \
                 $(find "${console[@]}" -name '*.js')
             [ $# != 0 ] || set -- test/*.test.js
             ls "$@" >/dev/null

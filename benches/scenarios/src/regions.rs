@@ -99,7 +99,7 @@ impl Network {
         let (source, program) = (home.join("distance.c"), home.join("distance"));
         fs::write(&source, include_str!("../distance.c"))?;
         let options = ["-std=c23", "-O2", "-Wall", "-Werror", "-o"];
-        output_of(Command::new("cc").args(options).args([&program, &source])).context(NEEDS)?;
+        output_of(Command::new("gcc").args(options).args([&program, &source])).context(NEEDS)?;
         let counters = home.join("distance.counters");
         let forwarder = Command::new(program)
             .arg(&counters)

@@ -36,7 +36,7 @@ impl SlowDisk {
         let (source, library) = (home.join("slow_disk.c"), home.join("slow_disk.so"));
         fs::write(&source, include_str!("../slow_disk.c"))?;
         let options = ["-std=c23", "-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"];
-        output_of(Command::new("cc").args(options).args([&library, &source]))?;
+        output_of(Command::new("gcc").args(options).args([&library, &source]))?;
         Ok(SlowDisk { library })
     }
 
@@ -116,7 +116,7 @@ mod tests {
             "#include <unistd.h>\nint main() { char c; return pread(0, &c, 1, 0) != 1 || fsync(0); }";
         let (source_file, program) = (home.path().join("node.c"), home.path().join("node"));
         fs::write(&source_file, source).unwrap();
-        output_of(Command::new("cc").arg(&source_file).arg("-o").arg(&program)).unwrap();
+        output_of(Command::new("gcc").arg(&source_file).arg("-o").arg(&program)).unwrap();
 
         let mut node = Command::new(program);
         disk.preload(1, &mut node).unwrap();

@@ -50,6 +50,8 @@ static TOOLS: &[Tool] = &[
     ("release:cross", Debian("g++-aarch64-linux-gnu qemu-user arch-test"), "type aarch64-linux-gnu-g++ qemu-aarch64 arch-test"),
     ("release:cross", Script("rustup target add aarch64-unknown-linux-gnu"), r#"ls "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)""#),
     ("release:program", CondaForge("syft", "syft"), "type syft"),
+    // For the C23 of the fault injectors. Cargo's builds use `cc`, which stays the system's.
+    ("e2e-short unit e2e", CondaForge("gcc=16", "gcc"), "gcc -std=c23 -E - </dev/null"),
     ("scripts", CondaForge("actionlint", "actionlint"), "type actionlint"),
     ("e2e-short unit sim e2e", CondaForge("cargo-nextest", "cargo-nextest"), "type cargo-nextest"),
     ("deny", CondaForge("cargo-deny", "cargo-deny"), "type cargo-deny"),
@@ -64,7 +66,7 @@ static TOOLS: &[Tool] = &[
     ("e2e", CondaForge("etcd", "etcd"), "type etcd"),
     ("e2e", CondaForge("vault", "vault"), "type vault"),
     // Emulators of Azure's and Google's storage. Go compiles much faster without optimization.
-    ("e2e", Script(r#"npm install --silent --global --prefix "$TOOLS" --ignore-scripts azurite@3.37.0"#), "type azurite-blob"),
+    ("e2e", Script(r#"npm install --silent --global --prefix "$TOOLS" --ignore-scripts azurite@3.38.0"#), "type azurite-blob"),
     ("e2e", Script(r#"GOBIN="$TOOLS/bin" CGO_ENABLED=0 go install -gcflags='all=-N -l' github.com/fsouza/fake-gcs-server@v1.56.1"#), "type fake-gcs-server"),
 ];
 

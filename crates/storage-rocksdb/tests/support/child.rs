@@ -32,7 +32,7 @@ impl FaultyLibc {
     pub(crate) fn build() -> Self {
         let root = tempfile::tempdir().unwrap();
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/faulty_libc.c");
-        let status = Command::new("cc")
+        let status = Command::new("gcc")
             .args(["-std=c23", "-shared", "-fPIC", "-O1", "-o"])
             .args([&root.path().join("faulty_libc.so"), &source])
             .arg("-ldl")
