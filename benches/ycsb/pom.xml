@@ -67,7 +67,6 @@
               <!-- The jars have a fixed time, so they would never count as newer. -->
               <overWriteReleases>true</overWriteReleases>
               <includeScope>runtime</includeScope>
-              <silent>true</silent>
             </configuration>
           </execution>
         </executions>

@@ -11,6 +11,8 @@
   <description>A Kafka Connect source for the accounts and changes of Holdfast</description>
 
   <properties>
+    <!-- This jar runs in Kafka's JVM. -->
+    <maven.compiler.release>${hosted.release}</maven.compiler.release>
     <kafka.version>4.4.0</kafka.version>
   </properties>
 

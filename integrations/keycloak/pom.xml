@@ -11,6 +11,9 @@
   <description>A user storage provider that keeps the users of Keycloak in Holdfast</description>
 
   <properties>
+    <!-- This jar runs in Keycloak's JVM. -->
+    <maven.compiler.release>${hosted.release}</maven.compiler.release>
+    <!-- The build needs the archive of the server, which it cannot get for a later release. -->
     <keycloak.version>26.7.3</keycloak.version>
     <!-- The release of Spring Boot that the starter depends on. -->
     <boot.version>3.5.16</boot.version>
@@ -47,6 +50,7 @@
       <version>${keycloak.version}</version>
       <scope>provided</scope>
     </dependency>
+    <!-- The versions of these two APIs are those in Keycloak. -->
     <dependency>
       <groupId>jakarta.persistence</groupId>
       <artifactId>jakarta.persistence-api</artifactId>
@@ -59,7 +63,7 @@
       <version>3.1.0</version>
       <scope>provided</scope>
     </dependency>
-    <!-- Keycloak has the two libraries that holdfast-passwords needs. -->
+    <!-- Keycloak has the two libraries that holdfast-passwords needs, in these versions. -->
     <dependency>
       <groupId>commons-codec</groupId>
       <artifactId>commons-codec</artifactId>
@@ -99,13 +103,13 @@
     <dependency>
       <groupId>org.jsoup</groupId>
       <artifactId>jsoup</artifactId>
-      <version>1.21.2</version>
+      <version>1.24.1</version>
       <scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.seleniumhq.selenium</groupId>
       <artifactId>selenium-chrome-driver</artifactId>
-      <version>4.53.0</version>
+      <version>4.55.0</version>
       <scope>test</scope>
     </dependency>
   </dependencies>

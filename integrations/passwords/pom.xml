@@ -10,16 +10,21 @@
   <artifactId>holdfast-passwords</artifactId>
   <description>Checks passwords against the hashes that Holdfast stores</description>
 
+  <properties>
+    <!-- The Keycloak provider bundles this jar. -->
+    <maven.compiler.release>${hosted.release}</maven.compiler.release>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>commons-codec</groupId>
       <artifactId>commons-codec</artifactId>
-      <version>1.21.0</version>
+      <version>1.23.0</version>
     </dependency>
     <dependency>
       <groupId>org.bouncycastle</groupId>
       <artifactId>bcprov-jdk18on</artifactId>
-      <version>1.84</version>
+      <version>1.87</version>
     </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId>

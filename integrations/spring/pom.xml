@@ -11,9 +11,10 @@
   <description>Logins and sessions in Holdfast, for Spring Boot 3.5 and 4</description>
 
   <properties>
+    <!-- The starter is built on the oldest supported Spring Boot, with its Spring and Micrometer. -->
     <boot.oldest>3.5.16</boot.oldest>
-    <boot.newest>4.2.0</boot.newest>
-    <security.newest>7.2.0</security.newest>
+    <boot.newest>4.2.1</boot.newest>
+    <security.newest>7.2.1</security.newest>
     <security.jar>${project.build.directory}/spring-security-core-${security.newest}.jar</security.jar>
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <sample>${project.basedir}/../../examples/spring_login</sample>
@@ -135,7 +136,7 @@
     <dependency>
       <groupId>com.h2database</groupId>
       <artifactId>h2</artifactId>
-      <version>2.3.232</version>
+      <version>2.6.260</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -146,7 +147,7 @@
     <dependency>
       <groupId>org.seleniumhq.selenium</groupId>
       <artifactId>selenium-chrome-driver</artifactId>
-      <version>4.53.0</version>
+      <version>4.55.0</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -284,7 +285,7 @@
           <!-- The sample is a separate project, which finds the starter in the local repository. -->
           <plugin>
             <artifactId>maven-invoker-plugin</artifactId>
-            <version>3.10.1</version>
+            <version>3.11.0</version>
             <executions>
               <execution>
                 <goals>

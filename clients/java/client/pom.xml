@@ -9,6 +9,11 @@
   <artifactId>holdfast-client</artifactId>
   <description>The Java client of Holdfast</description>
 
+  <properties>
+    <!-- The Keycloak provider and the Kafka connector bundle this jar. -->
+    <maven.compiler.release>${hosted.release}</maven.compiler.release>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>dev.holdfast</groupId>
@@ -32,7 +37,7 @@
       <!-- Only for an annotation that Jackson 2 and 3 read. Applications do not need it. -->
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>
-      <version>2.21</version>
+      <version>2.23</version>
       <scope>provided</scope>
     </dependency>
   </dependencies>

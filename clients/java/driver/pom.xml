@@ -43,7 +43,6 @@
             <configuration>
               <!-- The jars have a fixed time, so they would never count as newer. -->
               <overWriteReleases>true</overWriteReleases>
-              <silent>true</silent>
             </configuration>
           </execution>
         </executions>

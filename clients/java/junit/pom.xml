@@ -9,6 +9,11 @@
   <artifactId>holdfast-junit</artifactId>
   <description>A JUnit extension that gives each test its own realm</description>
 
+  <properties>
+    <!-- The extension must link against the oldest supported JUnit. -->
+    <junit.version>5.13.0</junit.version>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>dev.holdfast</groupId>

@@ -10,6 +10,8 @@
   <description>The messages and gRPC stubs of Holdfast, generated from the protocol files</description>
 
   <properties>
+    <!-- The Keycloak provider and the Kafka connector bundle this jar. -->
+    <maven.compiler.release>${hosted.release}</maven.compiler.release>
     <!-- The classes must link against release 3.25. This one has its security fixes. -->
     <protobuf.version>3.25.9</protobuf.version>
   </properties>
@@ -34,7 +36,7 @@
       <plugin>
         <groupId>io.github.ascopes</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
-        <version>3.10.3</version>
+        <version>5.1.14</version>
         <executions>
           <execution>
             <goals>
@@ -43,7 +45,7 @@
           </execution>
         </executions>
         <configuration>
-          <protocVersion>${protobuf.oldest}</protocVersion>
+          <protoc>${protobuf.oldest}</protoc>
           <sourceDirectories>
             <sourceDirectory>${project.basedir}/../../../proto</sourceDirectory>
           </sourceDirectories>
@@ -51,13 +53,13 @@
           <includes>
             <include>holdfast/v1/*.proto</include>
           </includes>
-          <binaryMavenPlugins>
-            <binaryMavenPlugin>
+          <plugins>
+            <plugin kind="binary-maven">
               <groupId>io.grpc</groupId>
               <artifactId>protoc-gen-grpc-java</artifactId>
               <version>${grpc.version}</version>
-            </binaryMavenPlugin>
-          </binaryMavenPlugins>
+            </plugin>
+          </plugins>
         </configuration>
       </plugin>
       <plugin>
