@@ -76,11 +76,16 @@ class SpreadReadsTest {
       voter.on(
           method,
           (request, out) -> {
-            if (voter != frozen) {
+            // It freezes at its first batch. After a lost single call, it might never get one.
+            if (voter != frozen || !hasBatch(voter)) {
               answer(out, respond.apply(request));
             }
           });
     }
+  }
+
+  private static boolean hasBatch(Scripted voter) {
+    return voter.received.stream().anyMatch(BatchRequest.class::isInstance);
   }
 
   private static BatchResponse successes(BatchRequest batch) {
@@ -153,6 +158,6 @@ class SpreadReadsTest {
     do {
       atOnce(400, at -> (at % 2 == 0 ? hasty : client).accounts().getAsync("a"))
           .forEach(read -> assertTrue(read.join().isPresent()));
-    } while (frozen.received.stream().noneMatch(BatchRequest.class::isInstance));
+    } while (!hasBatch(frozen));
   }
 }
