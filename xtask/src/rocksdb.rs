@@ -189,7 +189,14 @@ impl Sources {
             .output()
             .map_err(|why| format!("cannot run c++: {why}"))?;
         let mut hasher = DefaultHasher::new();
-        (compiler.stdout, self.flags(), FILES_AT_ONCE, &self.lz4, &self.zstd).hash(&mut hasher);
+        (
+            compiler.stdout,
+            self.flags(),
+            FILES_AT_ONCE,
+            &self.lz4,
+            &self.zstd,
+        )
+            .hash(&mut hasher);
         let release = self.rocksdb.file_name().unwrap_or_default().to_string_lossy();
         Ok(format!("{release}-{:016x}", hasher.finish()))
     }

@@ -25,7 +25,7 @@ use crate::stores::output_of;
 const IS_ISOLATED: &str = "BENCHMARK_IS_ISOLATED";
 /// As in `distance.c`.
 const FIRST_NAMESPACE_FD: u8 = 100;
-const NEEDS: &str = "regions need `unshare`, `nsenter`, `ip`, `cc`, access to /dev/net/tun, \
+const NEEDS: &str = "regions need `unshare`, `nsenter`, `ip`, `gcc`, access to /dev/net/tun, \
                      and either root or the permission to create user namespaces";
 
 /// A region. All but the first are named after their round trip to the voters.

@@ -16,6 +16,8 @@ pub mod note;
 mod receipt_key;
 #[cfg(feature = "root")]
 mod root;
+#[cfg(feature = "tls")]
+pub mod tls;
 
 pub use data_key::{DataKey, WrappedDataKey};
 pub use keyring::{Keyring, OpenError};

@@ -27,7 +27,7 @@ impl Traffic {
             );
         };
         Traffic(tokio::spawn(async move {
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 let failure = v1::RecordLoginRequest {
                     name: api::account_name(attacked[number as usize % attacked.len()]),
                     result: v1::LoginResult::Failure.into(),

@@ -78,7 +78,9 @@ fn libraries(stage: &Stage) -> Result<String, Failure> {
     let mut find = Command::new("dpkg-shlibdeps");
     // Debian's libraries come first. Another compiler may have installed its own, in no package.
     match stage.arch.cross_root() {
-        Some(root) => find.arg(format!("-l{root}/lib")).env("DEB_HOST_ARCH", stage.arch.name),
+        Some(root) => find
+            .arg(format!("-l{root}/lib"))
+            .env("DEB_HOST_ARCH", stage.arch.name),
         None => find.arg(format!("-l/lib/{}-linux-gnu", stage.arch.cpu)),
     };
     find.arg("-O").arg(&stage.program).current_dir(&sources);

@@ -31,7 +31,7 @@ pub(super) fn of_jars(version: &str, out: &Path) -> Result<(), Failure> {
     let mut maven = Command::new("mvn");
     maven
         .args(["--batch-mode", "--quiet", "--projects", "!:ycsb"])
-        .arg("org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeAggregateBom")
+        .arg("org.cyclonedx:cyclonedx-maven-plugin:2.9.3:makeAggregateBom")
         .args([
             "-DoutputFormat=json",
             "-DexcludeArtifactId=driver,testing",

@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use holdfast_formats::text;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -38,7 +37,7 @@ fn is_key_mismatch(certificate: &str, key: &str) -> bool {
     let (Ok(chain), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(key.as_bytes())) else {
         return false;
     };
-    let checked = CertifiedKey::from_der(chain, key, &ring::default_provider());
+    let checked = CertifiedKey::from_der(chain, key, &holdfast_keys::tls::provider());
     matches!(
         checked,
         Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch))

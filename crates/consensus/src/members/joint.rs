@@ -20,6 +20,10 @@ type MembershipEdit = ChangeMembers<NodeId, PeerAddresses>;
 
 /// Commits a membership change, unless the membership is no longer `before`. `retain`: whether
 /// removed voters stay as learners.
+#[expect(
+    clippy::result_large_err,
+    reason = "the error is openraft's, and membership changes are rare"
+)]
 pub(super) async fn commit_change(
     raft: &Raft,
     before: &StoredMembership,

@@ -29,7 +29,7 @@ use crate::{BackupError, frames};
 /// The directory of a cluster's log has this name, followed by the cluster's id.
 pub(crate) const LOG_PREFIX: &str = "log-";
 /// The entries of a file are compressed in parts of this size.
-const PART_BYTES: usize = 512 << 10;
+const COMPRESSION_BLOCK_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
 const ARCHIVE_LAG_ENTRIES_MAX: u64 = 1 << 18;
 /// The file in a backup's directory with its [`KeyCheckMark`].
@@ -253,7 +253,7 @@ impl LogArchive {
         }
         let plain = Bytes::from(plain);
         let parts: Vec<Bytes> = plain
-            .chunks(PART_BYTES)
+            .chunks(COMPRESSION_BLOCK_BYTES)
             .map(|part| plain.slice_ref(part))
             .collect();
         let parts = stream::iter(parts).map(move |part| workers.run(move || format.pack(part)));

@@ -108,7 +108,8 @@ impl Survey {
             shared,
             ..Survey::default()
         };
-        let (mut ambiguous_fields, mut census, mut is_empty) = (BTreeMap::new(), records.census(), true);
+        let (mut ambiguous_fields, mut mapping_stats, mut is_empty) =
+            (BTreeMap::new(), records.mapping_stats(), true);
         let mut bytes_read = 0;
         for read in parallel::convert_records(records, |record, room| (record, room)) {
             let (mut record, _memory_permit) = read?;
@@ -116,8 +117,8 @@ impl Survey {
             if record.end > bytes_read {
                 advance(record.end - std::mem::replace(&mut bytes_read, record.end));
             }
-            if let Some(census) = &mut census {
-                census.add(
+            if let Some(mapping_stats) = &mut mapping_stats {
+                mapping_stats.add(
                     record
                         .account
                         .as_ref()
@@ -143,15 +144,15 @@ impl Survey {
             require_mapped_fields_seen(mapping)?;
         }
         if let Some(draft) = &reading.write_mapping {
-            write_mapping(census.as_ref(), draft, say)?;
+            write_mapping(mapping_stats.as_ref(), draft, say)?;
         }
-        let of_all = census
+        let of_all = mapping_stats
             .iter()
             .flat_map(MappingStats::ambiguous_fields)
             .map(|ambiguity| (None, ambiguity));
         let ambiguous_fields: Vec<_> = ambiguous_fields.into_values().chain(of_all).collect();
         if !ambiguous_fields.is_empty() {
-            return Err(ambiguity_error(&reading.file, ambiguous_fields).hint(match census {
+            return Err(ambiguity_error(&reading.file, ambiguous_fields).hint(match mapping_stats {
                 _ if mapping.is_confirmed() => "complete the mapping file",
                 Some(_) => {
                     "settle each field with such an option, or all in a file: `holdfast import --dry-run --write-mapping FILE`"
@@ -276,11 +277,12 @@ pub fn require_mapped_fields_seen(mapping: &Mapping) -> Result<(), Error> {
 
 /// Writes a draft of the mapping file. Fails if the meaning of a column could not be guessed, so
 /// that the user must fill it in.
-fn write_mapping(census: Option<&MappingStats>, path: &Path, say: &dyn Fn(&str)) -> Result<(), Error> {
-    let census =
-        census.ok_or_else(|| Error::invalid("the input is empty, so there is no mapping to write"))?;
-    files::create(path, census.text().as_bytes()).map_err(|error| Error::io(path.display(), &error))?;
-    let (name, undecided) = (path.display(), census.undecided());
+fn write_mapping(mapping_stats: Option<&MappingStats>, path: &Path, say: &dyn Fn(&str)) -> Result<(), Error> {
+    let mapping_stats =
+        mapping_stats.ok_or_else(|| Error::invalid("the input is empty, so there is no mapping to write"))?;
+    files::create(path, mapping_stats.text().as_bytes())
+        .map_err(|error| Error::io(path.display(), &error))?;
+    let (name, undecided) = (path.display(), mapping_stats.undecided());
     say(&format!(
         "wrote {name}; check each line, and then use --mapping {name}"
     ));

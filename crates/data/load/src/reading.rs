@@ -250,7 +250,7 @@ impl Load<'_> {
         for hash in view.hashes.lock().drain(..) {
             let touch = u128::from(hash) << 64 | u128::from(index);
             self.spill
-                .add(self.layout.file_for_touch(hash), &touch.to_be_bytes(), b"")?;
+                .add(self.layout.file_for_claim_access(hash), &touch.to_be_bytes(), b"")?;
         }
         // `Meta` rows, such as the erasure ledger's last number, are shared by all lines. So a line
         // that writes one is deferred.

@@ -167,7 +167,7 @@ impl Move {
         let rules = self.get_realm().await?.config.unwrap_or_default();
         let guess =
             providers::View::new(&Mapping::default(), &columns.names, &rules).map_err(view::mapping_error)?;
-        let mut census = guess.census();
+        let mut mapping_stats = guess.mapping_stats();
         let rows = match View::new(&columns, Mapping::default(), &self.settings, &rules) {
             Ok(view) => view.page_rows(db, None).await?.0.read,
             // No column looks like the ID, so the operator must name it in the mapping.
@@ -183,12 +183,12 @@ impl Move {
         };
         for row in &rows {
             // Ignore conversion errors here, because `check_users` reports them later.
-            drop(guess.count(&mut census, &view::cells(row)));
+            drop(guess.count(&mut mapping_stats, &view::cells(row)));
         }
         let text = format!(
             "# The counts are those of the view's first {} rows.\n{}",
             rows.len(),
-            census.text()
+            mapping_stats.text()
         );
         let path = &self.settings.mapping;
         let written = std::fs::File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes()));

@@ -274,7 +274,7 @@ impl Session<'_> {
         }
         // Wait until `run` has caught up. Otherwise it could see an earlier undelete only after
         // this command, and restrict the account again.
-        self.require_same_conversion().await?;
+        self.wait_until_run_uses_same_mapping().await?;
         self.await_replication().await?;
         let Some(listed) = protected::read_protections(db, std::slice::from_ref(id))
             .await?

@@ -45,7 +45,7 @@ impl Move {
             let state = session.wait_for_copy(progress).await?;
             self.require_target(&state).await?;
             self.get_mirror_realm(&state).await?;
-            session.require_same_conversion().await?;
+            session.wait_until_run_uses_same_mapping().await?;
             let before = session.fingerprints().await?;
             let before = serde_json::json!(before).to_string();
             if repair {
@@ -130,7 +130,7 @@ impl Session<'_> {
     }
 
     /// Fails if `run` uses another mapping, because it would dismiss the differences found here.
-    pub(crate) async fn require_same_conversion(&self) -> RetryableResult<()> {
+    pub(crate) async fn wait_until_run_uses_same_mapping(&self) -> RetryableResult<()> {
         let began = Instant::now();
         while State::read(self.db).await?.conversion_id != Some(self.conversion_id()) {
             if began.elapsed().as_secs() >= MAPPING_RELOAD_SECONDS {

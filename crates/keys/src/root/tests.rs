@@ -146,9 +146,12 @@ impl MockTransitServer {
         let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         source.transit_token_file = write("token", "\u{feff}s.token\r\n");
         source.transit_ca_file = write("ca.pem", &own.cert.pem()).filter(|_| with_tls);
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let key = own.signing_key.serialize_der().try_into().unwrap();
-        let config = rustls::ServerConfig::builder().with_no_client_auth();
+        let config = rustls::ServerConfig::builder_with_provider(Arc::new(crate::tls::provider()));
+        let config = config
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth();
         let config = config.with_single_cert(vec![own.cert.der().clone()], key);
         let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
         let trouble = Arc::new(Mutex::new(None));

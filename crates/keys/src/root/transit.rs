@@ -95,8 +95,7 @@ impl Transit {
     pub(super) fn new(source: &RootKeySource) -> Result<Self, SourceError> {
         let address = Address::parse(source.transit_url.as_deref().unwrap_or_default());
         let address = address.map_err(SourceError::permanent)?;
-        // This fails if the process has a default provider already, which is fine.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        crate::tls::install_default_provider();
         let mut builder = Client::builder()
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .no_proxy()

@@ -3,7 +3,6 @@
 //! Without this check, a mistake in it would only show as a node without connections, and at best
 //! as a TLS error in the logs of the others.
 
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
@@ -55,7 +54,7 @@ impl Certificates {
                 format!("{key_what} holds no private key in PEM form (BEGIN PRIVATE KEY)")
             });
         };
-        let key = ring::sign::any_supported_type(&der)
+        let key = rustls::crypto::ring::sign::any_supported_type(&der)
             .map_err(|error| format!("{key_what} is of a type that is not supported for TLS: {error}"))?;
         let Some(public) = key.public_key() else {
             return Ok(der);
@@ -252,7 +251,9 @@ fn is_signed_by(
         .iter()
         .filter_map(|anchor| anchor_from_trusted_cert(anchor).ok())
         .collect();
-    let algorithms = ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = holdfast_keys::tls::provider()
+        .signature_verification_algorithms
+        .all;
     let usages = [KeyUsage::server_auth(), KeyUsage::client_auth()];
     // Either key usage (server or client) is enough here, because `certificate_errors` reports a
     // missing one separately.

@@ -18,7 +18,6 @@ use holdfast_types::{Clock, Millis, SerialNumber};
 use holdfast_wire::status::Problem;
 use parking_lot::{Mutex, RwLock};
 use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -202,7 +201,7 @@ fn client_verifier(
     let trusting = |authorities: &[CertificateDer<'static>]| {
         let mut verifier = WebPkiClientVerifier::builder_with_provider(
             root_store(authorities),
-            Arc::new(ring::default_provider()),
+            Arc::new(holdfast_keys::tls::provider()),
         );
         if !required {
             verifier = verifier.allow_unauthenticated();
@@ -232,7 +231,7 @@ fn server_config(
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, String> {
     let failed = |error: rustls::Error| format!("{} cannot be used: {error}", own.what);
-    ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    ServerConfig::builder_with_provider(Arc::new(holdfast_keys::tls::provider()))
         .with_safe_default_protocol_versions()
         .map_err(failed)?
         .with_client_cert_verifier(verifier)
@@ -504,7 +503,7 @@ impl Tls {
         let secured = match &in_use.authority {
             None => endpoint.tls_config(config),
             Some(authority) => {
-                let provider = Arc::new(ring::default_provider());
+                let provider = Arc::new(holdfast_keys::tls::provider());
                 let inner =
                     WebPkiServerVerifier::builder_with_provider(root_store(&authority.chain), provider)
                         .build();

@@ -5,7 +5,7 @@
 //! covers a sixteenth of a power of two, so percentiles are accurate to 3 %.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::pace::RunWindow;
 
@@ -53,10 +53,8 @@ impl LatencyTimeline {
     pub(crate) fn minutes_p99_us(&self) -> Vec<u64> {
         let whole = (self.span.end() - self.span.measured).as_secs() as usize;
         let seconds = &self.counts[..whole.min(self.counts.len())];
-        seconds
-            .chunks_exact(Duration::from_secs(60).as_secs() as usize)
-            .map(p99_us)
-            .collect()
+        let (minutes, _) = seconds.as_chunks::<60>();
+        minutes.iter().map(|minute| p99_us(minute)).collect()
     }
 }
 
@@ -107,6 +105,8 @@ fn bucket_midpoint(bucket: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -366,7 +366,7 @@ impl Store for Postgres {
         let take_one = |left: usize| left.checked_sub(1);
         let unopened = &self.pool.unopened;
         if unopened
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take_one)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, take_one)
             .is_ok()
         {
             self.pool.add(self.connection().await?);

@@ -156,12 +156,12 @@ fn build_changes(
 
 /// The changes for `--move`, each of which takes an identifier from another account.
 fn identifier_moves(identifiers: &Identifiers, global: &Global) -> Result<Vec<OneChange>, Failure> {
-    let pairs = identifiers.moved.chunks_exact(2);
-    let moved = pairs.map(|pair| {
-        let identifier = parse_reference(&pair[0]).map_err(Failure::usage)?;
+    let (pairs, _) = identifiers.moved.as_chunks();
+    let moved = pairs.iter().map(|[identifier, account]| {
+        let identifier = parse_reference(identifier).map_err(Failure::usage)?;
         Ok(OneChange::Move(v1::IdentifierMove {
             identifier: Some(identifier),
-            from_account: global.account_name(&pair[1]),
+            from_account: global.account_name(account),
         }))
     });
     moved.collect()

@@ -30,7 +30,7 @@ pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> R
     };
     // In mirror mode, do not compare with the existing accounts: a mirror import also replaces
     // secrets, which a dry run cannot read. `--mode compare` compares them.
-    let existing = Some(existing).filter(|_| !import.mode.mirrors());
+    let existing = (!import.mode.mirrors()).then_some(existing);
     let progress = import.progress(&input, global);
     let saved = SavedProgress::open(import_id, &[]);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);

@@ -51,7 +51,8 @@ pub(super) struct RevisedRecord {
     pub(super) descent: Record<Provenance>,
     /// The number of the last revision. 0: there is none.
     pub(super) number: u64,
-    /// Why the last revision cannot be trusted. It is then not applied, but a fence stays in force.
+    /// Why the last revision cannot be trusted. It is then not applied, but a cluster that a
+    /// restore has fenced stays barred from writing.
     pub(super) distrust_reason: Option<String>,
 }
 

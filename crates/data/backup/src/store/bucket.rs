@@ -72,8 +72,7 @@ pub(super) fn open(url: &str, variables: &EnvironmentVariables) -> Result<Backen
     let (scheme, prefix, connect) = service.ok_or(
         "it is neither a folder nor a bucket of the form s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX",
     )?;
-    // This fails if the process has a default provider already, which is fine.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    holdfast_keys::tls::install_default_provider();
     let Clients {
         client,
         basic_client,

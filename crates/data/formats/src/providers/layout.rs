@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::census::{MappingStats, classify_value};
 use super::draft::AccountDraft;
 use super::left_out::ExtraData;
 use super::mapping::{Mapping, is_nested_in};
+use super::mapping_stats::{MappingStats, classify_value};
 use super::meaning::Meaning;
 use super::programs::Program;
 use super::{fields, login_block, suspect};
@@ -98,7 +98,7 @@ impl Layout {
         self.names.iter().position(|known| known == name)
     }
 
-    pub(crate) fn census(&self) -> MappingStats {
+    pub(crate) fn mapping_stats(&self) -> MappingStats {
         MappingStats::new(self.mapping.clone(), &self.names, &self.meanings)
     }
 

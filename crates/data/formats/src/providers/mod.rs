@@ -14,7 +14,6 @@
 //! ([`RemarkTally`]).
 
 mod auth0;
-mod census;
 mod cognito;
 mod credential;
 mod draft;
@@ -28,6 +27,7 @@ mod layout;
 mod left_out;
 mod login_block;
 mod mapping;
+mod mapping_stats;
 mod meaning;
 mod names;
 mod objects;
@@ -46,13 +46,13 @@ use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::table::cell::Content;
 
-pub use self::census::MappingStats;
 pub use self::credential::Credential;
 pub use self::layout::ColumnMeanings;
 pub(crate) use self::layout::Layout;
 pub use self::left_out::{ExtraData, Remark, RemarkCounts, RemarkTally};
 pub(crate) use self::mapping::MAPPED_COLUMNS_MAX;
 pub use self::mapping::Mapping;
+pub use self::mapping_stats::MappingStats;
 pub use self::objects::JsonLayout;
 pub(crate) use self::objects::{JsonPaths, USERS_IN_HINT};
 pub use self::programs::{PROGRAMS, Program};

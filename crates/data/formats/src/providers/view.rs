@@ -7,11 +7,11 @@ use holdfast_types::{FieldViolation, Secret};
 use holdfast_wire::v1;
 use serde_json::Value;
 
-use super::census::{MappingStats, classify_value};
 use super::layout::Layout;
 use super::left_out::{ExtraData, IGNORED_REASON};
 use super::login_block::LoginBlock;
 use super::mapping::Mapping;
+use super::mapping_stats::{MappingStats, classify_value};
 use super::meaning::Meaning;
 use crate::Error;
 use crate::json::{AccountJson, ServerFields};
@@ -79,21 +79,21 @@ impl View {
     }
 
     /// Empty statistics for the view's columns.
-    pub fn census(&self) -> MappingStats {
-        self.0.census()
+    pub fn mapping_stats(&self) -> MappingStats {
+        self.0.mapping_stats()
     }
 
-    /// Like [`View::convert`], and adds the row to the column statistics in `census`.
+    /// Like [`View::convert`], and adds the row to the column statistics in `mapping_stats`.
     pub fn count(
         &self,
-        census: &mut MappingStats,
+        mapping_stats: &mut MappingStats,
         row: &[Option<&str>],
     ) -> Result<ConvertedSourceRow, String> {
         let mut read = self.0.convert_values(json_values(row).collect());
         if let Ok((_, rest)) = &mut read {
             rest.shapes = json_values(row).map(|value| classify_value(&value)).collect();
         }
-        census.add(read.as_ref().map(|(_, rest)| rest).map_err(String::as_str));
+        mapping_stats.add(read.as_ref().map(|(_, rest)| rest).map_err(String::as_str));
         self.finish_conversion(row, read)
     }
 

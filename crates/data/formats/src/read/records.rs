@@ -251,8 +251,8 @@ impl Records {
     }
 
     /// Empty statistics for the columns. `None` if the format has fixed fields.
-    pub fn census(&self) -> Option<MappingStats> {
-        self.layout().map(Layout::census)
+    pub fn mapping_stats(&self) -> Option<MappingStats> {
+        self.layout().map(Layout::mapping_stats)
     }
 
     fn layout(&self) -> Option<&Layout> {

@@ -52,7 +52,7 @@ impl ForeignTable {
             mapping: mapping.clone(),
             reader: RowConverter::Service(service),
         };
-        let headless = [b',', b';', b'\t'].into_iter().find_map(|separator| {
+        let headless = b",;\t".iter().find_map(|&separator| {
             Some((
                 separator,
                 firebase::detect_columns(&split_cells(line, separator))?,

@@ -17,7 +17,7 @@ use crate::table::{Column, cell, restriction_ends};
 use crate::text::split::check_quotes;
 
 /// Possible separators of cells. If several fit equally well, the first one is used.
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// Maximum number of columns, which is also that of common spreadsheets.
 pub(super) const COLUMNS_MAX: usize = 16_384;

@@ -195,9 +195,8 @@ impl TextReader {
                 }
             }
             Decoding::Utf32 { big_endian } => {
-                let mut characters = self.raw.chunks_exact(4);
-                for bytes in &mut characters {
-                    let bytes = [bytes[0], bytes[1], bytes[2], bytes[3]];
+                let (characters, rest) = self.raw.as_chunks();
+                for &bytes in characters {
                     let number = if *big_endian {
                         u32::from_be_bytes(bytes)
                     } else {
@@ -208,7 +207,7 @@ impl TextReader {
                         None => self.text.push(INVALID_UTF8_BYTE),
                     }
                 }
-                let rest = characters.remainder().to_vec();
+                let rest = rest.to_vec();
                 if self.ended && !rest.is_empty() {
                     self.text.push(INVALID_UTF8_BYTE);
                 }

@@ -92,7 +92,8 @@ fn erased_subjects(final_states: &FinalStates) -> BTreeMap<Subject, bool> {
     all
 }
 
-/// The ledger entries that record the exemptions in one realm of the new cluster.
+/// The entries for the new cluster's erasure ledger that record which erasures in one realm this
+/// restore does not re-apply.
 pub(super) fn entries(exemptions: &[Exemption], rows: &RowView) -> Result<Vec<Erasure>, EngineError> {
     let (mut entries, mut deletions) = (Vec::new(), Vec::new());
     for one in exemptions.iter().filter(|one| one.realm == rows.realm().number) {

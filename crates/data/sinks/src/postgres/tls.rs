@@ -10,7 +10,6 @@ mod verifier;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};
@@ -61,7 +60,7 @@ pub(super) fn configure(
         return Err(Error::invalid(why).hint("run it as a user without that file, if that is safe"));
     }
     let file = named.or(usual).filter(|file| file != "system");
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(holdfast_keys::tls::provider());
     let verifier = Verifier {
         algorithms: provider.signature_verification_algorithms,
         trust: load_trust(checked, file.as_deref())?,

@@ -67,7 +67,7 @@ impl Latencies {
 /// The inputs besides request latency that limit the concurrency of bulk work.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ControllerInputs {
-    /// See [`Engine::backlog`](holdfast_storage::engine::Engine::backlog).
+    /// How close the storage engine is to a write stall: 0 while it keeps up, 1 shortly before.
     pub backlog: f64,
     /// Whether this node is a follower that is applying writes.
     pub follows_changes: bool,

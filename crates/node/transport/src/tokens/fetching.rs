@@ -96,8 +96,7 @@ pub(super) fn read_ca_file(file: &Path) -> Result<Vec<Certificate>, String> {
 /// Builds a new client for each fetch, because the CA file and the token file may have been
 /// renewed.
 fn client(section: &IssuerSection, is_plain: bool) -> Result<Client, String> {
-    // This fails if the process has a default provider already, which is fine.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    holdfast_keys::tls::install_default_provider();
     let mut builder = Client::builder()
         .user_agent(USER_AGENT)
         .redirect(reqwest::redirect::Policy::none())

@@ -81,8 +81,7 @@ impl KubeApi {
                     .hint("set the chart's value rollout.enabled, or use `holdfast cluster upgrade`"),
             );
         };
-        // This fails if the process already has a default crypto provider, which is fine.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        holdfast_keys::tls::install_default_provider();
         let builder = Client::builder()
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .no_proxy()

@@ -171,10 +171,10 @@ fn a_draft_has_counts_but_no_values_and_is_read_back() {
     let mut guess = Mapping::default();
     guess.add_hash_setting("key", "hunter2").unwrap();
     let guessed = view(&guess, columns, "").unwrap();
-    let mut census = guessed.census();
-    guessed.count(&mut census, &row).unwrap();
-    assert_eq!(census.undecided(), ["ban_note"]);
-    let text = census.text();
+    let mut mapping_stats = guessed.mapping_stats();
+    guessed.count(&mut mapping_stats, &row).unwrap();
+    assert_eq!(mapping_stats.undecided(), ["ban_note"]);
+    let text = mapping_stats.text();
     assert!(
         text.contains("1 x password (bcrypt)") && text.contains("api_token = \"ignore\""),
         "{text}"
