@@ -3,7 +3,9 @@
 // An address may belong to a balancer, which chooses a node only for a new connection.
 
 import { readFileSync } from "node:fs";
-import { type ChannelCredentials, Client, credentials } from "@grpc/grpc-js";
+import { isIP } from "node:net";
+import { checkServerIdentity, createSecureContext, type SecureContext } from "node:tls";
+import { Client, credentials } from "@grpc/grpc-js";
 import { type Config, check } from "./config.js";
 import type { Failure } from "./errors.js";
 import { warn } from "./observe.js";
@@ -13,6 +15,11 @@ const AGE_MS_MIN = 250;
 /** It is kept longer without an answer, so that short timeouts cannot cut off every handshake. */
 const AGE_UNANSWERED_MS_MIN = 2000;
 const CERTIFICATES_EVERY_MS = 1000;
+/**
+ * grpc-js always sends a server name (SNI), and Node.js refuses to send an IP address as one. The
+ * certificate is still checked against the address.
+ */
+const SNI_FOR_IP_ADDRESSES = "holdfast.invalid";
 const OPTIONS = {
   "grpc.max_receive_message_length": 16 << 20,
   "grpc.initial_reconnect_backoff_ms": 100,
@@ -40,7 +47,7 @@ export class Connection {
 export class Channels {
   readonly #config: Config;
   readonly #current = new Map<string, Connection>();
-  #credentials: ChannelCredentials = credentials.createInsecure();
+  #tls: SecureContext | undefined;
   #pems = "";
   #readAt = 0;
   #refused = "";
@@ -58,10 +65,7 @@ export class Channels {
     }
     let connection = this.#current.get(address);
     if (!connection) {
-      const name = this.#config.tlsServerName;
-      const named = name ? { "grpc.ssl_target_name_override": name } : {};
-      const channel = new Client(`dns:${address}`, this.#credentials, { ...OPTIONS, ...named });
-      connection = new Connection(address, channel);
+      connection = new Connection(address, this.#open(address));
       this.#current.set(address, connection);
     }
     return connection;
@@ -80,6 +84,19 @@ export class Channels {
   close(): void {
     this.closed = true;
     for (const connection of this.#current.values()) this.#retire(connection);
+  }
+
+  #open(address: string): Client {
+    const target = `dns:${address}`;
+    if (!this.#tls) return new Client(target, credentials.createInsecure(), OPTIONS);
+    const { tlsServerName } = this.#config;
+    const name = tlsServerName || address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
+    const verified = credentials.createFromSecureContext(this.#tls, {
+      checkServerIdentity: (_, certificate) => checkServerIdentity(name, certificate),
+    });
+    const sni = isIP(name) ? SNI_FOR_IP_ADDRESSES : tlsServerName;
+    const named = sni ? { "grpc.ssl_target_name_override": sni } : {};
+    return new Client(target, verified, { ...OPTIONS, ...named });
   }
 
   #retire(connection: Connection): void {
@@ -108,13 +125,14 @@ export class Channels {
     this.#readAt = performance.now();
     const { tlsCa, tlsKey, tlsCert } = this.#config;
     const [ca, key, cert] = [tlsCa, tlsKey, tlsCert].map((file) => {
-      const pem = file ? readFileSync(file) : null;
+      const pem = file ? readFileSync(file) : undefined;
       check(!pem || pem.includes("-----END "), `${file} is not a PEM file`);
       return pem;
     });
     const pems = [ca, key, cert].join();
     if (pems === this.#pems) return;
-    this.#credentials = credentials.createSsl(ca, key, cert);
+    // grpc-js applies this variable only to the contexts that it creates itself.
+    this.#tls = createSecureContext({ ca, key, cert, ciphers: process.env.GRPC_SSL_CIPHER_SUITES });
     this.#pems = pems;
     for (const connection of this.#current.values()) this.#retire(connection);
   }

@@ -225,6 +225,25 @@ describe("networks", { concurrency: true }, () => {
     await eventually(async () => (await accounts.get("ada")) && [...front.open].some(isNew));
   });
 
+  test("a certificate must name the IP address that the client connects to", async (t) => {
+    const { node, through } = await start(t);
+    const home = mkdtempSync(`${tmpdir()}/holdfast-`);
+    t.after(() => rmSync(home, { recursive: true }));
+    const wrong = "node 192.0.2.1 holdfast.invalid --file wrong";
+    for (const words of ["ca", "node 127.0.0.1 --file right", wrong]) {
+      const command = ["cert", ...`create-${words}`.split(" "), "--dir", home];
+      await promisify(execFile)(process.env.HOLDFAST_BIN || "holdfast", command);
+    }
+    const getThrough = async (name) => {
+      const [cert, key] = ["pem", "key"].map((kind) => readFileSync(`${home}/${name}.${kind}`));
+      const front = await proxy(t, node, { cert, key, ALPNProtocols: ["h2"] });
+      const { accounts } = through(front, { tlsCa: `${home}/ca.pem`, endpointsOnly: true });
+      return accounts.get("ada", { timeoutMs: 3000 });
+    };
+    assert.equal((await getThrough("right")).id, "ada");
+    await assert.rejects(getThrough("wrong"), /does not match certificate's altnames/);
+  });
+
   test("a signal ends any call, and does not hide an unknown outcome", async (t) => {
     const { direct, node, through } = await start(t);
     const between = await proxy(t, node);
