@@ -22,4 +22,5 @@ spec:
   syncPolicy:
     automated: { prune: true, selfHeal: true }
     # With `refresh`, a retry takes the newest commit, so a revert need not wait for all retries.
+    # Keep the limit even, because every second retry can fail with the previous attempt's results.
     retry: { limit: 2, refresh: true }

@@ -36,6 +36,8 @@ argocd_reports() {
 }
 argocd_has_synced() { argocd_reports '.phase == "Succeeded"'; }
 argocd_has_failed() { argocd_reports '.phase == "Failed" or .retryCount > 0'; }
+# After this, a commit starts a sync with retries of its own.
+argocd_has_given_up() { argocd_reports '.phase == "Failed"'; }
 
 argocd_upgrades_0_6_0() {
     remove_the_release
@@ -91,6 +93,7 @@ argocd_refuses_a_load() {
     before=$(pods .metadata.uid)
     argocd_commit '.load = { node: 10, file: "/mnt/input/accounts.jsonl" }'
     eventually argocd_reports '.syncResult.resources[] | select(.name == "holdfast-stopped") | .hookPhase == "Failed"'
+    eventually argocd_has_given_up
     prints "$before" pods .metadata.uid
     operator account get argocd
 }
@@ -98,6 +101,7 @@ argocd_refuses_a_load() {
 argocd_refuses_another_cluster() {
     argocd_commit '.clusterId = "0e7a1c52-3b9d-4c6e-8f10-2a4b6c8d0e1f" | .dataDirectory = "data-2"'
     eventually argocd_reports '.syncResult.resources[] | select(.name == "holdfast-same-cluster") | .hookPhase == "Failed"'
+    eventually argocd_has_given_up
     kubectl get configmap holdfast-a --output jsonpath='{.data}' | grep --quiet 5f1f8f5e
     operator account get argocd
 }

@@ -122,6 +122,8 @@ fn script() -> Result<String, Failure> {
                 "holdfast realm create released\n(\nexport HOLDFAST_REALM=released\n{commands})\n"
             ));
         } else if !FIRST.contains(&page.as_str()) && ![MOVING, BAD_JOBS, TAKEOVER].contains(&page.as_str()) {
+            // Each way to deploy creates this key, and `key create` never overwrites one.
+            script.push_str("rm -f root.key\n");
             script.push_str(&commands(&read(&page)?));
         }
     }
