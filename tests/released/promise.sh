@@ -85,12 +85,11 @@ part_rust() {
     # A package of its own would compile all dependencies again. So would these variables of xtask.
     unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}"
     built=$(cargo build --quiet --workspace --bin holdfast --message-format json)
-    library() {
-        jq --raw-output --arg name "$1" 'select(.target.name == $name).filenames[0]' <<<"$built"
-    }
-    rustc --edition 2024 --extern "holdfast_client=$(library holdfast_client)" \
-        --extern "tokio=$(library madsim_tokio)" -L "$(dirname "$(library madsim_tokio)")" \
-        -o "$WORK/sign_up" "$WORK/$example"
+    # Cargo keeps each library in a directory of its own.
+    jq --raw-output '.target.name as $name | .filenames[]? | "-Ldependency=\(sub("/[^/]*$"; ""))",
+        "--extern=\({ holdfast_client: "holdfast_client", madsim_tokio: "tokio" }[$name] // empty)=\(.)"' \
+        <<<"$built" | sort -u >"$WORK/libraries"
+    rustc --edition 2024 "@$WORK/libraries" -o "$WORK/sign_up" "$WORK/$example"
     start_node
     "$WORK/sign_up" "$HOLDFAST_ENDPOINTS" ada@example.com
     prints ada@example.com "$HOLDFAST_BIN" account lookup email ada@example.com

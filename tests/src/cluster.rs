@@ -410,14 +410,11 @@ pub fn binary() -> PathBuf {
         return path.into();
     }
     let test = std::env::current_exe().unwrap();
-    // The test is, for example, target/debug/deps/stories-0123456789abcdef.
-    let path = test.parent().and_then(Path::parent).unwrap().join("holdfast");
-    assert!(
-        path.exists(),
-        "build the binary first: cargo build --bin holdfast ({} is missing)",
-        path.display()
-    );
-    path
+    // The test is somewhere below the profile's directory, such as target/debug.
+    let mut candidates = test.ancestors().map(|directory| directory.join("holdfast"));
+    candidates
+        .find(|path| path.is_file())
+        .expect("build the binary first: cargo build --bin holdfast")
 }
 
 /// A loopback address that no other running test uses. It is made from the process id and a
