@@ -52,6 +52,17 @@ async function clusterAt(address) {
   return error.message.match(/[-\da-f]{36}/g).find((one) => one !== nobody);
 }
 
+/** A directory with a CA, and what `holdfast cert create-…` makes of each of `kinds`. */
+async function certificates(t, ...kinds) {
+  const home = mkdtempSync(`${tmpdir()}/holdfast-`);
+  t.after(() => rmSync(home, { recursive: true }));
+  for (const words of ["ca", ...kinds]) {
+    const command = ["cert", ...`create-${words}`.split(" "), "--dir", home];
+    await promisify(execFile)(process.env.HOLDFAST_BIN || "holdfast", command);
+  }
+  return home;
+}
+
 // These tests mostly wait.
 describe("networks", { concurrency: true }, () => {
   test("a balancer can lead away from a node without a quorum", async (t) => {
@@ -200,12 +211,7 @@ describe("networks", { concurrency: true }, () => {
 
   test("the old certificate stays until its successor has its key", async (t) => {
     const { node, through } = await start(t);
-    const home = mkdtempSync(`${tmpdir()}/holdfast-`);
-    t.after(() => rmSync(home, { recursive: true }));
-    for (const words of ["ca", "node 127.0.0.1 --file node", "client old", "client new"]) {
-      const command = ["cert", ...`create-${words}`.split(" "), "--dir", home];
-      await promisify(execFile)(process.env.HOLDFAST_BIN || "holdfast", command);
-    }
+    const home = await certificates(t, "node 127.0.0.1 --file node", "client old", "client new");
     const files = (name) => ["ca.pem", `${name}.pem`, `${name}.key`].map((one) => `${home}/${one}`);
     const [ca, cert, key] = files("node").map((file) => readFileSync(file));
     const front = await proxy(t, node, { ca, cert, key, requestCert: true, ALPNProtocols: ["h2"] });
@@ -227,13 +233,8 @@ describe("networks", { concurrency: true }, () => {
 
   test("a certificate must name the IP address that the client connects to", async (t) => {
     const { node, through } = await start(t);
-    const home = mkdtempSync(`${tmpdir()}/holdfast-`);
-    t.after(() => rmSync(home, { recursive: true }));
     const wrong = "node 192.0.2.1 holdfast.invalid --file wrong";
-    for (const words of ["ca", "node 127.0.0.1 --file right", wrong]) {
-      const command = ["cert", ...`create-${words}`.split(" "), "--dir", home];
-      await promisify(execFile)(process.env.HOLDFAST_BIN || "holdfast", command);
-    }
+    const home = await certificates(t, "node 127.0.0.1 --file right", wrong);
     const getThrough = async (name) => {
       const [cert, key] = ["pem", "key"].map((kind) => readFileSync(`${home}/${name}.${kind}`));
       const front = await proxy(t, node, { cert, key, ALPNProtocols: ["h2"] });
