@@ -6,6 +6,7 @@ use TLS, and HOLDFAST_TLS_CERT and HOLDFAST_TLS_KEY if the nodes require a certi
 
 import json
 import os
+import secrets
 import ssl
 import time
 import uuid
@@ -75,7 +76,10 @@ def call(rpc: str, /, **fields: Any) -> Json:
 
 def change(rpc: str, /, **fields: Any) -> Json:
     """Calls a method that changes something. However often it is sent, it has one effect."""
-    return call(rpc, requestId=str(uuid.uuid7()), **fields)
+    # Not uuid.uuid7(): after a fast clock is corrected, its IDs stay in the future and are refused.
+    value = time.time_ns() // 1_000_000 << 80 | secrets.randbits(80)
+    value = value & ~(0xF << 76 | 0x3 << 62) | 0x7 << 76 | 0x2 << 62
+    return call(rpc, requestId=str(uuid.UUID(int=value)), **fields)
 
 
 def read_error(response: HTTPError) -> tuple[CallError, bool]:
