@@ -19,10 +19,10 @@ pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
         return Ok(());
     }
     let mut has_level = false;
-    let realm = if unlucky!("founding.at-level-1") {
+    let realm = if unlucky!("bootstrap.at-level-1") {
         // The simulation imitates clusters whose upgrade is unfinished.
         schema::bootstrap::default_realm(1, 1)
-    } else if unlucky!("founding.at-last-release") {
+    } else if unlucky!("bootstrap.at-last-release") {
         feature_level::raise(
             &writer.shard,
             FEATURE_LEVEL - 1,

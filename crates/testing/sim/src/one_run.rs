@@ -58,10 +58,10 @@ const EXTRA_TASKS_MAX: usize = 40;
 
 /// The name of the `unlucky!` injection point that makes a new cluster bootstrap as if release
 /// 0.1.0 had created it.
-const BOOTSTRAP_AT_LEVEL_1: &str = "founding.at-level-1";
+const BOOTSTRAP_AT_LEVEL_1: &str = "bootstrap.at-level-1";
 /// The name of the `unlucky!` injection point that makes a new cluster bootstrap as if the last
 /// release had created it.
-const BOOTSTRAP_AS_LAST_RELEASE: &str = "founding.at-last-release";
+const BOOTSTRAP_AS_LAST_RELEASE: &str = "bootstrap.at-last-release";
 
 /// Runs a configuration in this process, prints its trace and its summary, and writes a report if
 /// it fails. Then ends the process, with exit code 0 if the run passed, and 1 if it failed.
