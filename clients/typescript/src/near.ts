@@ -17,6 +17,11 @@ const REST_MS = 5000;
 /** A node is slow if it takes this many times as long as the fastest, and the margin more. */
 const SLOW_FACTOR = 3;
 const SLOW_MARGIN_MS = 10;
+/**
+ * If reads are spread, a slow node may take this much longer still. A busy follower waits for
+ * commits, and excluding it would send its reads to the leader, which is busier.
+ */
+const SPREAD_MARGIN_MS = 50;
 const SILENCE_MS_MAX = 500;
 /** A change costs the leader as much as this many reads, beyond what it costs a follower. */
 const READS_PER_CHANGE = 5;
@@ -170,9 +175,10 @@ export class Nearby {
   #restSlowNodes(now: number): number {
     const all = [...this.#nodes.values()].flatMap((node) => node.tookMs);
     const slowMs = (all.length > 0 ? Math.min(...all) : 0) * SLOW_FACTOR + SLOW_MARGIN_MS;
+    const latencyMsMax = this.spreads ? slowMs + SPREAD_MARGIN_MS : slowMs;
     for (const node of this.#nodes.values()) {
       const isSilent = node.silenceMs(now) > slowMs + SILENCE_MS_MAX;
-      const isSlow = node.tookMs.length === ANSWERS_KEPT && Math.min(...node.tookMs) > slowMs;
+      const isSlow = node.tookMs.length === ANSWERS_KEPT && Math.min(...node.tookMs) > latencyMsMax;
       if (node.restsUntil <= now && (isSilent || isSlow)) node.rest();
     }
     return slowMs;

@@ -30,6 +30,9 @@ const EXCLUSION_PERIOD: Duration = Duration::from_secs(5);
 /// more.
 const SLOW_NODE_FACTOR: u32 = 3;
 const SLOW_NODE_MARGIN: Duration = Duration::from_millis(10);
+/// If reads are spread, a slow node may take this much longer still. A busy follower waits for
+/// commits, and excluding it would send its reads to the leader, which is busier.
+const SPREAD_MARGIN: Duration = Duration::from_millis(50);
 /// A node counts as unresponsive once calls have waited this much longer than the slow threshold.
 const UNRESPONSIVE_MARGIN: Duration = Duration::from_millis(500);
 
@@ -241,7 +244,7 @@ impl NearbyNodes {
     /// only if no other node is healthy.
     fn pick(&self, leader: Option<&str>, avoids_leader: bool, reads: usize) -> Option<(Target, Attempt<'_>)> {
         let (mut state, now) = (self.state.lock(), Instant::now());
-        let slow = state.exclude_slow_nodes(now);
+        let slow = state.exclude_slow_nodes(now, self.spreads);
         let changes = self.changes.swap(0, Ordering::Relaxed);
         if let Some(Node { load, .. }) = leader.and_then(|leader| state.node(leader)) {
             load.lead = load.lead.saturating_add(changes.saturating_mul(READS_PER_CHANGE));
@@ -304,13 +307,14 @@ impl BalancerState {
     }
 
     /// Excludes slow nodes for a while, and returns the latency above which a node counts as slow.
-    fn exclude_slow_nodes(&mut self, now: Instant) -> Duration {
+    fn exclude_slow_nodes(&mut self, now: Instant, spreads: bool) -> Duration {
         let fastest = self.nodes.iter().filter_map(|node| node.health.latency()).min();
         let slow = fastest.unwrap_or_default() * SLOW_NODE_FACTOR + SLOW_NODE_MARGIN;
+        let latency_max = if spreads { slow + SPREAD_MARGIN } else { slow };
         for health in self.nodes.iter_mut().map(|node| &mut node.health) {
             health.rests_until.take_if(|until| *until <= now);
             let is_silent = health.unanswered_time(now) > slow + UNRESPONSIVE_MARGIN;
-            if health.rests_until.is_none() && (is_silent || health.latency() > Some(slow)) {
+            if health.rests_until.is_none() && (is_silent || health.latency() > Some(latency_max)) {
                 health.exclude();
             }
         }
@@ -478,6 +482,20 @@ mod tests {
             .into_iter()
             .for_each(|(_, attempt)| attempt.record_result(false));
         assert_eq!(nodes_used(&nearby, |_| Some(1)).await, "a:1 a:2");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn spread_reads_stay_on_a_busy_node_but_leave_a_slow_one() {
+        let nearby = nearby_in("a", true);
+        let one_is_busy = |node: &str| Some(if node == "a:2" { 50 } else { 1 });
+        for _ in 0..3 {
+            assert_eq!(nodes_used(&nearby, one_is_busy).await, "a:1 a:2 b:1");
+        }
+        let one_is_slow = |node: &str| Some(if node == "a:2" { 100 } else { 1 });
+        for _ in 0..2 {
+            nodes_used(&nearby, one_is_slow).await;
+        }
+        assert_eq!(nodes_used(&nearby, one_is_slow).await, "a:1 b:1");
     }
 
     #[tokio::test(start_paused = true)]

@@ -26,6 +26,9 @@ _REST_S = 5
 # A node is slow if it takes this many times as long as the fastest, and the margin more.
 _SLOW_FACTOR = 3
 _SLOW_MARGIN_S = 0.01
+# If reads are spread, a slow node may take this much longer still. A busy follower waits for
+# commits, and excluding it would send its reads to the leader, which is busier.
+_SPREAD_MARGIN_S = 0.05
 _SILENCE_S_MAX = 0.5
 # A change costs the leader as much as this many reads, beyond what it costs a follower.
 _READS_PER_CHANGE = 5
@@ -170,9 +173,10 @@ class Nearby:
         """Returns the latency above which a node is slow."""
         fastest = min((took for node in self._nodes.values() for took in node.took), default=0)
         slow = fastest * _SLOW_FACTOR + _SLOW_MARGIN_S
+        latency_max = slow + _SPREAD_MARGIN_S if self._spreads else slow
         for node in self._nodes.values():
             is_silent = node.silence(now) > slow + _SILENCE_S_MAX
-            is_slow = len(node.took) == _ANSWERS_KEPT and min(node.took) > slow
+            is_slow = len(node.took) == _ANSWERS_KEPT and min(node.took) > latency_max
             if node.rests_until <= now and (is_silent or is_slow):
                 node.rest()
         return slow

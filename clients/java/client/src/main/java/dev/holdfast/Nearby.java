@@ -36,6 +36,13 @@ final class Nearby {
   private static final int SLOW_FACTOR = 3;
 
   private static final long SLOW_MARGIN_NS = TimeUnit.MILLISECONDS.toNanos(10);
+
+  /**
+   * If reads are spread, a slow node may take this much longer still. A busy follower waits for
+   * commits, and excluding it would send its reads to the leader, which is busier.
+   */
+  private static final long SPREAD_MARGIN_NS = TimeUnit.MILLISECONDS.toNanos(50);
+
   private static final long SILENCE_NS_MAX = TimeUnit.MILLISECONDS.toNanos(500);
   private static final int ANSWERS_KEPT = 4;
 
@@ -169,9 +176,10 @@ final class Nearby {
     long fastestNs =
         nodes.values().stream().mapToLong(Node::latencyNs).filter(ns -> ns > 0).min().orElse(0);
     long slowNs = fastestNs * SLOW_FACTOR + SLOW_MARGIN_NS;
+    long latencyNsMax = spreads ? slowNs + SPREAD_MARGIN_NS : slowNs;
     for (Node node : nodes.values()) {
       boolean silent = node.silenceNs(nowNs) > slowNs + SILENCE_NS_MAX;
-      if (!node.rests(nowNs) && (silent || node.latencyNs() > slowNs)) {
+      if (!node.rests(nowNs) && (silent || node.latencyNs() > latencyNsMax)) {
         node.rest();
       }
     }
