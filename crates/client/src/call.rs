@@ -114,7 +114,8 @@ impl Call<'_> {
                         Err(error) => break error,
                     };
                     let (target, near) = near::choose_node(self.nearby, self.endpoints, 1);
-                    let answer = tokio::time::timeout(left, send(target.channel, request)).await;
+                    // Boxed, because a batched call would otherwise copy these kilobytes, too.
+                    let answer = Box::pin(tokio::time::timeout(left, send(target.channel, request))).await;
                     let answer = answer.unwrap_or_else(|_| Err(no_response(&target.address, limit)));
                     (self.observe_response(answer, target.address), near)
                 }
