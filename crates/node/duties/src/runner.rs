@@ -55,6 +55,7 @@ impl Tasks {
             throttle,
             report: Mutex::new(TaskReport::new(name)),
             has_planted_failure: AtomicBool::new(false),
+            is_behind: AtomicBool::new(false),
         });
         self.0.lock().push(task.clone());
         task
@@ -116,6 +117,8 @@ pub struct Task {
     throttle: Throttle,
     report: Mutex<TaskReport>,
     has_planted_failure: AtomicBool,
+    /// Whether the next round must follow the current one without a pause.
+    is_behind: AtomicBool,
 }
 
 /// The consistent snapshot from which a step is computed.
@@ -190,11 +193,19 @@ impl Task {
                 if ended.as_ref().is_err_and(is_temporary) {
                     pause = pause.min(LOG_CLOCK_TICK);
                 }
+                if self.is_behind.swap(false, Ordering::Relaxed) {
+                    pause = Duration::ZERO;
+                }
                 self.record_error(ended);
                 self.report.lock().end_round(self.shard.node.clock.now());
             }
             tokio::time::sleep(pause).await;
         }
+    }
+
+    /// Skips the pause after this round, because more work is already waiting.
+    pub(crate) fn skip_pause(&self) {
+        self.is_behind.store(true, Ordering::Relaxed);
     }
 
     /// The number of rounds that have ended on this node.

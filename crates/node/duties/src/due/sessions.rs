@@ -13,9 +13,10 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_write as write;
 use holdfast_storage::schema::session::{DueSession, session_deadlines_due_at};
 use holdfast_wire::status::Reason;
+use tokio::time::Instant;
 
 use super::pace::CleanupPacer;
-use super::{CHANGES_PER_ENTRY, URGENT_LOG_ENTRIES_MAX};
+use super::{CHANGES_PER_ENTRY, TIME_SLICE, URGENT_LOG_ENTRIES_MAX};
 use crate::runner::{Task, is_temporary};
 use crate::{PROPOSAL_TIMEOUT, item_cleanup};
 
@@ -24,7 +25,7 @@ use crate::{PROPOSAL_TIMEOUT, item_cleanup};
 /// busy realm does not starve the others.
 pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> {
     let mut pace = CleanupPacer::new(calls.writer.items_written());
-    let (mut until, mut after) = (None, None);
+    let (began, mut until, mut after) = (Instant::now(), None, None);
     loop {
         let urgent = pace.begin_step(calls.writer.items_written());
         let count = urgent.unwrap_or(CHANGES_PER_ENTRY).min(DUE_ACTIONS_PER_READ_MAX);
@@ -37,7 +38,13 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
         });
         let due;
         (until, due) = budget::run_unthrottled_if(urgent.is_some(), read).await?;
-        let Some(last) = due.last() else { return Ok(()) };
+        let Some(last) = due.last() else {
+            // Many sessions became due during a long round. A pause would let them pile up.
+            if began.elapsed() >= TIME_SLICE {
+                task.skip_pause();
+            }
+            return Ok(());
+        };
         after = Some(last.position.clone());
         let entries: Vec<Vec<Request>> = due
             .chunks(CHANGES_PER_ENTRY)

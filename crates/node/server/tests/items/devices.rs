@@ -1,10 +1,12 @@
 //! Sessions that slide, time out, rotate, are listed and are evicted.
 
+use std::cell::Cell;
 use std::time::Duration;
 
+use futures::future::join_all;
 use holdfast_types::RowKind;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{ANN, BOB, REALM, count_rows, item};
 use crate::common::json::Api;
@@ -489,5 +491,36 @@ async fn sessions_of_the_release_before_go_on_and_get_all_of_it() {
             count_rows(&cluster, RowKind::SessionDue)
         ),
         ("a c", 2)
+    );
+}
+
+/// The slow disk makes each round of expiry last for seconds.
+#[tokio::test(start_paused = true)]
+async fn expired_sessions_do_not_pile_up_between_long_rounds() {
+    let (cluster, api) = start_cluster(1, json!({ "itemsMax": 100_000 })).await;
+    let stamp = api.stamp(ANN).await;
+    cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(100));
+    let (written, began) = (Cell::new(0), Instant::now());
+    let client = async |_| {
+        while began.elapsed() < Duration::from_secs(30) {
+            let name = name_of(&written.replace(written.get() + 1).to_string());
+            let session = json!({ "name": name, "json": "1", "ttl": "1s", "sessionStamp": stamp });
+            api.ok("PutItem", session).await;
+        }
+    };
+    let mean_rows = async {
+        let mut sum = 0;
+        sleep_seconds(10).await;
+        for _ in 0..20 {
+            sleep_seconds(1).await;
+            sum += count_rows(&cluster, RowKind::Item);
+        }
+        sum / 20
+    };
+    let (_, rows) = tokio::join!(join_all((0..20).map(client)), mean_rows);
+    let per_second = written.get() / 30;
+    assert!(
+        per_second > 50 && rows < 6 * per_second,
+        "{rows} rows at {per_second} per second"
     );
 }
