@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_markers::sizes::HOT_ROW_MARKS;
+use holdfast_markers::sizes::HOT_ROW_MARKS_MAX;
 use holdfast_markers::{planted, reached, unlucky};
 use holdfast_storage::engine::{
     Batch, Direction, EngineError, NonBlockingRead, Op, ReadFootprint, Row, View,
@@ -31,6 +31,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of lock stripes for the table that records when each key was last written.
 const LOCK_STRIPES: usize = 64;
+/// The cache's size divided by the number of its marks, so marks take an eighth of it. A cached
+/// lookup ends when any key with one of its marks is written. A larger node has more writes, and
+/// needs more marks for its lookups to last as long.
+const BYTES_PER_MARK: usize = 64;
 /// Expected size of a row, for sizing the cache's tables.
 const EXPECTED_ROW_BYTES: u64 = 512;
 /// Memory used by a row besides its key and value: two headers and the table entry.
@@ -74,12 +78,6 @@ impl Equivalent<Key<Box<[u8]>>> for Key<&[u8]> {
 
 fn hash(family: Family, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, family as u64)
-}
-
-/// The slot for a key in the table that records the write generation in which each key last
-/// changed.
-fn generation_slot(family: Family, key: &[u8]) -> u32 {
-    (hash(family, key) % HOT_ROW_MARKS as u64) as u32
 }
 
 /// A hasher that passes a precomputed hash through.
@@ -142,7 +140,8 @@ pub(crate) struct HotRows {
 impl HotRows {
     /// A cache of about this size.
     pub(crate) fn new(bytes: usize) -> Self {
-        let bytes = bytes as u64;
+        let marks = (bytes / BYTES_PER_MARK).clamp(LOCK_STRIPES, HOT_ROW_MARKS_MAX);
+        let bytes = bytes.saturating_sub(marks * size_of::<AtomicU64>()) as u64;
         let expected = usize::try_from(bytes / EXPECTED_ROW_BYTES).unwrap_or(usize::MAX);
         let (hasher, lifecycle) = (BuildHasherDefault::default(), DefaultLifecycle::default());
         let options = OptionsBuilder::new()
@@ -153,16 +152,23 @@ impl HotRows {
         let options = options.expect("the size of the cache is set");
         HotRows {
             rows: Cache::with_options(options, RowWeighter, hasher, lifecycle),
-            marks: (0..HOT_ROW_MARKS).map(|_| AtomicU64::new(0)).collect(),
+            marks: (0..marks).map(|_| AtomicU64::new(0)).collect(),
             locks: std::array::from_fn(|_| Mutex::new(())),
             floors: Default::default(),
         }
     }
 
+    /// The slot for a key in the table that records the write generation in which each key last
+    /// changed.
+    fn generation_slot(&self, family: Family, key: &[u8]) -> u32 {
+        // This maps the hash to the table's length without a division.
+        ((u128::from(hash(family, key)) * self.marks.len() as u128) >> u64::BITS) as u32
+    }
+
     /// The counter that records the write generation (batch number) in which a key last changed,
     /// and the lock that guards it.
     fn generation_and_lock(&self, family: Family, key: &[u8]) -> (&AtomicU64, &Mutex<()>) {
-        let at = generation_slot(family, key) as usize;
+        let at = self.generation_slot(family, key) as usize;
         (&self.marks[at], &self.locks[at % LOCK_STRIPES])
     }
 
@@ -173,7 +179,7 @@ impl HotRows {
 
     /// An upper bound on the write generation (batch number) in which the row last changed.
     fn last_written(&self, family: Family, key: &[u8]) -> u64 {
-        self.last_written_in_slot(family, generation_slot(family, key))
+        self.last_written_in_slot(family, self.generation_slot(family, key))
     }
 
     /// An upper bound on the generation in which any row whose key hashes to the slot `mark` was
@@ -312,7 +318,7 @@ impl View for RowCacheView {
         Some(ReadFootprint {
             generation: self.generation,
             marks: rows
-                .map(|(family, key)| (family, generation_slot(family, key)))
+                .map(|(family, key)| (family, self.hot.generation_slot(family, key)))
                 .collect(),
         })
     }
@@ -460,7 +466,7 @@ mod tests {
         store.write("2");
         // Writes of many other keys advance the write generation in every hash slot.
         let mut others = Batch::default();
-        for key in 0..HOT_ROW_MARKS * 8 {
+        for key in 0..store.hot.marks.len() * 8 {
             others.delete(Family::Request, key.to_be_bytes().to_vec());
         }
         store.generation += 1;
@@ -506,6 +512,20 @@ mod tests {
         store.generation += 1;
         store.hot.evict_families(&Family::ALL, store.generation);
         assert!(!store.view().is_unchanged(&footprint(&new)));
+    }
+
+    #[test]
+    #[cfg(not(madsim))]
+    fn in_a_larger_cache_fewer_rows_seem_changed_by_other_writes() {
+        let seem_changed = |bytes| {
+            let (hot, mut others) = (HotRows::new(bytes), Batch::default());
+            (0..10_000_u32).for_each(|key| others.delete(Family::Request, key.to_be_bytes().to_vec()));
+            hot.before_write(&others, 1);
+            let is_marked = |key: &u32| hot.last_written(Family::Account, &key.to_be_bytes()) == 1;
+            (0..10_000).filter(is_marked).count()
+        };
+        let [small, large] = [16 << 20, 256 << 20].map(seem_changed);
+        assert!(small > 300 && large < 50, "{small} {large}");
     }
 
     #[test]

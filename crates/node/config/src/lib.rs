@@ -337,7 +337,7 @@ impl LimitsSection {
 
     /// The size of the cache of lookups by key, bytes.
     pub fn lookup_cache_bytes(&self) -> usize {
-        self.cache_bytes() / 8
+        self.cache_bytes() / 4
     }
 
     /// The combined size of the row cache and the lookup cache. A hit in them costs a tenth of a

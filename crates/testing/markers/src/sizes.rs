@@ -26,9 +26,9 @@ pub const VISIT_ROWS_MAX: usize = real_or_simulated(4_096, 32);
 /// Maximum number of rows that one step of the re-encryption scan writes.
 pub const VISIT_WRITES_MAX: usize = real_or_simulated(128, 4);
 
-/// Number of hash slots in which the cache of hot rows tracks writes. Each takes 8 bytes. The
-/// simulation has few, so that keys collide.
-pub const HOT_ROW_MARKS: usize = real_or_simulated(1 << 18, 1 << 8);
+/// Maximum number of hash slots in which the cache of hot rows tracks writes. Each takes 8 bytes.
+/// The simulation has few, so that keys collide.
+pub const HOT_ROW_MARKS_MAX: usize = real_or_simulated(1 << 24, 1 << 8);
 
 /// The size above which a node's stored data counts as large. Sending less as a snapshot takes only
 /// seconds.
