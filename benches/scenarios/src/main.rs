@@ -64,8 +64,8 @@ struct Program {
     /// Also write every sample to this file, as JSON Lines.
     #[arg(long, value_name = "FILE")]
     samples: Option<PathBuf>,
-    /// Also print where the CPU time of Holdfast's nodes goes in each load and fill, by stage and
-    /// by thread. This needs `perf`, and makes the nodes slower.
+    /// Also print where the CPU time of Holdfast's nodes goes in each load and fill, by kind of
+    /// work, by stage and by thread. This needs `perf`, and makes the nodes slower.
     #[arg(long)]
     profile: bool,
 }

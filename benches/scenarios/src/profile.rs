@@ -2,9 +2,11 @@
 //!
 //! `perf` samples the stacks of all threads ([`recording`]). A sample belongs to the innermost
 //! function of its stack that [`STAGES`] knows. So the kernel, the allocator and the standard
-//! library count for the stage that has called them.
+//! library count for the stage that has called them. It also belongs to a kind of [`work`], such
+//! as logins.
 
 mod recording;
+mod work;
 
 use std::collections::BTreeMap;
 
@@ -81,6 +83,7 @@ struct Count {
 /// The samples of one row, from all its rounds.
 #[derive(Debug, Default)]
 struct Profile {
+    work: BTreeMap<String, Count>,
     stages: BTreeMap<String, Count>,
     threads: BTreeMap<String, Count>,
     functions: BTreeMap<String, Count>,
@@ -99,6 +102,7 @@ impl Profile {
             && !innermost.contains("::")
             && MEMORY.iter().any(|name| innermost.contains(name));
         for (counts, name) in [
+            (&mut self.work, work::kind_of(stack)),
             (&mut self.stages, stage.unwrap_or(OTHER)),
             (&mut self.threads, thread),
             (&mut self.functions, innermost),
@@ -137,6 +141,7 @@ impl Profile {
         };
         [
             format!("\nProfile of {title}, from {total} samples:\n"),
+            table("work", &self.work, usize::MAX),
             table("stage", &self.stages, usize::MAX),
             table("thread", &self.threads, usize::MAX),
             table("busiest functions", &self.functions, FUNCTIONS),
