@@ -117,6 +117,19 @@ ssize_t readahead(int file, off64_t offset, size_t bytes) {
     return real(file, offset, bytes);
 }
 
+/* A read that must not wait fails unless the disk is left as it is. */
+ssize_t preadv2(int file, const struct iovec *parts, int count, off_t offset, int flags) {
+    REAL(preadv2);
+    if (!(flags & RWF_NOWAIT)) return preadv(file, parts, count, offset);
+    if (disk->read_delay_us || disk->is_uncached || disk->reads_per_second) {
+        errno = EAGAIN;
+        return -1;
+    }
+    ssize_t bytes = real(file, parts, count, offset, flags);
+    if (bytes > 0) disk->reads++;
+    return bytes;
+}
+
 SYNC(fsync)
 SYNC(fdatasync)
 READ(pread, void *, size_t)

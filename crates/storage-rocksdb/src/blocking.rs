@@ -1,8 +1,8 @@
 //! Keeps the async runtime's threads free while RocksDB waits for the disk.
 //!
-//! Rows that requests need are read on dedicated threads ([`ReaderPool`]). Any other call that may
-//! block first moves its thread's tasks to another thread. Otherwise a slow disk would also delay
-//! Raft, and requests that can be served from memory.
+//! Rows that requests need from the disk are read on dedicated threads ([`ReaderPool`]). Any other
+//! call that may block first moves its thread's tasks to another thread. Otherwise a slow disk
+//! would also delay Raft, and requests that can be served from memory.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -11,6 +11,7 @@ use crate::failure_state::FailureState;
 use crate::families::{Handle, Store};
 use crate::kept::KeptDirectories;
 use crate::layout::Layout;
+use crate::open_tables::OpenTables;
 use crate::sync_mark::SyncMark;
 use crate::tuning::Tuning;
 
@@ -23,6 +24,7 @@ pub(crate) struct SharedDatabase {
     /// during it.
     pub(crate) writers: RwLock<()>,
     pub(crate) readers: ReaderPool,
+    pub(crate) open_tables: OpenTables,
     pub(crate) mark: SyncMark,
     /// The size of the log files at the last [`list_files`](crate::usage::list_files).
     pub(crate) wal_bytes: AtomicU64,

@@ -31,6 +31,7 @@ use crate::file_system::disk_at;
 use crate::housekeeping::{self, Housekeeping};
 use crate::kept::KeptDirectories;
 use crate::layout::Layout;
+use crate::open_tables::OpenTables;
 use crate::rewriting::RunningSteps;
 use crate::sync_mark::SyncMark;
 use crate::syncer::Syncer;
@@ -106,6 +107,7 @@ impl RocksEngine {
             failure_state: FailureState::new(layout.damage_record_path()),
             writers: RwLock::default(),
             readers: ReaderPool::new(),
+            open_tables: OpenTables::default(),
             mark,
             wal_bytes: 0.into(),
             ballast,

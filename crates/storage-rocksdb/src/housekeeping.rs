@@ -1,5 +1,5 @@
-//! Periodic work: sizes the cache, updates gauges, manages the ballast and the kept views, reports
-//! background errors, and triggers the compaction of old files.
+//! Periodic work: sizes the cache, opens tables, updates gauges, manages the ballast and the kept
+//! views, reports background errors, and triggers the compaction of old files.
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -9,6 +9,7 @@ use holdfast_storage::engine::EngineError;
 
 use crate::ballast::BallastChange;
 use crate::database::SharedDatabase;
+use crate::open_tables::TableOpener;
 use crate::{erasure, open_files, syncer, usage};
 
 /// How often the size of the cache is adjusted.
@@ -29,17 +30,20 @@ impl Housekeeping {
     /// Starts the thread.
     pub(crate) fn start(core: &Arc<SharedDatabase>) -> Result<Self, EngineError> {
         let (stop, stopped) = mpsc::channel();
-        usage::list_files(core)?;
+        let mut last_files = usage::list_files(core)?;
         let core = core.clone();
         let thread = syncer::spawn("holdfast-housekeeping", move || {
             let mut errors = 0;
             let mut round: u64 = 0;
-            let tick = |_| {
+            let mut opener = TableOpener::default();
+            let mut tick = |files| {
                 core.tuning.cache_size.lock().adjust(&core.tuning.cache);
+                opener.step(&core, files);
                 stopped.recv_timeout(TICK_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout)
             };
-            while (0..TICKS_PER_PERIODIC_RUN).all(tick) {
+            while (0..TICKS_PER_PERIODIC_RUN).all(|_| tick(last_files)) {
                 let files = usage::list_files(&core);
+                last_files = *files.as_ref().unwrap_or(&last_files);
                 run_periodic_tasks(&core);
                 report_background_errors(&core, &mut errors);
                 if round.is_multiple_of(PERIODIC_RUNS_PER_HOUR) {

@@ -50,6 +50,8 @@ mod layout;
 mod memory;
 mod metric_definitions;
 mod open_files;
+mod open_tables;
+mod page_cache;
 mod rewriting;
 mod scan;
 mod scrub;

@@ -32,8 +32,8 @@
 //! **One disk read for a row, and none for an absent one.** That needs all filters and indexes in
 //! the cache. They take about 2 % of the size of the tables, and have priority over other blocks.
 //! Both are partitioned into single blocks, so a smaller cache loses only some partitions. RocksDB
-//! loads all partitions of a table when it writes the table, or first reads from it after a start.
-//! So a start takes no longer with more data.
+//! loads all partitions of a table when it writes the table, or [opens](crate::open_tables) it in
+//! the background after a start. So a start takes no longer with more data.
 //!
 //! **LZ4 on all levels.** In a large store, most reads decompress a block, and compaction mostly
 //! rewrites the last level. With zstd there, the files are a fifth smaller, but such a read takes

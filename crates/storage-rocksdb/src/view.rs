@@ -3,8 +3,9 @@
 //! A snapshot borrows its database, but a view must not borrow its engine. `self_cell` stores both
 //! together, so the database stays open until the last view is dropped.
 //!
-//! A runtime thread first looks in memory, and involves another thread only if it needs a file
-//! ([`crate::blocking`]). Other threads read directly, which avoids a second lookup.
+//! A runtime thread first looks in memory, including the [page cache](crate::page_cache). It
+//! involves another thread only if it needs the disk ([`crate::blocking`]). Other threads read
+//! directly, which avoids a second lookup.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use self_cell::self_cell;
 use crate::blocking::{may_block, run_blocking};
 use crate::database::SharedDatabase;
 use crate::families::{Db, Families};
+use crate::page_cache;
 use crate::scan::Scan;
 
 /// A snapshot and its read options, which are built once for all reads.
@@ -153,6 +155,13 @@ impl View for RocksView {
     fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         let core = self.database();
         core.failure_state.check()?;
+        if core.open_tables.cover(family)
+            && let Some(read) =
+                page_cache::without_waiting(|| self.read(family, key, &self.snapshot().options))
+        {
+            // A real failure recurs in the read that may wait, which then stops the engine.
+            return Ok(read.map_or(NonBlockingRead::NeedsFile, NonBlockingRead::Known));
+        }
         match self.read(family, key, &self.snapshot().memory_only) {
             // In a memory-only read, RocksDB sometimes returns an empty value for a row that is
             // only on disk.

@@ -346,7 +346,8 @@ pub trait View: Send + Sync {
     /// [`Reading`](crate::reading::Reading) instead, which is cheaper and batches disk reads.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// The value of a key, if it is in memory. This never waits for the disk.
+    /// The value of a key, if it is in memory, which may be the kernel's page cache. This never
+    /// waits for the disk.
     fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         self.get(family, key).map(NonBlockingRead::Known)
     }

@@ -55,6 +55,8 @@ struct RowRead {
     /// See [`View::version`].
     version: Option<u64>,
     is_guess: bool,
+    /// Whether a read request found the row only in the engine, not in the row cache.
+    was_uncached: bool,
 }
 
 impl RowRead {
@@ -153,9 +155,9 @@ impl<T> Reading<T> {
         view.footprint(&mut self.rows.iter().map(|read| (read.family, &read.key[..])))
     }
 
-    /// Whether the computation has needed a disk read.
-    pub fn needed_disk_read(&self) -> bool {
-        self.is_cold
+    /// Whether a read request has found all its rows in the row cache, so they are in use.
+    pub fn had_cached_rows(&self) -> bool {
+        !self.is_cold && !self.rows.iter().any(|read| read.was_uncached)
     }
 
     /// Whether the computation has read no row yet.
@@ -261,13 +263,19 @@ impl View for MemoryOnlyView {
             value: None,
             version: None,
             is_guess: true,
+            was_uncached: false,
         };
         // If a disk read is likely anyway, ask only the cache. A failed search of the engine's
         // memory costs almost as much as the disk read that follows.
-        let found = match self.expects_files || rows.iter().any(|read| read.is_guess) {
+        let needs_disk = self.expects_files || rows.iter().any(|read| read.is_guess);
+        let mut found = match needs_disk || self.is_read {
             true => self.view.get_if_cached(family, key)?,
-            false => self.view.get_non_blocking(family, key)?,
+            false => NonBlockingRead::NeedsFile,
         };
+        if found == NonBlockingRead::NeedsFile && !needs_disk {
+            found = self.view.get_non_blocking(family, key)?;
+            read.was_uncached = matches!(found, NonBlockingRead::Known(Some(_)));
+        }
         if let NonBlockingRead::Known(value) = found {
             read.update_value(&*self.view, value, !self.is_read);
         }

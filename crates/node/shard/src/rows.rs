@@ -202,7 +202,11 @@ impl FreshRows<'_> {
         }
         let bytes = |readings: &[Reading<T>]| readings.iter().map(Reading::bytes).sum();
         self.fetch(readings, bytes(readings), read).await?;
-        self.kept.fetch_add(bytes(readings), Ordering::Relaxed);
+        let kept = self.kept.fetch_add(bytes(readings), Ordering::Relaxed) + bytes(readings);
+        // Reads of the page cache do not yield by themselves, and more of them may follow.
+        if readings.len() == reading::FETCH_BATCH && !readings.iter().all(Reading::had_cached_rows) {
+            self.yield_now(kept).await?;
+        }
         Ok(())
     }
 

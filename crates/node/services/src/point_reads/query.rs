@@ -69,7 +69,7 @@ pub(crate) trait Query: Send + Sync {
 }
 
 /// Computes which rows a read depends on, for caching. `None`: do not cache the response, because
-/// rows that had to come from disk are rarely read.
+/// rows that were not in the row cache are rarely read.
 pub(crate) type CacheFootprint<'a> = Option<&'a dyn Fn() -> Option<ReadFootprint>>;
 
 /// The response to a point read, and the expiry of its item.
@@ -184,7 +184,7 @@ impl<'a> ReadContext<'a> {
         let rows = reading.take().expect("the reading is complete")?;
         let rows = rows.map_err(|error| self.calls.shard.stop_on_unreadable_row(&error))?;
         let footprint = || reading.footprint(&*self.fresh.view);
-        let warm: CacheFootprint<'_> = (!reading.needed_disk_read()).then_some(&footprint);
+        let warm: CacheFootprint<'_> = reading.had_cached_rows().then_some(&footprint);
         catch_panic(|| query.finish(rows, self, warm))?
     }
 }
