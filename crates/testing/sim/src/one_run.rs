@@ -29,7 +29,9 @@ use tokio::time::sleep;
 use tracing::Level;
 
 pub(crate) use self::at_rest::converge;
-use self::at_rest::{check_same_membership, extra_tasks, read_end_states, task_counts};
+use self::at_rest::{
+    check_same_membership, extra_tasks, read_end_states, task_counts, wait_for_due_cleanups,
+};
 use crate::cluster::Cluster;
 use crate::config::{Configuration, Fault, ScheduledFault};
 use crate::history::{EndState, History, Operation, Rules};
@@ -293,6 +295,7 @@ async fn check_after_faults(
             if configuration.workload.sessions {
                 workload::read_sessions(cluster, recorder).await;
             }
+            wait_for_due_cleanups(cluster).await;
             ends = read_end_states(cluster, &recorder.history(), wrong);
             sleep(DRAIN_DURATION).await;
             let applied = ends.iter().map(|end| end.applied).max().unwrap_or(0);

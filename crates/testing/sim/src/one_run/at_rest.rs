@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_types::NodeId;
+use holdfast_accounts::DueAction;
+use holdfast_storage::schema::due::scheduled_actions_due_at;
+use holdfast_types::{Bucket, NodeId};
 use madsim::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
@@ -13,6 +15,9 @@ use crate::cluster::Cluster;
 use crate::history::{EndState, History, Input, Outcome, Output};
 use crate::judges::Violation;
 use crate::{end_state, index_rows, item_rows};
+
+/// Time for two rounds of the task that executes cleanups.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Waits until all members have applied the same index. The members of any one set in `behind` may
 /// lag. Then compares their digests.
@@ -80,6 +85,26 @@ pub(super) fn check_same_membership(cluster: &Cluster) -> Result<(), String> {
     match known.values().find(|other| Some(*other) != known.values().next()) {
         None => Ok(()),
         Some(_) => Err(format!("at one index, nodes know different members: {known:?}")),
+    }
+}
+
+/// Waits for the item cleanups that are due. A session's expiry can schedule one long after the
+/// last call, and the leader looks for them only every five seconds. A cleanup that outlasts this
+/// wait is left to the judge of item rows.
+pub(super) async fn wait_for_due_cleanups(cluster: &Cluster) {
+    let is_due = || {
+        let node = cluster.node(cluster.leader()?)?;
+        // A cleanup is delayed a little for each item of its account.
+        let (view, soon) = (
+            node.group().view(),
+            node.group().applied().1.stamp.millis().plus(1_000),
+        );
+        let mut due = scheduled_actions_due_at(&*view, soon, Bucket(0));
+        Some(due.any(|row| row.is_ok_and(|row| row.action.value == DueAction::TidyItems)))
+    };
+    let until = Instant::now() + CLEANUP_TIMEOUT;
+    while Instant::now() < until && is_due() == Some(true) {
+        sleep(Duration::from_millis(200)).await;
     }
 }
 
