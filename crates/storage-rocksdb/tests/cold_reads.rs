@@ -81,11 +81,16 @@ fn a_runtime_thread_reads_the_page_cache_but_not_the_disk() {
     let engine = open(root.path()).unwrap();
     let view = engine.view();
     wait_for_row_in_page_cache(&*view, root.path(), 50);
-    let known = |n| NonBlockingRead::Known(Some(large_value(n)));
 
     evict_tables(root.path());
     // The kernel may begin to read a missing page, and a fast disk may deliver it in time.
-    let needs_disk = |n: &u64| view.get_non_blocking(Family::Account, &key(*n)).unwrap() != known(*n);
+    let needs_disk = |n: &u64| match view.get_non_blocking(Family::Account, &key(*n)).unwrap() {
+        NonBlockingRead::NeedsFile => true,
+        NonBlockingRead::Known(value) => {
+            assert_eq!(value, Some(large_value(*n)));
+            false
+        }
+    };
     let n = (100..200).find(needs_disk).expect("no read waits for the disk");
     assert_eq!(view.get(Family::Account, &key(n)).unwrap(), Some(large_value(n)));
 }
