@@ -117,7 +117,7 @@ ssize_t readahead(int file, off64_t offset, size_t bytes) {
     return real(file, offset, bytes);
 }
 
-/* A read that must not wait fails unless the disk is left as it is. */
+/* A read that must not wait fails while the disk is slow, rate-limited or uncached. */
 ssize_t preadv2(int file, const struct iovec *parts, int count, off_t offset, int flags) {
     REAL(preadv2);
     if (!(flags & RWF_NOWAIT)) return preadv(file, parts, count, offset);

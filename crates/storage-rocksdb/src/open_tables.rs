@@ -1,8 +1,8 @@
 //! Opens the tables of point reads after a start, and says when all of them are open.
 //!
-//! RocksDB opens a table that it writes at once, but an older one only at its first read. It holds
-//! a lock meanwhile, for which the table's other readers wait. So runtime threads may read the
-//! [page cache](crate::page_cache) only once no table is left to open.
+//! RocksDB opens a new table as soon as it has written it, but an older table only at the first
+//! read. While one thread opens a table, the table's other readers wait for a lock. So runtime
+//! threads may read the [page cache](crate::page_cache) only once all tables are open.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
