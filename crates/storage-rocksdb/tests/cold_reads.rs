@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::ops::Bound::Unbounded;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use rustix::fs::{Advice, fadvise};
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
-use crate::support::{key, open, runtime};
+use crate::support::{key, open, runtime, tables};
 
 /// The value of row number `n`. Every third row is deleted, and every third one is empty.
 fn value(n: u64) -> Option<Bytes> {
@@ -28,12 +28,6 @@ fn value(n: u64) -> Option<Bytes> {
 /// Not in /tmp, which may be in memory, where no page can be evicted.
 fn directory_on_disk() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
-}
-
-fn tables(directory: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(directory.join("db")).unwrap();
-    let paths = files.map(|file| file.unwrap().path());
-    Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|end| end == "sst")))
 }
 
 /// Removes all tables from the kernel's page cache.
