@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 use uuid::Uuid;
 
 /// A Raft node. A node id is never reused: a machine whose data was wiped gets a new one.
@@ -37,12 +38,12 @@ fn invalid_name(reason: impl Into<String>) -> InvalidName {
 /// The name of a realm: lower-case letters, digits and hyphens, 1 to 63 bytes. It starts with a
 /// letter and does not end with a hyphen (AIP-122).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct RealmId(String);
+pub struct RealmId(SmolStr);
 
 impl RealmId {
     /// Checks and wraps a realm name.
-    pub fn new(name: impl Into<String>) -> Result<Self, InvalidName> {
-        let name = name.into();
+    pub fn new(name: impl AsRef<str>) -> Result<Self, InvalidName> {
+        let name = name.as_ref();
         let ok = (1..=63).contains(&name.len())
             && name.starts_with(|c: char| c.is_ascii_lowercase())
             && !name.ends_with('-')
@@ -50,7 +51,7 @@ impl RealmId {
                 .bytes()
                 .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
         if ok {
-            Ok(RealmId(name))
+            Ok(RealmId(name.into()))
         } else {
             Err(invalid_name(
                 "a realm name must be 1 to 63 lower-case letters, digits or hyphens, start with a letter and not end with a hyphen",
@@ -261,12 +262,12 @@ impl fmt::Display for RequestId {
 /// The sender of a request: the name that the transport authenticated (from the certificate), or
 /// `anonymous`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Caller(String);
+pub struct Caller(SmolStr);
 
 impl Caller {
     /// Wraps an authenticated name.
-    pub fn new(name: impl Into<String>) -> Self {
-        Caller(name.into())
+    pub fn new(name: impl AsRef<str>) -> Self {
+        Caller(SmolStr::new(name))
     }
 
     /// The name.

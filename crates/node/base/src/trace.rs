@@ -8,6 +8,7 @@
 //! traces its requests has decided it with the flag "sampled". For other callers, the first node
 //! decides, and the next node keeps that decision.
 
+use arrayvec::ArrayString;
 use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
@@ -33,7 +34,7 @@ const KNOWN_FLAGS: u8 = 0b11;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceContext {
     /// 32 lower-case hex digits, not all zero.
-    pub trace_id: String,
+    pub trace_id: ArrayString<32>,
     /// The bits of [`KNOWN_FLAGS`] that the caller set in its `traceparent`.
     flags: u8,
     /// Whether this node created the ID, so that the caller does not know it yet.
@@ -89,26 +90,28 @@ impl TraceContext {
 
     /// Creates a trace with a new ID. It is not exported.
     pub fn fresh() -> Self {
+        let mut digits = Uuid::encode_buffer();
+        let trace_id = ArrayString::from(Uuid::now_v7().simple().encode_lower(&mut digits));
         TraceContext {
-            trace_id: Uuid::now_v7().simple().to_string(),
+            trace_id: trace_id.expect("a UUID has 32 digits"),
             flags: 0,
             is_generated: true,
             span: None,
         }
     }
 
-    /// Gives the request a span if its trace is sampled.
-    fn with_span(self, parent: Option<u64>) -> Self {
+    /// Gives the request a span if its trace is sampled. `parent`: the caller's span ID, in hex.
+    fn with_span(self, parent: Option<&str>) -> Self {
         let span = (self.flags & SAMPLED_FLAG != 0).then(|| SpanIds {
             id: new_span_id(),
-            parent,
+            parent: parent.and_then(|digits| u64::from_str_radix(digits, 16).ok()),
         });
         TraceContext { span, ..self }
     }
 
     /// Parses version 00, or the part of a later version that version 00 defines. Also returns the
-    /// caller's span ID.
-    fn parse_traceparent(text: &str) -> Option<(Self, u64)> {
+    /// digits of the caller's span ID.
+    fn parse_traceparent(text: &str) -> Option<(Self, &str)> {
         let (known, rest) = text.split_at_checked(TRACEPARENT_SHAPE.len())?;
         // Branch-free, so that the compiler vectorizes it. This runs for every call.
         let fits = |(byte, shape): (&u8, &u8)| {
@@ -126,9 +129,8 @@ impl TraceContext {
             return None;
         }
         let flags = u8::from_str_radix(flags, 16).ok()? & KNOWN_FLAGS;
-        let parent = u64::from_str_radix(parent, 16).ok()?;
         let trace = TraceContext {
-            trace_id: trace_id.to_owned(),
+            trace_id: ArrayString::from(trace_id).ok()?,
             flags,
             is_generated: false,
             span: None,
@@ -166,8 +168,8 @@ impl TraceContext {
         header.extend(["00-", &self.trace_id]);
         for (number, digits) in [(parent, 16), (flags.into(), 2)] {
             header.push('-');
-            let digit = |at: u32| char::from_digit((number >> (4 * at)) as u32 % 16, 16);
-            header.extend((0..digits).rev().filter_map(digit));
+            let digit = |at: u32| char::from(b"0123456789abcdef"[(number >> (4 * at)) as usize % 16]);
+            header.extend((0..digits).rev().map(digit));
         }
         header
     }
@@ -192,7 +194,7 @@ mod tests {
     #[test]
     fn a_trace_keeps_its_id_and_flags_between_nodes() {
         let trace = TraceContext::of_forwarded(HEADER, false);
-        assert_eq!(trace.trace_id, "4bf92f3577b34da6a3ce929d0e0e4736");
+        assert_eq!(&trace.trace_id, "4bf92f3577b34da6a3ce929d0e0e4736");
         let next = trace.traceparent_for_forwarding(None);
         assert_ne!(next, HEADER);
         assert_eq!(trace.format_header(CALLER_SPAN_ID, SAMPLED_FLAG), HEADER);

@@ -119,7 +119,7 @@ impl Call {
     /// Sets the actor's trace ID for the change log to that of this call, unless it has one.
     pub fn fill_trace_id(&self, actor: &mut Actor) {
         if actor.trace_id.is_empty() {
-            actor.trace_id.clone_from(&self.trace.trace_id);
+            actor.trace_id.push_str(&self.trace.trace_id);
         }
     }
 }

@@ -275,7 +275,7 @@ fn count_forwarded(failure: Option<&Failure>) {
 }
 
 fn undecodable_response(error: &prost::DecodeError, leader: NodeId, call: &Call) -> Failure {
-    let trace_id = &call.trace.trace_id;
+    let trace_id = call.trace.trace_id.as_str();
     tracing::error!(%error, leader, trace_id, "the leader's answer cannot be read");
     Problem::outcome_unknown().into()
 }

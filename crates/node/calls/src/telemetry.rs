@@ -92,7 +92,7 @@ fn report_request(calls: &Calls, ended: &FinishedRequest<'_>, trace: &TraceConte
     {
         exporter.send(RequestSpans {
             ids,
-            trace_id: trace.trace_id.clone(),
+            trace_id: trace.trace_id.to_string(),
             method: ended.method.to_owned(),
             code: ended.code,
             forwarded: ended.forwarded,
@@ -260,7 +260,7 @@ impl CallScope {
 }
 
 fn log_failure(method: &Method, trace: &TraceContext, status: &Status) {
-    let (method, trace_id, code) = (method.name, &trace.trace_id, code_name(status.code()));
+    let (method, trace_id, code) = (method.name, &*trace.trace_id, code_name(status.code()));
     match status.code() {
         Code::Internal | Code::Unknown | Code::DataLoss => {
             tracing::error!(method, trace_id, code, why = status.message(), "call failed");
