@@ -122,7 +122,7 @@ impl BatchService for Service {
     async fn batch(&self, request: Request<v1::BatchRequest>) -> Result<Response<Self::BatchStream>, Status> {
         let backlog = ResponseBacklog::of(request.extensions());
         let admitted = self.call(request, async |message: v1::BatchRequest, call, permit| {
-            let calls = assign_handlers(message.calls)?;
+            let (handlers, calls) = (find_handlers(&message.calls)?, message.calls);
             let (outbox, messages) = Outbox::new(self.shard.clone(), backlog.clone(), calls.len());
             let batch = Batch {
                 service: self.clone(),
@@ -138,7 +138,7 @@ impl BatchService for Service {
                 tokio::select! {
                     biased;
                     () = batch.outbox.closed() => {}
-                    () = batch.run_calls(calls) => {}
+                    () = batch.run_calls(handlers, calls) => {}
                 }
                 drop(held);
             };
@@ -163,8 +163,8 @@ impl BatchService for Service {
     }
 }
 
-/// Pairs each call with the index of its handler, or refuses the batch.
-fn assign_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(usize, v1::BatchedCall)>, Problem> {
+/// The index of each call's handler. Refuses the batch if a call has none.
+fn find_handlers(calls: &[v1::BatchedCall]) -> Result<Vec<usize>, Problem> {
     let invalid = |field: &str, why: &str| Problem::invalid(vec![FieldViolation::new(field, why)]);
     if !(1..=BATCH_ITEMS_MAX).contains(&calls.len()) {
         return Err(invalid(
@@ -172,16 +172,19 @@ fn assign_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(usize, v1::Batche
             &format!("must be 1 to {BATCH_ITEMS_MAX}, are {}", calls.len()),
         ));
     }
-    let with_handler = |(at, call): (usize, v1::BatchedCall)| match HANDLERS
-        .binary_search_by(|handler| handler.method.name.cmp(&call.method))
-    {
-        Ok(handler) => Ok((handler, call)),
-        Err(_) => Err(invalid(
-            &format!("calls[{at}].method"),
-            "must be a batchable method, such as holdfast.v1.AccountService/GetAccount",
-        )),
-    };
-    calls.into_iter().enumerate().map(with_handler).collect()
+    let (mut handlers, mut handler) = (Vec::with_capacity(calls.len()), 0);
+    for (at, call) in calls.iter().enumerate() {
+        // Most calls have the method of the call before them.
+        if HANDLERS[handler].method.name != call.method {
+            let found = HANDLERS.binary_search_by(|handler| handler.method.name.cmp(&call.method));
+            handler = found.map_err(|_| {
+                let why = "must be a batchable method, such as holdfast.v1.AccountService/GetAccount";
+                invalid(&format!("calls[{at}].method"), why)
+            })?;
+        }
+        handlers.push(handler);
+    }
+    Ok(handlers)
 }
 
 /// The shared read barrier of a batch with this many calls. `None`: this node is overloaded or
@@ -213,10 +216,10 @@ struct Batch {
 }
 
 impl Batch {
-    async fn run_calls(&self, calls: Vec<(usize, v1::BatchedCall)>) {
+    async fn run_calls(&self, handlers: Vec<usize>, calls: Vec<v1::BatchedCall>) {
         reached!("batch.calls-carried");
         let mut running = RunningCalls::new();
-        for (handler, calls) in self.group_by_handler(calls) {
+        for (handler, calls) in self.group_by_handler(handlers, calls) {
             (HANDLERS[handler].begin)(self, calls, &running);
         }
         let mut all = pin!(async {
@@ -237,11 +240,15 @@ impl Batch {
     }
 
     /// The calls of each method, in the order of the batch.
-    fn group_by_handler(&self, calls: Vec<(usize, v1::BatchedCall)>) -> Vec<(usize, Vec<QueuedCall>)> {
+    fn group_by_handler(
+        &self,
+        handlers: Vec<usize>,
+        calls: Vec<v1::BatchedCall>,
+    ) -> Vec<(usize, Vec<QueuedCall>)> {
         let timeout_max = self.call.deadline.at().saturating_duration_since(self.arrived);
         let sampling_ratio = self.service.calls.sampling_ratio();
         let (count, mut methods) = (calls.len(), Vec::<(usize, Vec<QueuedCall>)>::new());
-        for (index, (handler, call)) in calls.into_iter().enumerate() {
+        for (index, (handler, call)) in handlers.into_iter().zip(calls).enumerate() {
             let timeout = match call.timeout_ms {
                 0 => HANDLERS[handler].method.deadline,
                 given => Duration::from_millis(given.into()),

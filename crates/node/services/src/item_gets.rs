@@ -119,8 +119,9 @@ impl Query for LookupItem {
         if self.mask.is_some() {
             return Ok(None);
         }
-        let of_this_call = (&on.token, || timestamp(on.check_time()));
-        let known = shard.lookups.get(&on.fresh, &self.place, on.clock, of_this_call);
+        let known = shard
+            .lookups
+            .get(&on.fresh, &self.place, on.clock, on.call_fields());
         Ok(known.map(|(bytes, end)| Found {
             response: ReadyResponse::Bytes(bytes),
             end,

@@ -33,9 +33,8 @@ const OVERHEAD_BYTES: usize = size_of::<CacheEntry>() + 224;
 const RESPONSE_BYTES_MAX: usize = 4 << 10;
 /// The number of the field `consistency_token` in [`LookupItemResponse`].
 const TOKEN_FIELD: u32 = 4;
-/// The number of the field `check_time`, and its largest encoded size.
+/// The number of the field `check_time`.
 const CHECK_TIME_FIELD: u32 = 7;
-const CHECK_TIME_BYTES_MAX: usize = 16;
 
 #[derive(PartialEq, Eq, Hash)]
 struct CacheKey<P>(RealmNumber, P);
@@ -69,6 +68,33 @@ impl Weighter<CacheKey<ItemPlace>, Arc<CacheEntry>> for EntryWeigher {
     }
 }
 
+/// The encoded fields of a response that are not cached: the consistency token and the check time.
+/// All reads of a batch share them.
+pub struct CallFields {
+    both: Vec<u8>,
+    token_bytes: usize,
+}
+
+impl CallFields {
+    /// Encodes the fields.
+    pub fn new(token: &Bytes, check_time: &Timestamp) -> Self {
+        let token_bytes = encoding::bytes::encoded_len(TOKEN_FIELD, token);
+        let time_bytes = encoding::message::encoded_len(CHECK_TIME_FIELD, check_time);
+        let mut both = Vec::with_capacity(token_bytes + time_bytes);
+        encoding::bytes::encode(TOKEN_FIELD, token, &mut both);
+        encoding::message::encode(CHECK_TIME_FIELD, check_time, &mut both);
+        CallFields { both, token_bytes }
+    }
+
+    /// Only a session has a check time.
+    fn encoded(&self, has_session: bool) -> &[u8] {
+        match has_session {
+            true => &self.both,
+            false => &self.both[..self.token_bytes],
+        }
+    }
+}
+
 /// The cache of responses to recent lookups.
 pub struct LookupCache(Cache<CacheKey<ItemPlace>, Arc<CacheEntry>, EntryWeigher, RandomState>);
 
@@ -85,14 +111,14 @@ impl LookupCache {
         ))
     }
 
-    /// The cached response, completed with this consistency token and check time, and the expiry of
-    /// its item. `None`: there is no entry that is valid for these rows at the log clock `clock`.
+    /// The cached response, completed with the fields of this call, and the expiry of its item.
+    /// `None`: there is no entry that is valid for these rows at the log clock `clock`.
     pub fn get(
         &self,
         fresh: &FreshRows<'_>,
         place: &ItemPlace,
         clock: Millis,
-        (token, check_time): (&Bytes, impl FnOnce() -> Timestamp),
+        call_fields: &CallFields,
     ) -> Option<(Bytes, Option<Millis>)> {
         let entry = self.0.get(&CacheKey(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
@@ -104,14 +130,8 @@ impl LookupCache {
             return None;
         }
         reached!("lookups.answer-was-known");
-        let more_bytes = encoding::bytes::encoded_len(TOKEN_FIELD, token) + CHECK_TIME_BYTES_MAX;
-        let mut answer = Vec::with_capacity(entry.answer.len() + more_bytes);
-        answer.extend_from_slice(&entry.answer);
-        encoding::bytes::encode(TOKEN_FIELD, token, &mut answer);
-        if entry.has_session {
-            encoding::message::encode(CHECK_TIME_FIELD, &check_time(), &mut answer);
-        }
-        Some((answer.into(), entry.end))
+        let fields = call_fields.encoded(entry.has_session);
+        Some(([&entry.answer[..], fields].concat().into(), entry.end))
     }
 
     /// Caches a response that depends only on the realm and `rows`, and is valid until `end`.

@@ -8,7 +8,7 @@ use std::fmt;
 
 use bytes::Buf;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use prost::{DecodeError, Name};
+use prost::{DecodeError, Message, Name};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
@@ -29,7 +29,7 @@ const ITEM_BYTES_MIN: usize = 2;
 /// codec of every public method.
 pub(crate) struct Limited<T>(pub(crate) T);
 
-impl<C: Codec<Decode: Name>> Codec for Limited<C> {
+impl<C: Codec<Decode: Name + Default>> Codec for Limited<C> {
     type Encode = C::Encode;
     type Decode = C::Decode;
     type Encoder = C::Encoder;
@@ -44,14 +44,17 @@ impl<C: Codec<Decode: Name>> Codec for Limited<C> {
     }
 }
 
-impl<D: Decoder<Item: Name, Error = Status>> Decoder for Limited<D> {
+impl<D: Decoder<Item: Name + Default, Error = Status>> Decoder for Limited<D> {
     type Item = D::Item;
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<D::Item>, Status> {
-        // tonic keeps a message in one contiguous buffer, so `chunk` returns all of it.
-        check_request::<D::Item>(message.chunk())?;
-        self.0.decode(message)
+        // This copies nothing, and prost reads `Bytes` faster than tonic's buffer.
+        let bytes = message.copy_to_bytes(message.remaining());
+        check_request::<D::Item>(&bytes)?;
+        // The same code as in tonic's own decoder.
+        let decoded = D::Item::decode(bytes).map_err(|error| Status::internal(error.to_string()));
+        decoded.map(Some)
     }
 
     fn buffer_settings(&self) -> BufferSettings {
@@ -179,7 +182,6 @@ impl fmt::Display for DecodeFailure {
 #[cfg(test)]
 mod tests {
     use holdfast_wire::status::Problem;
-    use prost::Message;
 
     use super::*;
     use crate::v1;

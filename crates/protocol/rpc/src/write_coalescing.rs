@@ -108,7 +108,11 @@ impl<Io: AsyncWrite + Unpin> WriteCoalescingIo<Io> {
             if sent == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.written.advance(sent);
+            // Clearing keeps the buffer's start in place, so later writes need not move any data.
+            match sent == self.written.len() {
+                true => self.written.clear(),
+                false => self.written.advance(sent),
+            }
         }
         self.waiting = false;
         Poll::Ready(Ok(()))

@@ -1,7 +1,7 @@
 //! The steps of one point read, and the state from which it is answered.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use holdfast_api::encoded::Encoded;
@@ -10,6 +10,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::access::disclosure::DisclosesAccounts;
 use holdfast_node_calls::call::Call;
+use holdfast_node_shard::lookup_cache::CallFields;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_node_write::feature_level::require_available;
 use holdfast_storage::engine::{EngineError, ReadFootprint, View};
@@ -18,6 +19,7 @@ use holdfast_storage::schema::RowView;
 use holdfast_types::{Feature, Millis, RealmId, Rejection};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::Freshness;
+use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::{Problem, Reason};
 use prost::Message;
 
@@ -117,7 +119,8 @@ pub(crate) struct ReadContext<'a> {
     pub(crate) clock: Millis,
     /// The consistency token of all answers.
     pub(crate) token: Bytes,
-    check_time: std::sync::OnceLock<Millis>,
+    check_time: OnceLock<Millis>,
+    call_fields: OnceLock<CallFields>,
 }
 
 pub(super) type PendingQueryRead<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
@@ -146,7 +149,8 @@ impl<'a> ReadContext<'a> {
             call,
             clock: fresh.expiry_clock()?,
             token: fresh.token(),
-            check_time: std::sync::OnceLock::new(),
+            check_time: OnceLock::new(),
+            call_fields: OnceLock::new(),
             fresh,
         })
     }
@@ -154,6 +158,12 @@ impl<'a> ReadContext<'a> {
     /// The `check_time` to report in responses: the time at which sessions were found to be valid.
     pub(crate) fn check_time(&self) -> Millis {
         *self.check_time.get_or_init(|| self.clock.max(self.fresh.now()))
+    }
+
+    /// The fields that complete a cached response.
+    pub(crate) fn call_fields(&self) -> &CallFields {
+        self.call_fields
+            .get_or_init(|| CallFields::new(&self.token, &timestamp(self.check_time())))
     }
 
     pub(super) fn begin<Q: Query>(&self, query: &Q) -> Result<FirstAttempt<Q>, Failure> {
