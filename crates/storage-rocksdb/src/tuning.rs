@@ -314,8 +314,9 @@ impl Tuning {
                 // Small blocks, because a point read decompresses a whole block for one row.
                 table.set_block_size(4 * 1024);
                 table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-                // Delta-encode the index, to offset the larger number of blocks.
-                table.set_index_block_restart_interval(8);
+                // Delta-encode the index, to offset the larger number of blocks. The runs are
+                // short, because a read decodes half a run for each filter and index that it asks.
+                table.set_index_block_restart_interval(4);
                 // The last level has filters too, because creating an account looks up absent keys.
                 table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
                 table.set_partition_filters(true);

@@ -92,12 +92,13 @@ impl TimeAnchor {
         self.at.elapsed().as_millis() as u64
     }
 
-    fn extrapolate(&self, log: Stamp) -> Millis {
-        self.stamp.millis().plus(self.elapsed_ms()).max(log.millis())
+    fn extrapolate(&self, elapsed_ms: u64, log: Stamp) -> Millis {
+        self.stamp.millis().plus(elapsed_ms).max(log.millis())
     }
 
     fn read(&self, wall: Option<Millis>, log: Stamp) -> SteadyTimeReading {
-        let steady = self.extrapolate(log);
+        let elapsed_ms = self.elapsed_ms();
+        let steady = self.extrapolate(elapsed_ms, log);
         let near = steady.minus(STEP_MS_MAX)..=steady.plus(STEP_MS_MAX.saturating_sub(self.stepped_ms));
         let follows_any_jump = planted!("leap-followed") || planted!("jumped-clock-believed");
         // With an empty log, always follow the wall clock: there is no data that a clock jump could
@@ -108,7 +109,7 @@ impl TimeAnchor {
                 let slowest = self
                     .stamp
                     .millis()
-                    .plus(self.elapsed_ms() * (SLEW_DIVISOR - 1) / SLEW_DIVISOR);
+                    .plus(elapsed_ms * (SLEW_DIVISOR - 1) / SLEW_DIVISOR);
                 (wall.max(slowest).max(log.millis()), 0)
             }
             Some(wall) => (steady, wall.0.cast_signed() - steady.0.cast_signed()),
@@ -137,7 +138,10 @@ impl SteadyTime {
         let mut anchor = TimeAnchor::reuse_or_new(*known, log);
         let (reading, elapsed_ms) = (anchor.read(wall, log), anchor.elapsed_ms());
         if wall.is_some() && reading.apart_ms == 0 {
-            let step_ms = reading.time.0.saturating_sub(anchor.extrapolate(log).0);
+            let step_ms = reading
+                .time
+                .0
+                .saturating_sub(anchor.extrapolate(elapsed_ms, log).0);
             let stepped_ms = anchor.stepped_ms + if anchor.is_witnessed { step_ms } else { 0 };
             anchor.stepped_ms = stepped_ms.saturating_sub(elapsed_ms / SLEW_DIVISOR);
             // The time does not count as confirmed before the first log entry, because this node
@@ -162,7 +166,7 @@ impl SteadyTime {
         if anchor.is_witnessed || passed.era() != log.era() || log == Stamp(0) {
             return;
         }
-        if passed.millis() > anchor.extrapolate(log) {
+        if passed.millis() > anchor.extrapolate(anchor.elapsed_ms(), log) {
             (anchor.stamp, anchor.at) = (passed, Instant::now());
         }
         anchor.is_witnessed = is_now;

@@ -201,10 +201,13 @@ impl FreshRows<'_> {
             reading.compute(&self.view, |rows| read(at, rows));
         }
         let bytes = |readings: &[Reading<T>]| readings.iter().map(Reading::bytes).sum();
+        // A fetch yields to other tasks, but reads of the page cache do not, and more may follow.
+        let must_yield = readings.len() == reading::FETCH_BATCH
+            && !readings.iter().all(Reading::had_cached_rows)
+            && !readings.iter().any(Reading::has_unfetched_rows);
         self.fetch(readings, bytes(readings), read).await?;
         let kept = self.kept.fetch_add(bytes(readings), Ordering::Relaxed) + bytes(readings);
-        // Reads of the page cache do not yield by themselves, and more of them may follow.
-        if readings.len() == reading::FETCH_BATCH && !readings.iter().all(Reading::had_cached_rows) {
+        if must_yield {
             self.yield_now(kept).await?;
         }
         Ok(())

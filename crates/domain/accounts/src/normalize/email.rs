@@ -24,7 +24,7 @@ pub(super) fn canonicalize(value: &str, local_case_insensitive: bool) -> Result<
         .ok_or("an email address must have the form local@domain")?;
     let local = local_part(local, local_case_insensitive)?;
     let domain = domain_part(domain)?;
-    let address = format!("{local}@{domain}");
+    let address = [&local, "@", &domain].concat();
     if address.len() > ADDRESS_BYTES_MAX {
         return Err(format!(
             "an email address must have at most {ADDRESS_BYTES_MAX} bytes"
@@ -90,11 +90,10 @@ fn is_local_char(c: char) -> bool {
 fn domain_part(domain: &str) -> Result<String, String> {
     // Joiners are kept, because Persian and Indic names need them. IDNA checks their positions.
     const JOINERS: [char; 2] = ['\u{200c}', '\u{200d}'];
-    let shown: String = domain
-        .chars()
-        .filter(|c| JOINERS.contains(c) || !text::is_invisible(*c))
-        .collect();
-    let name = domain_name(&shown)?;
+    let name = match domain.is_ascii() {
+        true => domain_name(domain)?,
+        false => domain_name(&domain.replace(|c| !JOINERS.contains(&c) && text::is_invisible(c), ""))?,
+    };
     if name.contains("xn--") {
         let (readable, _) =
             Uts46::new().to_unicode(name.as_bytes(), AsciiDenyList::STD3, Hyphens::CheckFirstLast);

@@ -37,6 +37,13 @@ const ROUND_TRIP: Duration = Duration::from_micros(200);
 /// leader's writes wait for the follower, which cannot see their latency.
 const FOLLOWER_CORE_RATIO: f64 = 0.25;
 
+/// A cube root that is accurate to 0.2 %. Every call needs one, and `cbrt` costs ten times as much.
+fn cube_root(number: f32) -> f32 {
+    // A third of the exponent is a first guess, which one step of Newton's method improves.
+    let guess = f32::from_bits(number.to_bits() / 3 + 1_f32.to_bits() / 3 * 2 - (1 << 18));
+    (2.0 * guess + number / (guess * guess)) / 3.0
+}
+
 /// The latencies of the current period: one counter for all writes, then one per read method.
 ///
 /// Each counter has the request count in its low 32 bits, and the sum of the cube roots of the
@@ -50,7 +57,7 @@ impl Latencies {
     }
 
     pub(super) fn add(&self, kind: usize, time: Duration) {
-        let root = ((time + ROUND_TRIP).as_nanos() as f64).cbrt().round() as u64;
+        let root = cube_root((time + ROUND_TRIP).as_secs_f32() * 1e9) as u64;
         self.0[kind].fetch_add((root << 32) + 1, Ordering::Relaxed);
     }
 
@@ -188,6 +195,13 @@ impl Controller {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cube_roots_are_accurate_for_all_latencies() {
+        for nanos in (0..2_000).map(|step| 2e5 * 1.01_f32.powi(step)) {
+            assert!((cube_root(nanos) / nanos.cbrt() - 1.0).abs() < 0.002, "{nanos}");
+        }
+    }
 
     /// The concurrency in each of 20 periods, after 600 periods of warm-up. A request takes
     /// `alone_ms`, plus `harm` times that for each step in progress.

@@ -356,6 +356,7 @@ impl<'c> Entry<'c> {
                 mutation: mutation.clone(),
             });
         }
+        replaced.reserve(mutation.writes.len());
         for write in mutation.writes {
             let ((family, key), value) = (write.row(), write.value(stamp));
             self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
