@@ -121,7 +121,7 @@ impl Query for LookupItem {
         }
         let known = shard
             .lookups
-            .get(&on.fresh, &self.place, on.clock, on.call_fields());
+            .get(&on.fresh, &self.place, on.clock, || on.call_fields());
         Ok(known.map(|(bytes, end)| Found {
             response: ReadyResponse::Bytes(bytes),
             end,

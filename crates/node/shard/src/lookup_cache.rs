@@ -113,12 +113,12 @@ impl LookupCache {
 
     /// The cached response, completed with the fields of this call, and the expiry of its item.
     /// `None`: there is no entry that is valid for these rows at the log clock `clock`.
-    pub fn get(
+    pub fn get<'c>(
         &self,
         fresh: &FreshRows<'_>,
         place: &ItemPlace,
         clock: Millis,
-        call_fields: &CallFields,
+        call_fields: impl FnOnce() -> &'c CallFields,
     ) -> Option<(Bytes, Option<Millis>)> {
         let entry = self.0.get(&CacheKey(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
@@ -130,7 +130,7 @@ impl LookupCache {
             return None;
         }
         reached!("lookups.answer-was-known");
-        let fields = call_fields.encoded(entry.has_session);
+        let fields = call_fields().encoded(entry.has_session);
         Some(([&entry.answer[..], fields].concat().into(), entry.end))
     }
 
