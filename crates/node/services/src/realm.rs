@@ -159,12 +159,21 @@ fn evaluate_realm_update(
     let found = realm_with_etag(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
     let (stamp, safe_time) = (shard.machine_state_in(&**view)?.stamp, shard.safe_time(&**view)?);
+    let mut violations = Vec::new();
     for (name, collection) in &mut config.collections {
         let before = found.value.config.collections.get(name);
         if let Some(before) = before {
-            collection
-                .session_rules
-                .follow(&before.session_rules, stamp, safe_time);
+            let sessions = &mut collection.session_rules;
+            sessions.follow(&before.session_rules, stamp, safe_time);
+            // Checks go by the log clock, and a raise by the safe time. So a raise would revive the
+            // sessions that have ended between the two.
+            if sessions.raise != before.session_rules.raise && safe_time < stamp.millis() {
+                violations.push(FieldViolation::new(
+                    format!("realm.config.collections[\"{name}\"].ttl_max"),
+                    "is the absolute timeout, which cannot be raised or removed while a clock jump is \
+                     unconfirmed; check the clocks, and run `holdfast cluster confirm-time`",
+                ));
+            }
         }
         // Keep the stored `secret` if the request omits it: clients before 0.4.0 do not know the
         // field, and send all collections back without it.
@@ -173,7 +182,7 @@ fn evaluate_realm_update(
     if resource_limits(&config) != resource_limits(&found.value.config) {
         rules::require(shard, &call.caller, None, &[])?;
     }
-    let mut violations = check_config(&config);
+    violations.extend(check_config(&config));
     violations.extend(check_immutable_rules(shard, &**view, &found.value, &config)?);
     if !violations.is_empty() {
         return Err(Rejection::Invalid(violations).into());

@@ -70,18 +70,17 @@ impl<V: View> PlanDraft<'_, V> {
         let others = others.map(|listed| ItemKey::new(account, &ItemPlace::new(&place.collection, listed)));
         let mut candidates = Vec::new();
         for other in others.collect::<Vec<_>>() {
-            let live = self.item_unless_surely_expired(&other)?;
-            // An expired session has `None` as its start, so it sorts first.
-            candidates.push((
-                live.and_then(|item| item.session).map(|session| session.start),
-                other,
-            ));
+            // A surely expired session has no start, so it sorts first. Next come those that have
+            // expired only if an unconfirmed clock jump is right.
+            let stored = self.item_unless_surely_expired(&other)?;
+            let start = stored.and_then(|item| item.session).map(|session| session.start);
+            candidates.push((self.item(&other)?.is_some(), start, other));
         }
-        candidates.sort_by_key(|(start, _)| *start);
+        candidates.sort_by_key(|(is_live, start, _)| (*is_live, *start));
         if planted!("eviction-takes-the-newest") {
             candidates.reverse();
         }
-        for (start, other) in candidates.iter().take((count - rules.items_max) as usize) {
+        for (_, start, other) in candidates.iter().take((count - rules.items_max) as usize) {
             if evicts || start.is_none() {
                 reached!("sessions.evicted");
                 self.set_item(other, None)?;

@@ -208,6 +208,54 @@ async fn a_shorter_absolute_timeout_ends_sessions_for_good() {
     assert_eq!(api.session_keys().await, "new");
 }
 
+/// Restarts the only node with its clock ten minutes ahead. That jump stays unconfirmed for a while.
+async fn restart_after_an_outage(cluster: &mut Cluster) -> Api {
+    cluster.stop(1).await;
+    cluster.clocks[&1].set_error_ms(600_000);
+    cluster.start(1).await;
+    cluster.wait_ready().await;
+    sleep_seconds(12).await;
+    Api::of(cluster, 1)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_absolute_timeout_is_not_raised_while_a_clock_jump_is_unconfirmed() {
+    let (mut cluster, _) = start_cluster(1, json!({ "ttlMax": "600s" })).await;
+    let api = restart_after_an_outage(&mut cluster).await;
+    let set_timeout = async |timeout: &str| {
+        let rules = json!({ "sessions": { "defaultTtl": "5s", "ttlMax": timeout } });
+        api.try_rule(REALM, "collections", rules).await
+    };
+    api.log_in(ANN, "a").await;
+    set_timeout("5s").await.unwrap();
+    sleep_seconds(7).await;
+    for timeout in ["600s", "0s"] {
+        let refusal = set_timeout(timeout).await.unwrap_err();
+        assert_eq!(
+            refusal.violations[0].field,
+            r#"realm.config.collections["sessions"].ttl_max"#
+        );
+    }
+    api.confirm_time(&*cluster.clocks[&1]).await;
+    set_timeout("600s").await.unwrap();
+    assert!(!api.has_session(ANN, "a").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_session_is_evicted_first_while_a_clock_jump_is_unconfirmed() {
+    let (mut cluster, _) = start_cluster(1, json!({ "itemsMax": 2, "evictOldest": true })).await;
+    let api = restart_after_an_outage(&mut cluster).await;
+    for key in ["busy", "idle"] {
+        api.log_in(ANN, key).await;
+    }
+    for _ in 0..2 {
+        sleep_seconds(12).await;
+        api.slide("busy").await;
+    }
+    api.log_in(ANN, "new").await;
+    assert_eq!(api.session_keys().await, "busy new");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_device_is_ended_by_its_id_under_any_key() {
     let (_cluster, api) = start_cluster(3, json!({})).await;
