@@ -88,12 +88,16 @@ impl Arch {
         qemu
     }
 
-    /// Builds `holdfast` with the settings of a release, and returns its path.
-    pub(crate) fn build(self) -> Result<PathBuf, Failure> {
+    /// Builds `holdfast` with the settings of a release and these further flags of the compiler,
+    /// and returns its path.
+    pub(crate) fn build(self, rustc_flags: &[&str]) -> Result<PathBuf, Failure> {
         prerequisites::ensure_compilers()?;
-        let (mut cargo, mut directory) = (workspace::cargo(), workspace::target_dir()?);
+        let (mut cargo, target) = (workspace::cargo(), self.target());
         cargo.args("build --locked --release --package holdfast-cli --bin holdfast".split(' '));
+        // With a named target, the flags do not apply to build scripts.
         cargo
+            .args(["--target", &target])
+            .env("CARGO_ENCODED_RUSTFLAGS", rustc_flags.join("\x1f"))
             .env("ROCKSDB_LIB_DIR", rocksdb::library(self)?)
             .env("ROCKSDB_STATIC", "1");
         if self == ARM64 {
@@ -102,13 +106,11 @@ impl Arch {
             cargo.env("JEMALLOC_SYS_WITH_LG_PAGE", "16");
         }
         if !self.is_native() {
-            let target = self.target();
             let linker = format!("target.{target}.linker={:?}", self.tool("gcc"));
-            cargo.args(["--target", &target, "--config", &linker]);
-            directory.push(target);
+            cargo.args(["--config", &linker]);
         }
         workspace::run(&mut cargo)?;
-        Ok(directory.join("release/holdfast"))
+        Ok(workspace::target_dir()?.join(target).join("release/holdfast"))
     }
 }
 

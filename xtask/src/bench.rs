@@ -25,6 +25,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   restore           refusals, the plan for a million later bans, and their repetition
   undo              undoing a large job, and logins beside it
   ycsb              YCSB's workloads A, B, C and F, beside PostgreSQL; needs a JDK 25 and Maven
+  training          the training run with which `package` and `release` optimize the program
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
 cargo xtask bench costs [OPTION ...]      count instructions, allocations and engine reads for each call, and
                                           compare them with the stored counts; --help lists the options

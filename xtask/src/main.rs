@@ -28,6 +28,7 @@ mod names;
 mod openapi;
 mod package;
 mod pages;
+mod pgo;
 mod prerequisites;
 mod random;
 mod release;
@@ -75,7 +76,7 @@ cargo xtask COMMAND
                      generate N accounts as JSON Lines, with deliberate errors unless --clean is given
   pages              update the pages and the OpenAPI document that are generated from the code
   package [--binary FILE] [--out DIR] [--only program | libraries]
-                     make a tarball and a Debian package in target/dist, from a release build or the given program,
+                     make a tarball and a Debian package in target/dist, from an optimized build or the given program,
                      and the jars, the wheel and the npm tarball of the client libraries
   release [--only program,image,libraries,chart] [--arch amd64 | arm64] [--binary FILE] [--out DIR] [--tag TAG]
                      make all files of a release in target/dist, with checksums and bills of materials;

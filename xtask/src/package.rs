@@ -11,8 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::arch::Arch;
+use crate::test::tools;
 use crate::workspace::output_of;
-use crate::{Failure, clients, workspace};
+use crate::{Failure, clients, pgo, workspace};
 
 /// The files and directories of the documentation. Their places stay the same, so that the links
 /// between the pages work.
@@ -51,7 +52,8 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
         }
     }
     if binary.is_none() && only != Some("libraries") {
-        binary = Some(Arch::named(std::env::consts::ARCH)?.build()?);
+        tools::install(&[pgo::TOOL_USER])?;
+        binary = Some(pgo::build(Arch::named(std::env::consts::ARCH)?)?);
     }
     let out = output_directory(out)?;
     if let Some(binary) = binary.filter(|_| only != Some("libraries")) {

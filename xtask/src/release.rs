@@ -15,7 +15,7 @@ use std::process::Command;
 use self::options::{Options, Part};
 use crate::arch::Arch;
 use crate::test::tools;
-use crate::{Failure, package, prerequisites, version, workspace};
+use crate::{Failure, package, pgo, prerequisites, version, workspace};
 
 pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     if let [option, version] = args
@@ -44,7 +44,10 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     }
     if options.has(Part::Program) {
         for &arch in &options.arches {
-            package::program(&options.binary.clone().map_or_else(|| arch.build(), Ok)?, &out)?;
+            package::program(
+                &options.binary.clone().map_or_else(|| pgo::build(arch), Ok)?,
+                &out,
+            )?;
             bill::of_program(arch, &version, &out)?;
             if options.has(Part::Image) {
                 image(arch, &version, &out)?;

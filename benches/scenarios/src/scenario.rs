@@ -21,7 +21,7 @@ use crate::stores::holdfast::Holdfast;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 14] = [
+const BUILT_IN: [(&str, &str); 15] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
@@ -36,6 +36,7 @@ const BUILT_IN: [(&str, &str); 14] = [
     ("undo", include_str!("../scenarios/undo.toml")),
     ("ycsb", include_str!("../scenarios/ycsb.toml")),
     ("day", include_str!("../scenarios/day.toml")),
+    ("training", include_str!("../scenarios/training.toml")),
 ];
 
 /// The measurements of one command.

@@ -90,6 +90,7 @@ impl Options {
         let parts = PARTS.into_iter().filter(|(part, ..)| self.has(*part));
         parts
             .map(|(.., user)| user)
+            .chain(self.compiles().then_some(crate::pgo::TOOL_USER))
             .chain(self.foreign().map(|_| "release:cross"))
             .collect()
     }
@@ -130,7 +131,7 @@ mod tests {
         assert_eq!(parse("--only chart").unwrap().tool_users(), ["release:chart"]);
         assert_eq!(
             parse("--only program").unwrap().tool_users(),
-            ["release:program", "release:cross"]
+            ["release:program", "release:pgo", "release:cross"]
         );
     }
 }

@@ -49,6 +49,7 @@ static TOOLS: &[Tool] = &[
     ("scripts", Debian("shellcheck"), "type shellcheck"),
     ("release:cross", Debian("g++-aarch64-linux-gnu qemu-user arch-test"), "type aarch64-linux-gnu-g++ qemu-aarch64 arch-test"),
     ("release:cross", Script("rustup target add aarch64-unknown-linux-gnu"), r#"ls "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)""#),
+    ("release:pgo", Script("rustup component add llvm-tools"), r#"ls "$(rustc --print target-libdir)/../bin/llvm-profdata""#),
     ("release:program", CondaForge("syft", "syft"), "type syft"),
     // For the C23 of the fault injectors. Cargo's builds use `cc`, which stays the system's.
     ("e2e-short unit e2e", CondaForge("gcc=16", "gcc"), "gcc -std=c23 -E - </dev/null"),
