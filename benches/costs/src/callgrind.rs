@@ -213,7 +213,10 @@ impl Callgrind {
             .args(["--compress-strings=no", "--compress-pos=no", "--separate-recs=1"])
             .arg(format!("--callgrind-out-file={}/dump", directory.display()))
             .arg(command.get_program())
-            .args(command.get_args());
+            .args(command.get_args())
+            // jemalloc trims a thread's cache at most every 10 ms. That is work by the clock, of
+            // which a slow node would do far more for each call.
+            .env("MALLOC_CONF", "tcache_gc_incr_bytes:1073741824");
         for (name, value) in command.get_envs() {
             match value {
                 Some(value) => wrapped.env(name, value),
