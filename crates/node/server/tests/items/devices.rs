@@ -208,7 +208,7 @@ async fn a_shorter_absolute_timeout_ends_sessions_for_good() {
     assert_eq!(api.session_keys().await, "new");
 }
 
-/// Restarts the only node with its clock ten minutes ahead. That jump stays unconfirmed for a while.
+/// Restarts the only node with its clock ten minutes ahead. That jump stays unconfirmed.
 async fn restart_after_an_outage(cluster: &mut Cluster) -> Api {
     cluster.stop(1).await;
     cluster.clocks[&1].set_error_ms(600_000);
