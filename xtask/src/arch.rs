@@ -94,6 +94,9 @@ impl Arch {
         prerequisites::ensure_compilers()?;
         let (mut cargo, target) = (workspace::cargo(), self.target());
         cargo.args("build --locked --release --package holdfast-cli --bin holdfast".split(' '));
+        // The variable below overrides `RUSTFLAGS`.
+        let own_flags = std::env::var("RUSTFLAGS").unwrap_or_default();
+        let rustc_flags = Vec::from_iter(own_flags.split_whitespace().chain(rustc_flags.iter().copied()));
         // With a named target, the flags do not apply to build scripts.
         cargo
             .args(["--target", &target])

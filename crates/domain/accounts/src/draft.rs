@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::planted;
 use holdfast_types::{
     Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, Feature, IdentifierKind,
-    Item, Millis, Refusal, Rejection, RequestId, Stamp, Usage, UsageOwner,
+    Item, LoginActivity, Millis, Refusal, Rejection, RequestId, Stamp, Usage, UsageOwner,
 };
 
 use crate::check::Check;
@@ -245,11 +245,21 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// The credentials of this account before the plan, with their last use times filled in.
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> OpResult<Vec<Credential>, V> {
+        let activity = match self.has(Feature::WholeLogins) {
+            true => self.read_or_default::<kind::Activity>(id)?,
+            false => LoginActivity::default(),
+        };
+        self.credentials_with(id, &activity)
+    }
+
+    /// Like [`Self::credentials_of`], for a caller that has read the account's stored activity.
+    pub(crate) fn credentials_with(
+        &mut self,
+        id: &AccountId,
+        activity: &LoginActivity,
+    ) -> OpResult<Vec<Credential>, V> {
         let mut found = self.read_or_default::<kind::Credentials>(id)?;
-        if self.has(Feature::WholeLogins) {
-            self.read_or_default::<kind::Activity>(id)?
-                .fill_password_last_use(&mut found);
-        }
+        activity.fill_password_last_use(&mut found);
         self.credentials_read.insert(id.clone(), found.clone());
         Ok(found)
     }

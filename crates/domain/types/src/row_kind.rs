@@ -90,17 +90,16 @@ macro_rules! row_kinds {
             /// Every kind.
             pub const ALL: &[RowKind] = &[$(RowKind::$kind),*];
 
-            const fn layout(self) -> RowLayout {
+            const fn layout(self) -> &'static RowLayout {
                 use KeyFormat::*;
-                match self {
-                    $(RowKind::$kind => RowLayout {
-                        family: Family::$family,
-                        form: $form,
-                        owner: Owner::$owner,
-                        key: Content::$key,
-                        record: Content::$record,
-                    },)*
-                }
+                const LAYOUTS: &[RowLayout] = &[$(RowLayout {
+                    family: Family::$family,
+                    form: $form,
+                    owner: Owner::$owner,
+                    key: Content::$key,
+                    record: Content::$record,
+                }),*];
+                &LAYOUTS[self as usize]
             }
         }
     };
@@ -241,6 +240,7 @@ row_kinds! {
 
 impl RowKind {
     /// The family that has these rows.
+    #[inline]
     pub const fn family(self) -> Family {
         self.layout().family
     }

@@ -96,8 +96,7 @@ impl TimeAnchor {
         self.stamp.millis().plus(elapsed_ms).max(log.millis())
     }
 
-    fn read(&self, wall: Option<Millis>, log: Stamp) -> SteadyTimeReading {
-        let elapsed_ms = self.elapsed_ms();
+    fn read(&self, elapsed_ms: u64, wall: Option<Millis>, log: Stamp) -> SteadyTimeReading {
         let steady = self.extrapolate(elapsed_ms, log);
         let near = steady.minus(STEP_MS_MAX)..=steady.plus(STEP_MS_MAX.saturating_sub(self.stepped_ms));
         let follows_any_jump = planted!("leap-followed") || planted!("jumped-clock-believed");
@@ -129,14 +128,16 @@ impl SteadyTime {
     /// The steady time now. `wall` is this node's clock if it is trusted, and `log` is the log
     /// clock.
     pub fn read(&self, wall: Option<Millis>, log: Stamp) -> SteadyTimeReading {
-        TimeAnchor::reuse_or_new(*self.0.lock(), log).read(wall, log)
+        let anchor = TimeAnchor::reuse_or_new(*self.0.lock(), log);
+        anchor.read(anchor.elapsed_ms(), wall, log)
     }
 
     /// Advances the steady time. `wall` is the time on which a quorum has just agreed, if any.
     pub fn advance(&self, wall: Option<Millis>, log: Stamp) {
         let mut known = self.0.lock();
         let mut anchor = TimeAnchor::reuse_or_new(*known, log);
-        let (reading, elapsed_ms) = (anchor.read(wall, log), anchor.elapsed_ms());
+        let elapsed_ms = anchor.elapsed_ms();
+        let reading = anchor.read(elapsed_ms, wall, log);
         if wall.is_some() && reading.apart_ms == 0 {
             let step_ms = reading
                 .time

@@ -9,7 +9,7 @@ use holdfast_types::{Caller, OnMerge, Realm, Role};
 use crate::{Shard, rules};
 
 /// The kind of access to a collection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CollectionAccess {
     /// Needs one of the collection's read roles.
     Read,
@@ -68,30 +68,22 @@ pub fn require_for_steps(
     if transaction.creates() {
         rules::require(shard, caller, Some(&realm.id), &[Role::Application, Role::Login])?;
     }
-    let is_unique = |name: &str| {
-        realm
-            .config
-            .collections
-            .get(name)
-            .is_some_and(|one| one.unique_keys)
-    };
-    let mut needed = BTreeSet::new();
     for step in transaction.all_steps() {
         let name = step.place.collection.as_str();
+        let Some(collection) = realm.config.collections.get(name) else {
+            continue;
+        };
         // A transaction that finds its account by a unique item key needs both read and write
         // access, because that lookup is a read.
-        let needs_both = transaction.by_key && is_unique(name);
+        let needs_both = transaction.by_key && collection.unique_keys;
         if needs_both || step.action.needs_read_right() {
-            needed.insert((name, CollectionAccess::Read));
+            require(shard, caller, realm, name, CollectionAccess::Read)?;
         }
         if needs_both || step.action.needs_write_right() {
-            needed.insert((name, CollectionAccess::Write));
+            require(shard, caller, realm, name, CollectionAccess::Write)?;
         }
     }
-    needed.retain(|(name, _)| realm.config.collections.contains_key(*name));
-    needed
-        .into_iter()
-        .try_for_each(|(name, how)| require(shard, caller, realm, name, how))
+    Ok(())
 }
 
 /// Refuses a merge whose caller may not move or delete the items of a collection. The right to

@@ -4,6 +4,8 @@
 
 mod scan;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use holdfast_accounts::ItemKey;
 use holdfast_types::{
@@ -144,7 +146,9 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
 pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
     use proto::inventory::Moving as Stored;
     let stored: proto::Inventory = message(FAMILY, record)?;
-    let tally = |(name, stored): (String, proto::Tally)| {
+    // `collect` would copy the entries to a list, and sort them again.
+    let mut collections = BTreeMap::new();
+    for (name, stored) in stored.collections {
         let stamp = Some(&stored.session_stamp).filter(|stamp| !stamp.is_empty());
         let stamp = stamp.map(|stamp| to_array(FAMILY, "a session stamp", stamp));
         let tally = CollectionCounts {
@@ -155,15 +159,11 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
             stamp: stamp.transpose()?.map(SessionStamp),
             logins: stored.logins,
         };
-        Ok::<_, Damaged>((name, tally))
-    };
+        collections.insert(name, tally);
+    }
     Ok(Inventory {
         revision: stored.revision,
-        collections: stored
-            .collections
-            .into_iter()
-            .map(tally)
-            .collect::<Result<_, _>>()?,
+        collections,
         is_set_aside: stored.is_set_aside,
         moving: match stored.moving {
             Some(Stored::ToSurvivor(id)) => Some(ItemTransfer::ToSurvivor(account_id(id)?)),

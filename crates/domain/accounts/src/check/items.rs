@@ -1,6 +1,8 @@
 //! Checks a transaction against the realm's collections and the current time. Its other fields are
 //! validated when the protobuf message is converted.
 
+use std::fmt;
+
 use holdfast_types::{AccountId, Collection, ItemPlace, ItemValue};
 
 use super::{Check, CheckedChange};
@@ -58,13 +60,13 @@ impl<'a> Check<'a> {
 
     pub(crate) fn validate_kept_session(&mut self, place: Option<&ItemPlace>) {
         if let Some(place) = place {
-            self.require_session_collection(place, "kept_session.collection".to_owned());
+            self.require_session_collection(place, "kept_session.collection");
         }
     }
 
     /// Requires a collection of sessions. Otherwise a caller would wrongly expect Holdfast to end
     /// this item like a session.
-    fn require_session_collection(&mut self, place: &ItemPlace, field: String) {
+    fn require_session_collection(&mut self, place: &ItemPlace, field: impl fmt::Display) {
         let name = &place.collection;
         let why = format_args!(
             "is only for sessions, and the collection \"{name}\" is not declared with `sessions`"
@@ -73,7 +75,7 @@ impl<'a> Check<'a> {
     }
 
     /// Prepends `prefix` to the field paths of the violations from index `first` on.
-    fn prefix_violation_paths(&mut self, first: usize, prefix: std::fmt::Arguments<'_>) {
+    fn prefix_violation_paths(&mut self, first: usize, prefix: fmt::Arguments<'_>) {
         for violation in &mut self.violations[first..] {
             violation.field = format!("{prefix}{}", violation.field);
         }
@@ -121,7 +123,8 @@ impl<'a> Check<'a> {
                 ..
             } => {
                 if stamp.is_some() {
-                    self.require_session_collection(&step.place, step.path.field("session_stamp"));
+                    let field = fmt::from_fn(|f| f.write_str(&step.path.field("session_stamp")));
+                    self.require_session_collection(&step.place, field);
                 }
                 let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
                 self.check_value(step, value, limit);

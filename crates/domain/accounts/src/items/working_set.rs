@@ -401,15 +401,14 @@ impl<V: View> PlanDraft<'_, V> {
         }
         let WorkingSet {
             accounts,
-            mut items,
+            items,
             written,
             expiries,
             deadlines,
             ..
         } = std::mem::take(&mut self.working_set);
-        for key in written {
-            let row = items.remove(&key).flatten().map(Row::Item);
-            self.write_once(RowKey::Item(key), row);
+        for (key, item) in items.into_iter().filter(|(key, _)| written.contains(key)) {
+            self.write_once(RowKey::Item(key), item.map(Row::Item));
         }
         for (key, kib) in expiries {
             self.write_once(RowKey::Expiry(key), kib.map(Row::Expiry));

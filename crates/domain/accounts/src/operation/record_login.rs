@@ -124,7 +124,8 @@ fn use_credentials<V: View>(
     if login.password.is_none() && login.used.is_none() {
         return Ok(());
     }
-    let (mut credentials, mut has_changed) = (draft.credentials()?, false);
+    let account = &draft.request.account;
+    let (mut credentials, mut has_changed) = (draft.credentials_with(account, activity)?, false);
     for used in login.password.iter().chain(&login.used) {
         let credential = credentials.iter_mut().find(|credential| credential.id == used.id);
         let credential = credential.ok_or(Refusal::CredentialNotFound)?;
@@ -147,7 +148,6 @@ fn use_credentials<V: View>(
         }
     }
     if has_changed {
-        let account = &draft.request.account;
         super::store_credentials(draft, account, credentials);
     }
     Ok(())

@@ -20,15 +20,13 @@ const WILDCARD: &str = "-";
 
 /// The parts of `realms/R/accounts/A/collections/C`, and the rest after the next `/`.
 fn split_name(name: &str) -> Option<([&str; 3], Option<&str>)> {
-    let mut parts = name.splitn(7, '/');
-    let mut after = |word: &str| {
-        parts
-            .next()
-            .filter(|found| *found == word)
-            .and_then(|_| parts.next())
-    };
-    let named = [after("realms")?, after("accounts")?, after("collections")?];
-    Some((named, parts.next()))
+    let (realm, rest) = name.strip_prefix("realms/")?.split_once('/')?;
+    let (account, rest) = rest.strip_prefix("accounts/")?.split_once('/')?;
+    let rest = rest.strip_prefix("collections/")?;
+    Some(match rest.split_once('/') {
+        Some((collection, rest)) => ([realm, account, collection], Some(rest)),
+        None => ([realm, account, rest], None),
+    })
 }
 
 impl Check {
