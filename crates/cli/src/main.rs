@@ -31,13 +31,12 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// jemalloc's options. Freed memory is released after a second. With the default of ten seconds or
 /// more, a node would exceed its budget whenever its cache is refilled. The per-thread caches keep
-/// only small blocks, because hundreds of threads may read files. They keep enough blocks for one
-/// batch.
+/// only small blocks, because hundreds of threads may read files.
 #[expect(unsafe_code, reason = "jemalloc reads a C string through this symbol")]
 #[unsafe(export_name = "malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 128] =
+static ALLOCATOR_OPTIONS: &[u8; 100] =
     b"background_thread:true,max_background_threads:1,dirty_decay_ms:1000,\
-    narenas_ratio:1,tcache_max:8192,tcache_nslots_small_max:200\0";
+    narenas_ratio:1,tcache_max:8192\0";
 
 /// A replicated database for customer accounts.
 #[derive(Debug, Parser)]

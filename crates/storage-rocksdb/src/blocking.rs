@@ -6,13 +6,13 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -42,6 +42,23 @@ pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         // This is a single-threaded runtime, or no runtime at all.
         _ => work(),
+    }
+}
+
+/// The runtime whose blocking threads read rows for callers on `caller`.
+///
+/// It is a separate one, because [`run_blocking`] makes each blocking thread of the caller's
+/// runtime a worker in turn. So none would ever exit, and each would keep a deep stack and a full
+/// allocator cache: a megabyte for every read that was once in flight.
+fn reader_runtime(caller: &Handle) -> &Handle {
+    static READERS: LazyLock<Runtime> = LazyLock::new(|| {
+        let built = Builder::new_current_thread().thread_name("holdfast-read").build();
+        built.expect("a runtime without drivers needs no resource")
+    });
+    match caller.runtime_flavor() {
+        RuntimeFlavor::MultiThread => READERS.handle(),
+        // Tests may have paused this runtime's clock. It waits only for its own blocking threads.
+        _ => caller,
     }
 }
 
@@ -145,7 +162,7 @@ impl ReaderPool {
         drop(queue);
         for _ in 0..more {
             let queue = self.queue.clone();
-            runtime.spawn_blocking(move || run_read_jobs(&queue));
+            reader_runtime(&runtime).spawn_blocking(move || run_read_jobs(&queue));
         }
     }
 
@@ -256,6 +273,22 @@ mod tests {
             two_core_readers(1_000_000).read_all(&items, read).await.unwrap(),
             items
         );
+    }
+
+    #[test]
+    fn reads_add_no_thread_to_the_runtime_of_their_callers() {
+        let started = Arc::new(AtomicU64::new(0));
+        let counter = started.clone();
+        let mut runtime = Builder::new_multi_thread();
+        runtime.worker_threads(1).on_thread_start(move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+        });
+        let (runtime, all_begun) = (runtime.build().unwrap(), Arc::new(Barrier::new(8)));
+        let read = move |(): &()| all_begun.wait().is_leader();
+        let results = runtime.block_on(two_core_readers(1_000_000).read_all(&[(); 8], read));
+        assert_eq!(results.unwrap().len(), 8);
+        drop(runtime);
+        assert_eq!(started.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -29,7 +29,7 @@ use crate::terminal::signals::{self, Signals};
 
 /// Maximum number of threads for calls that wait for the disk. They start only when needed.
 const CALL_THREADS_MAX: usize = 16_384;
-/// Number of blocking threads for the engine's readers, flushes and other work.
+/// Number of blocking threads for the engine's flushes and other work.
 const ENGINE_THREADS: usize = 512;
 
 /// Runs a node until it stops. `warnings` are logged first. With a `parent`, the node also stops

@@ -58,6 +58,16 @@ pub(crate) fn encode(entry: &LogEntry) -> Bytes {
     out.freeze()
 }
 
+/// Encodes a log entry, which then keeps these bytes. Its command becomes a part of them, so that
+/// it is in memory only once.
+pub(crate) fn encode_in_place(entry: &mut LogEntry) -> Bytes {
+    let encoded = encode(entry);
+    if let Payload::Normal(command) = &mut entry.payload {
+        command.0 = encoded.slice(HEADER_LEN..);
+    }
+    entry.encoded.insert(encoded).clone()
+}
+
 /// Decodes a stored entry. The entry keeps `bytes` as its stored form, and its payload is a part of
 /// them.
 pub(crate) fn decode(bytes: &Bytes) -> Result<LogEntry, EntryError> {
@@ -133,6 +143,19 @@ mod tests {
             bytes.as_ptr(),
             "the bytes are shared, not written again"
         );
+    }
+
+    #[test]
+    fn an_entry_encoded_in_place_holds_its_command_once() {
+        let command = EncodedCommand(Bytes::from_static(b"hi"));
+        let mut entry = LogEntry::new(log_id(2, 3), Payload::Normal(command));
+        let bytes = encode_in_place(&mut entry);
+        let Payload::Normal(EncodedCommand(command)) = &entry.payload else {
+            panic!("the kind has changed");
+        };
+        assert_eq!(command, "hi");
+        assert_eq!(command.as_ptr(), bytes[HEADER_LEN..].as_ptr());
+        assert_eq!(encode(&entry).as_ptr(), bytes.as_ptr());
     }
 
     #[test]

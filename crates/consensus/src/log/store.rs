@@ -544,15 +544,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut cached = VecDeque::new();
         let mut total = 0;
         for mut entry in entries {
-            let encoded = entry::encode(&entry);
-            total += encoded.len();
+            let encoded = entry::encode_in_place(&mut entry);
+            let bytes = encoded.len();
+            total += bytes;
             ops.push(Op::Put(
                 Family::RaftLog,
                 keys::log(inner.shard, entry.log_id.index),
-                encoded.clone(),
+                encoded,
             ));
-            let bytes = encoded.len();
-            entry.encoded = Some(encoded);
             cached.push_back(CachedEntry {
                 entry,
                 bytes,
