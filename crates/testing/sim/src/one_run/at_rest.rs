@@ -88,12 +88,12 @@ pub(super) fn check_same_membership(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// Waits for the item cleanups that are due. A session's expiry can schedule one long after the
-/// last call, and the leader looks for them only every five seconds. A cleanup that outlasts this
-/// wait is left to the judge of item rows.
+/// Waits until all members have applied the item cleanups that are due. A session's expiry can
+/// schedule one long after the last call, and the leader looks for them only every five seconds. A
+/// cleanup that outlasts this wait is left to the judge of item rows.
 pub(super) async fn wait_for_due_cleanups(cluster: &Cluster) {
-    let is_due = || {
-        let node = cluster.node(cluster.leader()?)?;
+    let is_due = |id: &NodeId| {
+        let node = cluster.node(*id)?;
         // A cleanup is delayed a little for each item of its account.
         let (view, soon) = (
             node.group().view(),
@@ -103,7 +103,8 @@ pub(super) async fn wait_for_due_cleanups(cluster: &Cluster) {
         Some(due.any(|row| row.is_ok_and(|row| row.action.value == DueAction::TidyItems)))
     };
     let until = Instant::now() + CLEANUP_TIMEOUT;
-    while Instant::now() < until && is_due() == Some(true) {
+    let members = [cluster.voters(), cluster.replicas()].concat();
+    while Instant::now() < until && members.iter().any(|id| is_due(id) == Some(true)) {
         sleep(Duration::from_millis(200)).await;
     }
 }
