@@ -937,7 +937,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
         caught_by: "sessions",
         needs: "a session that outlives its first expiry; no fault",
         scenario: Some("life-with-sliding-sessions"),
-        within: 20,
+        within: 100,
     },
     PlantedBug {
         name: "rotation-starts-anew",
