@@ -216,7 +216,7 @@ impl TableStaging for FailStop {
 impl ErasureCompactor for FailStop {
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError> {
         self.check_not_failed()?;
-        Ok(Box::new(FailStopRewrite {
+        Ok(Box::new(FailStopCompaction {
             rewrite: report_error(&self.fatal, self.engine.rewriting().begin())?,
             node: FailStop::new(self.engine.clone(), self.fatal.clone()),
         }))
@@ -224,13 +224,13 @@ impl ErasureCompactor for FailStop {
 }
 
 /// An erasure compaction whose failures stop the node, and which ends when the node has failed.
-struct FailStopRewrite {
+struct FailStopCompaction {
     rewrite: Box<dyn Rewrite>,
     node: FailStop,
 }
 
 #[async_trait]
-impl Rewrite for FailStopRewrite {
+impl Rewrite for FailStopCompaction {
     fn has_earlier_view(&self) -> Result<bool, EngineError> {
         report_error(&self.node.fatal, self.rewrite.has_earlier_view())
     }

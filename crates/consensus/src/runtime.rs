@@ -264,7 +264,8 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        // Boxed. Otherwise the code that runs a task would be compiled for each task of openraft.
+        // Box the future, so that the code that runs a task is compiled once, and not for each of
+        // openraft's future types.
         let future: BoxFuture<'static, T::Output> = Box::pin(future);
         match PANIC_SINK.try_with(FatalSink::clone) {
             Ok(fatal) => {

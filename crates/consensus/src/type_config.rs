@@ -86,8 +86,9 @@ pub(crate) struct LogEntry {
 }
 
 impl LogEntry {
-    /// The entry without its command. openraft keeps all entries in memory that wait to be applied,
-    /// however large they are. So it gets stubs, and the state machine reads the commands itself.
+    /// The entry without its command. openraft keeps all unapplied entries in memory, however large
+    /// they are. So openraft gets only these stubs, and the state machine reads the commands from
+    /// the log.
     pub(crate) fn into_stub(self) -> Self {
         match self.payload {
             Payload::Normal(_) => LogEntry {

@@ -39,8 +39,8 @@ pub(crate) struct Applied {
     /// The digests that the state had after recent entries.
     pub(super) digests: Mutex<RecentDigests>,
     /// The state digests from the last dry run of unapplied entries. They are sent to other members
-    /// too: two members can compare states only at the same log index, and one of them may lack the
-    /// entries to reach it.
+    /// too, because states can be compared only at the same log index, and a member may lack the
+    /// entries to reach that index.
     rehearsed: Mutex<Vec<StateDigest>>,
     events: Mutex<ChangeCount>,
     log_count: Mutex<RetentionChangeCount>,
@@ -68,8 +68,8 @@ struct SharedView {
     /// True while a snapshot is being installed. Until it is complete, readers get the state from
     /// before the installation.
     frozen: bool,
-    /// Incremented by each write that becomes visible. A new view records this number, so that
-    /// [`HotRows`] can tell which cached rows are valid for the view.
+    /// The write generation: incremented by each write that becomes visible. A new view records it,
+    /// so that [`HotRows`] can tell which cached rows are valid for the view.
     generation: u64,
 }
 
@@ -138,11 +138,11 @@ impl Applied {
         if let Some(picture) = &self.read_view().last {
             return picture.clone();
         }
-        // The lock is held while the view is opened. So the view is at least as new as the write
-        // that removed the previous one, and no install can begin in between.
+        // Open the view under the lock. Then the view includes the write that invalidated the
+        // previous view, and no snapshot install can begin in between.
         let mut shared = self.lock_view();
         let generation = shared.generation;
-        let picture = shared.last.get_or_insert_with(|| self.take_view(generation));
+        let picture = shared.last.get_or_insert_with(|| self.open_view(generation));
         picture.clone()
     }
 
@@ -175,7 +175,7 @@ impl Applied {
         self.engine.stall() == WriteStallState::Stopped
     }
 
-    fn take_view(&self, generation: u64) -> IndexedView {
+    fn open_view(&self, generation: u64) -> IndexedView {
         let view = RowCacheView {
             view: self.engine.view(),
             hot: self.hot.clone(),
@@ -195,7 +195,7 @@ impl Applied {
     }
 
     /// Makes the last write visible to new readers.
-    pub(super) fn renew_view(&self) {
+    pub(super) fn expire_shared_view(&self) {
         let mut shared = self.lock_view();
         shared.generation += 1;
         if !shared.frozen {
@@ -256,13 +256,14 @@ impl Applied {
         *self.rehearsed.lock() = digests;
     }
 
-    /// Whether another member has confirmed the state, and no voter disputes it.
+    /// Whether another member has confirmed this replica's state, and no voter's state differs from
+    /// it.
     pub(crate) fn is_trusted(&self) -> bool {
         self.doubts.is_current_state_confirmed() && !self.suspicion.is_disputed()
     }
 
-    /// Locks the map from log indexes to change counts that log retention uses. No entry is applied
-    /// until the guard is dropped.
+    /// Locks the map from log indexes to change counts, which log retention uses. No entry is
+    /// applied until the guard is dropped.
     pub(crate) fn change_counts(&self) -> MappedMutexGuard<'_, ChangeCount> {
         MutexGuard::map(self.log_count.lock(), |log| &mut log.count)
     }
@@ -312,7 +313,7 @@ impl Applied {
 
     pub(super) fn freeze(&self) {
         let mut shared = self.lock_view();
-        shared.last = Some(self.take_view(shared.generation));
+        shared.last = Some(self.open_view(shared.generation));
         shared.frozen = true;
     }
 

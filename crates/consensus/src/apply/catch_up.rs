@@ -12,7 +12,7 @@ tokio::task_local! {
     static CURRENT_READ: CatchUp;
 }
 
-/// A timer: since when a read has been waiting for this node to apply the log.
+/// Records when a read began to wait for this node to apply the log.
 #[derive(Debug, Clone, Default)]
 pub struct CatchUp(Arc<Mutex<Option<Instant>>>);
 
@@ -22,8 +22,8 @@ impl CatchUp {
         CURRENT_READ.scope(self.clone(), read)
     }
 
-    /// Completes once the read passed to [`Self::observe`] has spent the duration `patience`
-    /// waiting for this node to apply the log. Until then it stays pending.
+    /// Completes once the read passed to [`Self::observe`] has waited longer than `patience` for
+    /// this node to apply the log.
     pub async fn wait_until_read_stalled(&self, patience: Duration) {
         loop {
             let waited = self.0.lock().map_or(Duration::ZERO, |since| since.elapsed());

@@ -43,9 +43,9 @@ impl StateConfirmation {
     }
 
     /// Whether another member has confirmed the state that this process started with. This differs
-    /// from [`Self::is_current_state_confirmed`] only at feature level 1. At that level a start
-    /// needs no confirmation, because members on release 0.1.0 cannot confirm a state. Reads are
-    /// served, but log archiving must still wait.
+    /// from [`Self::is_current_state_confirmed`] only at feature level 1, where members on release
+    /// 0.1.0 cannot confirm a state. At that level, a restarted node serves reads without
+    /// confirmation, but log archiving must still wait for it.
     pub(crate) fn is_start_confirmed(&self) -> bool {
         self.marks.borrow().confirmed >= self.start
     }

@@ -31,10 +31,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of lock stripes for the table that records when each key was last written.
 const LOCK_STRIPES: usize = 64;
-/// The cache's size divided by the number of its marks, so marks take an eighth of it. A cached
-/// lookup ends when any key with one of its marks is written. A larger node has more writes, and
-/// needs more marks for its lookups to last as long.
-const BYTES_PER_MARK: usize = 64;
+/// The cache has one 8-byte slot for write generations per this many bytes, so the slots take an
+/// eighth of it. A write invalidates every cached lookup that shares a slot with the written key. A
+/// larger node has more writes, so it needs more slots to keep lookups cached as long.
+const CACHE_BYTES_PER_GENERATION_SLOT: usize = 64;
 /// Expected size of a row, for sizing the cache's tables.
 const EXPECTED_ROW_BYTES: u64 = 512;
 /// Memory used by a row besides its key and value: two headers and the table entry.
@@ -140,7 +140,7 @@ pub(crate) struct HotRows {
 impl HotRows {
     /// A cache of about this size.
     pub(crate) fn new(bytes: usize) -> Self {
-        let marks = (bytes / BYTES_PER_MARK).clamp(LOCK_STRIPES, HOT_ROW_MARKS_MAX);
+        let marks = (bytes / CACHE_BYTES_PER_GENERATION_SLOT).clamp(LOCK_STRIPES, HOT_ROW_MARKS_MAX);
         let bytes = bytes.saturating_sub(marks * size_of::<AtomicU64>()) as u64;
         let expected = usize::try_from(bytes / EXPECTED_ROW_BYTES).unwrap_or(usize::MAX);
         let (hasher, lifecycle) = (BuildHasherDefault::default(), DefaultLifecycle::default());
@@ -324,8 +324,8 @@ impl View for RowCacheView {
     }
 
     fn is_unchanged(&self, rows: &ReadFootprint) -> bool {
-        // The rows may have been read through another view, older or newer than this one. So look
-        // for writes after the earlier of the two views' write generations.
+        // The rows may have been read through an older or a newer view than this one. So they are
+        // unchanged only if nothing has written them since the older of the two views.
         let (both, mut marks) = (rows.generation.min(self.generation), rows.marks.iter());
         marks.all(|(family, mark)| self.hot.last_written_in_slot(*family, *mark) <= both)
     }

@@ -125,9 +125,9 @@ struct BatchResult {
     replies: Vec<(ApplyResponder<TypeConfig>, ApplyReply)>,
     /// The digest of the state after each entry, by log index.
     digests: Vec<(u64, [u8; 16])>,
-    /// Whether a command was skipped because the leader had evaluated it on a different state.
-    /// Nearly always, that leader lost an earlier entry. But this replica may also have diverged
-    /// from the leader's.
+    /// Whether a command was skipped because the leader had evaluated it on a different state. The
+    /// usual cause is that the leader lost an earlier entry, but this replica may also have
+    /// diverged.
     other_state: bool,
     /// The index of the last entry from another node that was skipped, because that node had
     /// evaluated it on a different state.
@@ -150,8 +150,8 @@ pub(crate) struct StateMachine {
     fatal: FatalSink,
     shared: Arc<Applied>,
     stored: StoredState,
-    /// The last log index at startup. This node may have proposed the entries up to it, so applying
-    /// them does not prove that another member has the same state.
+    /// The last log index at startup. This node may have proposed the entries up to that index
+    /// itself, so applying them does not show that another member has the same state.
     tail: Option<u64>,
 }
 
@@ -259,7 +259,7 @@ impl StateMachine {
             self.shared.before_write(&id);
             self.engine.write(id).map_err(io::Error::other)?;
         }
-        self.shared.renew_view();
+        self.shared.expire_shared_view();
         crash_point!("apply.written-not-answered").await;
         self.stored.last = Some(last);
         let mut digests = self.shared.digests.lock();
@@ -291,7 +291,7 @@ impl StateMachine {
             .collect::<io::Result<Vec<_>>>()?;
         if !entries.iter().any(|(_, content, _)| content.reads_rows()) {
             let mut rows = WriteOnlyOverlay::default();
-            let executed = self.execute_on(&mut rows, entries, batch)?;
+            let executed = self.execute_on_tables(&mut rows, entries, batch)?;
             rows.drain(batch);
             return Ok(executed);
         }
@@ -301,13 +301,13 @@ impl StateMachine {
         staged
             .fetch(guards.map(|guard| (guard.family, guard.key.clone())))
             .map_err(io::Error::other)?;
-        let executed = self.execute_on(&mut staged, entries, batch)?;
+        let executed = self.execute_on_tables(&mut staged, entries, batch)?;
         staged.drain(batch);
         Ok(executed)
     }
 
     /// Executes decoded entries on `tables`. Raft's own metadata rows go into `batch`.
-    fn execute_on(
+    fn execute_on_tables(
         &mut self,
         tables: &mut impl Tables<Error = EngineError>,
         entries: Vec<DecodedEntry>,
@@ -397,7 +397,7 @@ impl StateMachine {
         stager.finish().await
     }
 
-    async fn install_staged(&mut self, meta: &SnapshotMeta, tables: u64) -> io::Result<()> {
+    async fn install_staged_snapshot(&mut self, meta: &SnapshotMeta, tables: u64) -> io::Result<()> {
         // openraft may have truncated the log before this install. Wait until the truncation is
         // written. Otherwise a crash could keep the install and lose the truncation.
         self.log.wait_all_written().await?;
@@ -496,7 +496,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             SnapshotData::Outgoing(view) => (None, self.stage_rows(view).await.map_err(io::Error::other)?),
         };
         self.shared.freeze();
-        let result = self.install_staged(meta, tables).await;
+        let result = self.install_staged_snapshot(meta, tables).await;
         match result {
             Ok(()) => {
                 // Switch the view before publishing the index, because a reader that sees the new
@@ -704,7 +704,7 @@ mod tests {
             batch.put(Family::Meta, keys::last_applied_key(shard), id);
             applied.before_write(&batch);
             engine.write(batch).unwrap();
-            applied.renew_view();
+            applied.expire_shared_view();
             assert_eq!(applied.next_index(), 0, "nothing is published yet");
             assert_eq!(applied.view_at().unwrap().1, index);
         }

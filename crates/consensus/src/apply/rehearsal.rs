@@ -20,10 +20,10 @@ use crate::apply::applied::StoredState;
 use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::type_config::{LogEntry, Payload};
 
-/// The maximum size, in bytes, of the written rows that a dry run keeps in memory. Only entries
-/// from an unfinished upgrade from release 0.1.0 read these rows back, to check their
-/// preconditions. A dry run of other entries may exceed the limit.
-const ROWS_BYTES_MAX: usize = 64 << 20;
+/// The maximum size, in bytes, of the written rows that a dry run keeps in memory. Exceeding it
+/// matters only for entries that read these rows back to check preconditions. Such entries exist
+/// only during an unfinished upgrade from release 0.1.0.
+const DRY_RUN_ROWS_BYTES_MAX: usize = 64 << 20;
 
 /// Why a dry run of log entries failed.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +52,7 @@ impl<'v> DryRun<'v> {
     pub(crate) fn begin(view: &'v dyn View, index: u64, shard: ShardId) -> Result<Self, LocalDryRunError> {
         let rows = DryRunRows {
             staged: Some(StagedWrites::new(view)),
-            room_bytes: ROWS_BYTES_MAX,
+            room_bytes: DRY_RUN_ROWS_BYTES_MAX,
         };
         let state = StoredState::state(view, shard).map_err(dry_run_error)?;
         Ok(DryRun {

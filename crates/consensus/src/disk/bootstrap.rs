@@ -19,7 +19,7 @@ use crate::disk::keys;
 use crate::fatal::FatalSink;
 
 /// How long contact with another cluster is remembered. Members call each other every two seconds.
-const CONTACT_TTL: Duration = Duration::from_secs(30);
+const OTHER_CLUSTER_CONTACT_TTL: Duration = Duration::from_secs(30);
 
 /// Identifies the bootstrap of a cluster. Values are ordered by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,7 +126,7 @@ impl OtherClusters {
     /// members.
     pub(crate) fn recent_contact(&self, own: Option<BootstrapId>) -> Option<(Option<NodeId>, BootstrapId)> {
         let mut lately = self.lately.lock();
-        lately.retain(|id, (_, at)| at.elapsed() < CONTACT_TTL && Some(*id) != own);
+        lately.retain(|id, (_, at)| at.elapsed() < OTHER_CLUSTER_CONTACT_TTL && Some(*id) != own);
         let (id, (node, _)) = lately.first_key_value()?;
         Some((*node, *id))
     }

@@ -345,7 +345,7 @@ impl Stored for Identity {
     }
 }
 
-/// The number of the last erasure for which this node has completed an erasure compaction.
+/// The sequence number of the last erasure whose rows this node has compacted out of its files.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LastCompactedErasure(pub(crate) u64);
 

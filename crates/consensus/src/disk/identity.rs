@@ -171,8 +171,8 @@ pub(crate) struct DataDirectoryIds {
     pub(crate) other_clusters: OtherClusters,
     engine: Arc<dyn Engine>,
     known: Mutex<KnownDirectoryIds>,
-    /// Held while a peer's directory ID is written, so that no caller continues before the write is
-    /// done. `known` is a separate lock, because every message needs it and the engine may block a
+    /// Held while a peer's directory ID is written, so that other callers wait for the write. The
+    /// lock on `known` cannot serve for this: every message takes it, and the engine may block a
     /// write for seconds.
     writing: Mutex<()>,
 }
@@ -228,7 +228,7 @@ impl DataDirectoryIds {
             .collect::<Result<BTreeMap<_, _>, StartError>>()
         };
         let mut known = KnownDirectoryIds {
-            met: stored(keys::peer_directory)?,
+            met: stored(keys::peer_directory_key)?,
             ..KnownDirectoryIds::default()
         };
         known.set_founders(stored(keys::founder_key)?);
@@ -281,7 +281,7 @@ impl DataDirectoryIds {
             return Ok(compare(before));
         }
         let mut batch = Batch::default();
-        batch.put(Family::RaftMeta, keys::peer_directory(node), directory.to_vec());
+        batch.put(Family::RaftMeta, keys::peer_directory_key(node), directory.to_vec());
         self.engine.write(batch)?;
         self.lock().met.insert(node, directory);
         Ok(Ok(()))

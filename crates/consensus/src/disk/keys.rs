@@ -49,7 +49,7 @@ pub(crate) fn last_purged_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Purged, shard)
 }
 
-pub(crate) fn install_marker(shard: ShardId) -> Bytes {
+pub(crate) fn install_marker_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Installing, shard)
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn compacted_erasure_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Cleaned, shard)
 }
 
-/// The row that says how much of the log a member holds.
+/// The key of the row with the last committed log index that a member is known to have stored.
 pub(crate) fn held_index_key(shard: ShardId, node: NodeId) -> Bytes {
     node_key(RowKind::HeldLog, shard, node)
 }
@@ -74,7 +74,7 @@ pub(crate) fn dispute_range(shard: ShardId) -> (Bytes, Bytes) {
 
 /// The key range (end exclusive) in which releases up to 0.2.0 buffered the rows of an incoming
 /// snapshot.
-pub(crate) fn staged_range(shard: ShardId) -> (Bytes, Bytes) {
+pub(crate) fn legacy_staged_rows_range(shard: ShardId) -> (Bytes, Bytes) {
     range(RowKind::Staged, shard)
 }
 
@@ -88,14 +88,15 @@ pub(crate) fn identity() -> Bytes {
 }
 
 /// The key of the row that records the ID of another node's data directory.
-pub(crate) fn peer_directory(node: NodeId) -> Bytes {
+pub(crate) fn peer_directory_key(node: NodeId) -> Bytes {
     node_key(RowKind::PeerDirectory, DIRECTORY_SHARD, node)
 }
 
-/// The row that records an older cluster with this cluster's ID. It uses node ID 0, which no node
-/// has, so earlier releases ignore it, and a recovery deletes it with the rows of the old members.
+/// The key of the row that records an older cluster with the same cluster ID. It is the directory
+/// key of the unused node ID 0. So earlier releases ignore the row, and disaster recovery deletes
+/// it together with the rows of the old members.
 pub(crate) fn older_cluster_key() -> Bytes {
-    peer_directory(0)
+    peer_directory_key(0)
 }
 
 /// The key of the row that records the ID of an initial member's data directory.
@@ -126,17 +127,17 @@ mod tests {
         let keys: [(Bytes, &[u8]); 14] = [
             (vote(shard), b"\0\0\0\x01v"),
             (last_purged_key(shard), b"\0\0\0\x01p"),
-            (install_marker(shard), b"\0\0\0\x01i"),
+            (install_marker_key(shard), b"\0\0\0\x01i"),
             (compacted_erasure_key(shard), b"\0\0\0\x01c"),
             (last_applied_key(shard), b"\0\0\0\x01a"),
             (membership(shard), b"\0\0\0\x01m"),
             (held_index_key(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
             (dispute_key(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
             (dispute_range(shard).1, b"\0\0\0\x01y"),
-            (staged_range(shard).0, b"\0\0\0\x01s"),
-            (staged_range(shard).1, b"\0\0\0\x01t"),
+            (legacy_staged_rows_range(shard).0, b"\0\0\0\x01s"),
+            (legacy_staged_rows_range(shard).1, b"\0\0\0\x01t"),
             (identity(), b"\xff\xff\xff\xffn"),
-            (peer_directory(2), b"\xff\xff\xff\xffd\0\0\0\0\0\0\0\x02"),
+            (peer_directory_key(2), b"\xff\xff\xff\xffd\0\0\0\0\0\0\0\x02"),
             (founder_key(2), b"\xff\xff\xff\xfff\0\0\0\0\0\0\0\x02"),
         ];
         for (key, golden) in keys {

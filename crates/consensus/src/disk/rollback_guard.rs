@@ -41,11 +41,11 @@ use crate::error::StartError;
 pub(crate) struct RollbackGuard {
     engine: Arc<dyn Engine>,
     shard: ShardId,
-    known: Mutex<MemberLogs>,
+    known: Mutex<MemberLogPositions>,
 }
 
 #[derive(Default)]
-struct MemberLogs {
+struct MemberLogPositions {
     led: LeaderProgress,
     /// For each member, the last committed log index that it is known to have stored.
     held: BTreeMap<NodeId, u64>,
@@ -63,7 +63,7 @@ struct LeaderProgress {
     matched: BTreeMap<NodeId, u64>,
 }
 
-impl MemberLogs {
+impl MemberLogPositions {
     /// The replication progress that this node recorded as the leader of `term`. `None` if it has
     /// led a later term since.
     fn leader_progress(&mut self, term: u64) -> Option<&mut LeaderProgress> {
@@ -76,7 +76,7 @@ impl MemberLogs {
         (term == self.led.term).then_some(&mut self.led)
     }
 
-    fn note_held(&mut self, node: NodeId, index: u64) {
+    fn note_held_index(&mut self, node: NodeId, index: u64) {
         let held = self.held.entry(node).or_insert(index);
         *held = index.max(*held);
     }
@@ -109,10 +109,10 @@ impl RollbackGuard {
             }
         }
         drop(view);
-        let known = MemberLogs {
+        let known = MemberLogPositions {
             stored: held.clone(),
             held,
-            ..MemberLogs::default()
+            ..MemberLogPositions::default()
         };
         Ok(RollbackGuard {
             engine,
@@ -137,7 +137,7 @@ impl RollbackGuard {
             .map(|(node, at)| (*node, index.min(*at)))
             .collect();
         for (node, index) in held {
-            known.note_held(node, index);
+            known.note_held_index(node, index);
         }
     }
 
@@ -152,7 +152,7 @@ impl RollbackGuard {
         *matched = index.max(*matched);
         if let Some(committed) = led.committed {
             let index = committed.min(*matched);
-            known.note_held(node, index);
+            known.note_held_index(node, index);
         }
     }
 
@@ -164,11 +164,11 @@ impl RollbackGuard {
         known.led.term == term && voters.iter().filter(matched).count() * 2 > voters.len()
     }
 
-    /// Adds what a peer's message says about the members' logs.
-    pub(crate) fn read_header(&self, header: &wire::PeerHeader) {
+    /// Merges the members' log positions from a peer's message into those that this node knows.
+    pub(crate) fn merge_positions_from(&self, header: &wire::PeerHeader) {
         let mut known = self.lock();
         for held in &header.held {
-            known.note_held(held.node, held.index);
+            known.note_held_index(held.node, held.index);
         }
     }
 
@@ -185,7 +185,7 @@ impl RollbackGuard {
     }
 
     /// Adds the known log positions of the members to a message for `to`.
-    pub(crate) fn fill_header(&self, to: NodeId, header: &mut wire::PeerHeader) {
+    pub(crate) fn add_positions_to(&self, to: NodeId, header: &mut wire::PeerHeader) {
         let known = self.lock();
         header.held = known
             .held
@@ -230,7 +230,7 @@ impl RollbackGuard {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, MemberLogs> {
+    fn lock(&self) -> MutexGuard<'_, MemberLogPositions> {
         self.known.lock()
     }
 }
@@ -282,7 +282,7 @@ mod tests {
             to_node: to,
             ..wire::PeerHeader::default()
         };
-        known.fill_header(to, &mut header);
+        known.add_positions_to(to, &mut header);
         header
     }
 
@@ -336,7 +336,7 @@ mod tests {
         // A third node learns from a message how much of the log node 2 holds.
         let other: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
         let third = RollbackGuard::open(other, SHARD).unwrap();
-        third.read_header(&header(&later, 3));
+        third.merge_positions_from(&header(&later, 3));
         assert_eq!(
             missing_acknowledged_index(&header(&third, 2), Some(6), 9),
             Some(7)
@@ -368,7 +368,7 @@ mod tests {
         let (answer, answered) = mpsc::channel();
         std::thread::spawn(move || {
             let told = header(&known, 2);
-            known.read_header(&told);
+            known.merge_positions_from(&told);
             known.store().unwrap();
             answer.send(told.held.len()).unwrap();
         });

@@ -16,11 +16,11 @@ use crate::config::ConsensusConfig;
 
 /// For a member that is down, the log may grow to the size of the state divided by this number.
 const STATE_TO_LOG_RATIO: u64 = 10;
-/// A member that makes no progress for this long gets a snapshot. The log has the rows of accounts
-/// that were purged since, so it must not be kept for weeks.
-const ABSENCE_MAX: Duration = Duration::from_secs(3 * 86_400);
+/// A member that makes no progress for this long gets a snapshot instead of the log. The log must
+/// not be kept for weeks, because it contains the data of accounts that were erased since.
+const MEMBER_DOWNTIME_MAX: Duration = Duration::from_secs(3 * 86_400);
 /// How often the sizes of the log, the state and the free disk space are checked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_USAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides whether the log is worth keeping for a member that is down.
 #[derive(Default)]
@@ -31,9 +31,9 @@ pub(super) struct DownMemberLogRetention {
 }
 
 impl DownMemberLogRetention {
-    /// The index after which the log is kept. `needed`: the last log index of the member that is
-    /// furthest behind, if this node leads.
-    pub(super) fn retain_after(
+    /// The index after which the log is kept for a member that is down, or `None` if it is not
+    /// kept. `needed` is the last log index of the slowest member, if this node is the leader.
+    pub(super) fn log_retention_index(
         &mut self,
         needed: Option<u64>,
         purged: u64,
@@ -42,11 +42,11 @@ impl DownMemberLogRetention {
     ) -> Option<u64> {
         let needed = needed.filter(|needed| *needed >= purged)?;
         self.stuck.take_if(|(index, _)| *index != needed);
-        if self.stuck.get_or_insert((needed, Instant::now())).1.elapsed() >= ABSENCE_MAX {
+        if self.stuck.get_or_insert((needed, Instant::now())).1.elapsed() >= MEMBER_DOWNTIME_MAX {
             return None;
         }
         let (at, is_kept) = match self.looked {
-            Some(looked @ (at, _)) if at.elapsed() < CHECK_INTERVAL => looked,
+            Some(looked @ (at, _)) if at.elapsed() < DISK_USAGE_CHECK_INTERVAL => looked,
             _ => (Instant::now(), is_log_worth_keeping(&usage(), config)),
         };
         self.looked = Some((at, is_kept));
@@ -66,8 +66,8 @@ fn is_log_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
         sizes.map(|(_, bytes)| bytes).sum()
     };
     let (state, log) = (size_of(&Family::STATE), size_of(&[Family::RaftLog]));
-    // The required free space grows with the state. The disk reserve, below which the node refuses
-    // new accounts, grows in the same way.
+    // The required free space grows with the state, like the free space below which the node
+    // refuses new accounts.
     let free_min = config
         .log_disk_free_bytes_min
         .max(state / (2 * STATE_TO_LOG_RATIO));
@@ -94,7 +94,7 @@ mod tests {
                 disk_free_bytes: Some(free_gib << 30),
                 ..Usage::default()
             };
-            DownMemberLogRetention::default().retain_after(needed, 50, &config, usage)
+            DownMemberLogRetention::default().log_retention_index(needed, 50, &config, usage)
         };
         assert_eq!(awaited(Some(50), [1_000, 99, 500]), Some(50));
         assert_eq!(
@@ -117,8 +117,8 @@ mod tests {
         };
         let mut absence = DownMemberLogRetention::default();
         for (needed, awaited) in [(50, Some(50)), (60, Some(60)), (60, Some(60)), (60, None)] {
-            assert_eq!(absence.retain_after(Some(needed), 50, &config, usage), awaited);
-            tokio::time::sleep(ABSENCE_MAX / 2).await;
+            assert_eq!(absence.log_retention_index(Some(needed), 50, &config, usage), awaited);
+            tokio::time::sleep(MEMBER_DOWNTIME_MAX / 2).await;
         }
     }
 }

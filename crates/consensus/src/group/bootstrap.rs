@@ -7,8 +7,8 @@ use super::Group;
 use crate::disk::bootstrap::{BootstrapId, ClusterIdConflict};
 
 impl Group {
-    /// The bootstrap of this node's cluster. `None` until the log has an entry of an elected
-    /// leader, because a bootstrap may be abandoned before that.
+    /// The ID of the bootstrap that created this node's cluster. `None` until the log has an entry
+    /// from an elected leader, because a bootstrap may be abandoned before that.
     pub fn bootstrap_id(&self) -> Option<BootstrapId> {
         self.inner
             .directories
@@ -16,8 +16,8 @@ impl Group {
             .filter(|_| self.inner.log.has_joined_cluster())
     }
 
-    /// Records that `node` (or the backup location, if `None`) has this cluster's ID and stems from
-    /// the bootstrap `other`. Returns the conflict if this node stems from a different bootstrap.
+    /// Records that `node` (or the backup location, if `None`) has this cluster's ID and belongs to
+    /// the bootstrap `other`. Returns the conflict if this node belongs to a different bootstrap.
     pub fn note_other_cluster(&self, node: Option<NodeId>, other: BootstrapId) -> Option<ClusterIdConflict> {
         let own = self.bootstrap_id();
         if own == Some(other) {

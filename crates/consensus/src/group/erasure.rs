@@ -50,8 +50,8 @@ struct PurgeRequest {
     wanted: u64,
     /// The index after which the log must be retained, and the reason.
     kept: Option<(u64, LogPurgeBlocker)>,
-    /// The index up to which the log is being purged, and the ticket of a log writer request. The
-    /// purge is in the engine once that request is written.
+    /// The index up to which the log is being purged, and the sequence number of a request in the
+    /// log writer's queue. Once that request is written, the purge has reached the engine.
     queued: (u64, u64),
 }
 
@@ -72,9 +72,10 @@ impl ErasureState {
         })
     }
 
-    /// The index up to which a requested purge may run now, ignoring the usual retention. `kept`:
-    /// the index after which the log must be retained, and why.
-    pub(super) fn purge_target(&self, kept: Option<(u64, LogPurgeBlocker)>) -> Option<u64> {
+    /// The requested purge index, or `None` while the purge would delete entries that must be
+    /// retained. The usual retention limits are ignored. `kept` is the index after which the log
+    /// must be retained, and the reason.
+    pub(super) fn allowed_purge_index(&self, kept: Option<(u64, LogPurgeBlocker)>) -> Option<u64> {
         let mut purge = self.purge.lock();
         purge.kept = kept;
         Some(purge.wanted).filter(|wanted| kept.is_none_or(|(after, _)| *wanted <= after))

@@ -40,7 +40,7 @@ use crate::type_config::{LogId, TypeConfig};
 const JOINT_CONSENSUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum timeout of a staleness probe. The leader may be on another continent.
-const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const STALENESS_PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// When disk space is short, at most this multiple of `log_entries_kept_max` changes is kept for
 /// members that are catching up.
@@ -65,8 +65,8 @@ pub(crate) async fn watch_leadership(
     // Most metrics change several times per log entry. The server metrics change only with the
     // leader, the vote and the members, and on a follower with each message from the leader.
     let mut server = raft.server_metrics();
-    // The term stored before this node started. Learning the leader of that term proves no recent
-    // quorum, because it may have been elected long ago.
+    // The term stored before this node started. Its leader may have been elected long ago, so
+    // discovering that leader does not count as recent contact with a quorum.
     let remembered = receiver.borrow_and_update().current_term;
     loop {
         let Some((term, leader, is_me)) = current_leader(&mut receiver, &mut server).await else {
@@ -173,13 +173,14 @@ pub(crate) async fn watch_recovery(raft: Raft, tail: Option<u64>, recovered: wat
     }
 }
 
-/// Keeps the maximum age of this node's state up to date, even if the node gets no reads.
+/// Runs a read barrier periodically, so that an idle node still has a recent bound on the staleness
+/// of its state.
 pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
     loop {
         tokio::time::sleep(every).await;
         if barrier.staleness().is_none_or(|age| age >= every) {
             // An error is ignored: without a leader the staleness bound grows, which is correct.
-            drop(barrier.wait(Instant::now() + every.max(PROBE_TIMEOUT_MIN)).await);
+            drop(barrier.wait(Instant::now() + every.max(STALENESS_PROBE_TIMEOUT_MIN)).await);
         }
     }
 }
@@ -245,8 +246,8 @@ impl Maintenance {
             *self.peers.caught_up.lock() = caught_up(&metrics, quorum_timeout(&self.peers));
             self.snapshot_and_purge_log(&metrics, &mut purges).await;
             applied.release_view();
-            self.note_own_position(&metrics);
-            self.note_quorum(&metrics);
+            self.note_own_log_position(&metrics);
+            self.note_quorum_contact(&metrics);
             if stored_at.elapsed() >= POSITION_STORE_INTERVAL && self.fatal.reason().is_none() {
                 stored_at = Instant::now();
                 self.store_member_log_positions();
@@ -273,7 +274,7 @@ impl Maintenance {
         let matched = metrics.replication.iter().flat_map(|all| all.values());
         let matched = matched.map(|id| id.map_or(0, |id| id.index));
         let oldest = matched.filter(|index| *index >= at.purged).min();
-        at.awaited = purges.absence.retain_after(oldest, at.purged, config, usage);
+        at.awaited = purges.absence.log_retention_index(oldest, at.purged, config, usage);
         // Keep the whole log while this node's state is unconfirmed or disputed, because a voter
         // that was down may need the log to verify that state.
         let is_trusted = applied.is_trusted();
@@ -281,7 +282,7 @@ impl Maintenance {
             true => log_retention_point(&at, config, kept, &applied.change_counts()),
             false => Some((0, LogPurgeBlocker::Untrusted)),
         };
-        let wanted = self.cleaning.purge_target(needed);
+        let wanted = self.cleaning.allowed_purge_index(needed);
         let wanted = wanted.filter(|wanted| at.purged < *wanted && *wanted <= at.applied);
 
         let due = {
@@ -354,7 +355,7 @@ impl Maintenance {
     }
 
     /// Records when a quorum last confirmed this leader, for its heartbeats, health and metrics.
-    fn note_quorum(&self, metrics: &RaftMetrics<TypeConfig>) {
+    fn note_quorum_contact(&self, metrics: &RaftMetrics<TypeConfig>) {
         if let Some(acknowledged) = &metrics.last_quorum_acked {
             self.peers.confirmed.record(acknowledged.0);
         }
@@ -384,9 +385,9 @@ impl Maintenance {
         });
     }
 
-    /// Records the leader's own position, because its log counts for its quorums too. The positions
-    /// of its followers are recorded when their answers arrive.
-    fn note_own_position(&self, metrics: &RaftMetrics<TypeConfig>) {
+    /// Records the leader's own log position in the rollback guard, because the leader counts
+    /// toward quorums too. The followers' positions are recorded when their answers arrive.
+    fn note_own_log_position(&self, metrics: &RaftMetrics<TypeConfig>) {
         if metrics.current_leader != Some(metrics.id) {
             return;
         }
@@ -441,7 +442,7 @@ impl Maintenance {
         );
     }
 
-    /// Completes a membership change if its leader failed between the two entries.
+    /// Completes a membership change that a failed leader left in joint consensus.
     fn finish_joint_consensus(&self, metrics: &RaftMetrics<TypeConfig>, since: &mut Option<(u64, Instant)>) {
         let membership = &metrics.membership_config;
         let committed = membership.log_id() == metrics.committed_membership_config.log_id();
@@ -560,9 +561,9 @@ fn log_retention_point(
     needs.into_iter().flatten().min_by_key(|(index, _)| *index)
 }
 
-/// The index up to which the log may be purged now, if that removes enough changes to be worth a
-/// write. The log keeps what [others need](log_retention_point), plus a reserve for members after a
-/// short absence.
+/// The index up to which the log may be purged now. `None` if the purge would remove too few
+/// changes to be worth a write. The log keeps the entries that [members or the archive
+/// need](log_retention_point), and the newest `log_entries_kept` changes.
 fn log_purge_index(
     at: &LogPositions,
     config: &ConsensusConfig,

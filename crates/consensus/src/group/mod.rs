@@ -232,7 +232,7 @@ impl Group {
     ) -> Result<Committed, ProposeError> {
         let started = Instant::now();
         let result = self.propose_inner(command, term, deadline).await;
-        count_proposal(started, &result);
+        record_proposal_metrics(started, &result);
         result
     }
 
@@ -291,7 +291,7 @@ impl Group {
             group.proposal_outcome(answer)
         };
         outcome
-            .inspect(move |result| count_proposal(started, result))
+            .inspect(move |result| record_proposal_metrics(started, result))
             .boxed()
     }
 
@@ -368,8 +368,8 @@ impl Group {
         self.inner.applied.next_index().saturating_sub(1)
     }
 
-    /// The log index just before the newest `changes` changes. An entry may have many changes, so
-    /// this is an estimate.
+    /// The log index that precedes the newest `changes` data changes. It is an estimate, because
+    /// one entry may hold many changes.
     pub fn index_before_newest(&self, changes: u64) -> u64 {
         let applied = self.applied_index();
         self.inner
@@ -412,9 +412,9 @@ impl Group {
         self.inner.applied.view()
     }
 
-    /// A consistent view of the applied state, and the index of the last entry that it includes; 0
-    /// before the first. An answer from the view must name this index, not
-    /// [`Group::applied_index`], which may be older than the view.
+    /// A consistent view of the applied state, and the index of the last entry that it includes (0
+    /// if none). A response read from the view must report this index, because
+    /// [`Group::applied_index`] may be older than the view.
     pub fn view_at(&self) -> Result<(Arc<dyn View>, u64), EngineError> {
         self.inner.applied.view_at()
     }
@@ -582,11 +582,10 @@ impl Group {
 
     /// Makes a learner a voter once it has caught up. Works on the leader only.
     ///
-    /// A change of the voters is half done while it needs two majorities: one of the voters before
-    /// it, and one of those after it. `promote`, [`replace`](Self::replace) and
-    /// [`remove`](Self::remove) can also end such a change. The request that began it completes it,
-    /// and the opposite request reverts it. That works even if one of the two majorities is
-    /// permanently lost.
+    /// During joint consensus, a change of the voters needs a majority of both the old and the new
+    /// voters. `promote`, [`replace`](Self::replace) and [`remove`](Self::remove) can also end such
+    /// a change. The request that began it completes it, and the opposite request reverts it. That
+    /// works even if one of the two majorities is permanently lost.
     pub async fn promote(
         &self,
         id: NodeId,
@@ -814,7 +813,7 @@ fn unknown_outcome(why: &dyn std::fmt::Display) -> ProposeError {
     ProposeError::Unknown { why: why.to_string() }
 }
 
-fn count_proposal(started: Instant, result: &Result<Committed, ProposeError>) {
+fn record_proposal_metrics(started: Instant, result: &Result<Committed, ProposeError>) {
     match result {
         Ok(_) => {
             handle!(counter PROPOSALS_TOTAL, "outcome" => "committed").increment(1);

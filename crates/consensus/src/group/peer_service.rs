@@ -121,9 +121,9 @@ impl PeerService {
         Ok(())
     }
 
-    /// Rejects nodes of a separately bootstrapped cluster with the same ID. This runs before the
-    /// checks that can stop this node, because such a node's claims about directories and logs
-    /// concern another cluster.
+    /// Rejects nodes of a separately bootstrapped cluster with the same ID. This must run before
+    /// the checks that can stop this node, because the directory IDs and log positions in such a
+    /// message describe the other cluster.
     fn check_bootstrap(&self, header: &wire::PeerHeader) -> Result<(), Status> {
         let (node, directories) = (Some(header.from_node), &self.inner.peers.directories);
         let own = directories
@@ -167,9 +167,9 @@ impl PeerService {
             fatal.report(wiped(config.node_id));
             return Err(Status::failed_precondition(wiped(config.node_id)));
         }
-        // This node has no data: it is new, or it has lost everything, including its votes. A
-        // legitimate sender knows a new node's data directory ID. This sender does not, so it is
-        // rejected.
+        // This node has no data: it is new, or it has lost its data directory and its votes. Reject
+        // a sender that does not name this node's directory ID, which every legitimate sender knows
+        // for a new node.
         if header.to_directory.is_empty() && self.inner.log.is_empty() {
             reached!("peer.unknown-without-data");
             return Err(Status::failed_precondition(format!(
@@ -269,7 +269,7 @@ impl PeerService {
             fatal.report(&*why);
             return Err(Status::failed_precondition(why));
         }
-        peers.rollback_guard.read_header(header);
+        peers.rollback_guard.merge_positions_from(header);
         Ok(())
     }
 
@@ -298,8 +298,8 @@ impl PeerService {
         }
     }
 
-    /// The log index that a follower must apply before it answers the reads for which it asks. It
-    /// includes every write that was acknowledged before these reads began.
+    /// Returns the log index that a follower must apply before it serves its waiting reads. The
+    /// index covers every write that was acknowledged before those reads began.
     async fn answer_read_index(
         &self,
         request: wire::ReadIndexRequest,
@@ -552,8 +552,8 @@ impl peer_service_server::PeerService for PeerService {
         let wire::SnapshotProgressRequest { header, offer } = request.into_inner();
         self.check_header(header, "snapshot_progress")?;
         let applied = &self.inner.peers.applied;
-        // Read `busy` before the applied index. Then, if `busy` is false, the index includes every
-        // snapshot received.
+        // Read `busy` before the applied index. Then, if `busy` is `false`, the index covers every
+        // snapshot that was received.
         let busy = applied.incoming.is_busy();
         let last_row = match offer.filter(|_| !busy) {
             Some(offer) => self.answer_offer(offer).await?,

@@ -148,10 +148,10 @@ pub(crate) fn raft_config(
         // checking whether it has a successor.
         enable_leader_restore: Some(false),
         // To leave a stuck joint consensus, `members::half_done` acknowledges entries on behalf of
-        // a lost member. After that, openraft overestimates that member's log. Allowing one
-        // reversion is not enough: a heartbeat can report the same conflict after replication has
-        // resolved it. This hides no data loss, because a member that lacks entries which it really
-        // acknowledged stops first (`disk::rollback_guard`).
+        // a lost member. openraft then overestimates that member's log, and must accept that it
+        // shrinks. It must accept this repeatedly, because a heartbeat can report a conflict that
+        // replication has already resolved. No data loss is hidden: `disk::rollback_guard` stops a
+        // member that lacks entries which it really acknowledged.
         allow_log_reversion: Some(true),
         backoff: Some("50ms 100ms 200ms ...1s".into()),
         ..openraft::Config::default()

@@ -56,8 +56,9 @@ impl Group {
         self.inner.applied.doubts.confirm(index);
     }
 
-    /// Whether another member has confirmed the state since this node started, and since it last
-    /// skipped an entry of another node. Until then, the state may lack acknowledged writes.
+    /// Whether another member has confirmed this replica's state since startup, and since the
+    /// replica last skipped a log entry proposed by another node. An unconfirmed state may lack
+    /// acknowledged writes.
     pub fn is_state_confirmed(&self) -> bool {
         self.inner.applied.doubts.is_current_state_confirmed()
     }

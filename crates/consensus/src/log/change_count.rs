@@ -87,8 +87,8 @@ impl ChangeCount {
     }
 }
 
-/// For log retention, this many written rows count as one change. A change that has a change log
-/// event rarely writes more.
+/// For log retention, this many written rows count as one change. An ordinary change, which appears
+/// in the change log, rarely writes more rows.
 const ROWS_PER_CHANGE: u64 = 8;
 
 /// Counts changes for log retention. It adds an estimate of the changes that have no change log

@@ -28,9 +28,9 @@ use crate::log::writer::{Completion, LogWriter};
 use crate::runtime::yield_to_others;
 use crate::type_config::{LogEntry, LogId, Payload, TypeConfig, Vote};
 
-/// One read for replication or apply stops after this many bytes.
+/// The maximum number of bytes in one log read for replication or for the state machine.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of entries that apply reads ahead.
+/// Maximum number of entries that the state machine reads ahead.
 const APPLY_ENTRIES_MAX: u64 = 256;
 /// The average size of a change is computed only from at least this many changes or bytes.
 const SAMPLE_CHANGES_MIN: u64 = 1_000;
@@ -60,9 +60,9 @@ struct Log {
     promised_term: u64,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// The highest index that has been in the log since it was opened. If other members know that
-    /// this node has had a higher one, its directory was restored from an older copy. Truncated
-    /// entries count as well, because this node was told to remove them.
+    /// The highest index that has been in the log since it was opened, including entries that a
+    /// leader has since truncated. If a peer knows of a higher index that this node had, the data
+    /// directory was restored from an older copy.
     highest_index: Option<u64>,
     /// The number of memberships that were appended since the log was opened.
     memberships: u64,
@@ -122,8 +122,8 @@ impl LogStore {
                 Some(purged) => purged.index + 1,
                 None => oldest.and_then(|(key, _)| keys::log_index(&key)).unwrap_or(0),
             };
-            // The log has no entries if it was purged past its end, as happens after a snapshot is
-            // installed. Then the purged id is the last one.
+            // After a snapshot install, the log may be purged past its last entry. Then it is
+            // empty, and the last purged log ID is the last log ID.
             let last = higher_log_id(newest.map(|entry| entry.log_id), purged);
             Log {
                 vote,

@@ -181,8 +181,8 @@ async fn propose(raft: &Raft, goal: &TargetVoters, joint: &Option<LogId>) -> Res
             .await;
         match changed {
             Ok(response) => return Ok(format_id(Some(&response.log_id))),
-            // openraft accepts the change only once it has seen a quorum, and the joint membership
-            // and an entry of its own term are committed.
+            // openraft accepts the change only after a quorum has answered, the joint membership is
+            // committed, and an entry of the current term is committed.
             Err(RaftError::APIError(
                 ClientWriteError::ForwardToLeader(_)
                 | ClientWriteError::ChangeMembershipError(

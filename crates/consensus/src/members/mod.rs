@@ -229,8 +229,8 @@ impl MembershipChange {
     }
 
     /// Changes the addresses of a member, which keeps its data directory. The caller has checked
-    /// that the member answers there. Another node at this address would reject all messages,
-    /// because they name the member and its directory.
+    /// that the member answers at the new addresses. A different node there would reject all
+    /// messages, because each message names the recipient's node ID and directory ID.
     pub(crate) async fn set_addresses(
         self,
         id: NodeId,
@@ -511,9 +511,8 @@ fn quorum_at_risk(after: &BTreeSet<NodeId>, missing: MissingMembers) -> Membersh
     }
 }
 
-/// Checks whether a node with this view of the group may change its membership, and whether the
-/// membership is the `expected` one. The result still holds when the change is proposed, because
-/// the proposal names this membership as its precondition.
+/// Checks that this node may change the membership, and that the membership is the `expected` one.
+/// The check cannot go stale, because the proposal names this membership as its precondition.
 fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
     if metrics.current_leader != Some(metrics.id) {
         return Err(MembershipError::NotLeader {

@@ -16,8 +16,9 @@ pub(crate) struct LastQuorumContact {
 }
 
 impl LastQuorumContact {
-    /// A confirmation is valid for longer than an ordinary election takes, and for longer than the
-    /// pause between two staleness probes, so that neither looks like a lost quorum.
+    /// Creates the tracker. A quorum's confirmation counts as recent for longer than an ordinary
+    /// election, and longer than the interval between staleness probes. Otherwise either would look
+    /// like a lost quorum.
     pub(crate) fn new(config: &ConsensusConfig) -> Self {
         LastQuorumContact {
             at: Mutex::default(),

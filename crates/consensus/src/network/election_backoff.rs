@@ -16,7 +16,8 @@ use crate::config::ConsensusConfig;
 /// The pause before an election doubles at most this many times, starting from one election
 /// timeout.
 const BACKOFF_DOUBLINGS_MAX: u32 = 3;
-/// A term is short if it ends within this many election timeouts after its pause.
+/// A term counts as short, and increases the backoff, if it ends within this many election timeouts
+/// after its backoff pause.
 const SHORT_TERM_ELECTION_TIMEOUTS: u32 = 4;
 
 /// Whether this node may ask for pre-votes.

@@ -77,8 +77,8 @@ impl Network {
                 .await;
             let mut beats = network.heartbeats.0.lock();
             beats.unanswered.take_if(|newest| *newest == sent);
-            // Keep a late answer for a later heartbeat, unless it is a log conflict, which applies
-            // only to this heartbeat's log position.
+            // Save a late answer, to return it for a later heartbeat. A log conflict is not saved,
+            // because it applies only to the log position in this heartbeat.
             if let Err(Ok(late)) = answer.send(result)
                 && !matches!(late, Err(AppendError::Conflict { .. }))
             {

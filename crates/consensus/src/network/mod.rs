@@ -188,8 +188,8 @@ impl Network {
         }
     }
 
-    /// How long a small request of Raft may stay unanswered. This is longer than a call's timeout,
-    /// because the answer waits for the peer's disk and CPU.
+    /// The timeout of a small request on the replication stream. It is longer than the timeout of a
+    /// single call, because the answer waits for the peer's disk and CPU.
     fn stream_timeout(&self) -> Duration {
         Duration::from_millis(
             self.peers

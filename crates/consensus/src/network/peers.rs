@@ -106,7 +106,7 @@ pub(crate) struct Peers {
     pub(crate) announced: AtomicU64,
     /// The snapshots being sent to members.
     pub(crate) deliveries: SnapshotTransfers,
-    /// The unreachable members on whose behalf this node answers openraft, while it completes or
+    /// The lost members for which this leader fakes replies to openraft, while it completes or
     /// reverts a voter change that is stuck in joint consensus.
     pub(crate) stand_ins: ActiveStandIn,
     /// The peer addresses in the newest membership.
@@ -189,7 +189,7 @@ impl Peers {
             acknowledged: None,
             founders: self.directories.wire_founders(),
         };
-        self.rollback_guard.fill_header(to, &mut header);
+        self.rollback_guard.add_positions_to(to, &mut header);
         header
     }
 

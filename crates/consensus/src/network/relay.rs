@@ -136,7 +136,8 @@ fn final_relay_reply(reply: Option<wire::SnapshotReply>, vote: &Vote) -> wire::R
     }
 }
 
-/// A transfer to a member. The sender keeps its log for it until this is dropped.
+/// A guard for a relayed snapshot transfer. Until it is dropped, the sender retains the log that
+/// the receiver will need.
 struct RelayGuard(Arc<Peers>, NodeId);
 
 impl RelayGuard {

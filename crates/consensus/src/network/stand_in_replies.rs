@@ -15,8 +15,8 @@ use crate::type_config::{AppendResult, TypeConfig};
 /// The pause before checking again whether a majority has an entry.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The answers that openraft gets in place of a lost member's. They say that the member has stored
-/// an entry, but only once a majority of the remaining voters has really stored it.
+/// Fakes a lost member's replication replies to openraft. A reply acknowledges an entry only once a
+/// majority of the remaining voters has really stored it.
 pub(super) fn lost_member_replies<S>(
     peers: Arc<Peers>,
     stand_in: Arc<LostMemberStandIn>,

@@ -21,7 +21,8 @@ const MULTIPLIER_MAX: u32 = 16;
 /// the speed of a link.
 const SAMPLE_BYTES_MIN: usize = 16 << 10;
 
-/// The multiplier of the transfer time for one member. It is kept across streams.
+/// The factor by which the allowed transfer time to one member is multiplied. It outlives each
+/// replication stream.
 #[derive(Clone)]
 pub(super) struct TimeoutMultiplier(Arc<AtomicU32>);
 

@@ -1,4 +1,4 @@
-//! Read barriers: they ensure that a read sees everything acknowledged before it began.
+//! Read barriers ensure that a read sees every write that was acknowledged before it began.
 //!
 //! After the read has arrived, the leader confirms with a quorum that it still leads (Raft's
 //! ReadIndex), and returns an index. The read may look at the state once that index is applied. All
@@ -53,8 +53,8 @@ use crate::trace;
 
 /// The pause before a failed ReadIndex round is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// An attempt to get a read index may take the remaining time divided by this number, which leaves
-/// time for retries.
+/// One attempt to get a read index may use the time until the deadline divided by this number. The
+/// rest is left for retries.
 const ATTEMPT_TIMEOUT_DIVISOR: u32 = 4;
 /// Maximum number of remembered ReadIndex rounds whose index is not applied yet.
 const ROUNDS_KEPT_MAX: usize = 64;
@@ -421,9 +421,9 @@ impl ReadRoundRunner {
         }
     }
 
-    /// Asks the leader for a read index. The request includes the term of this node's vote, read
-    /// after all of these reads began, so that the leader can count this node as a voter that
-    /// confirms it.
+    /// Asks the leader for a read index. The request includes the last term in which this node
+    /// voted, so that the leader can count this node toward its quorum. That term is looked up
+    /// after all the waiting reads began.
     async fn ask_leader(
         &self,
         leader: NodeId,

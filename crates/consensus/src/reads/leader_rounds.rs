@@ -44,9 +44,8 @@ const HEDGE_DELAY: Duration = Duration::from_millis(10);
 
 type LeaderReply = oneshot::Sender<Result<LogId, LeaderError>>;
 
-/// The term in which a follower last voted, sent with its read index request. The follower looks it
-/// up after its reads have begun, which proves that it had not voted in a later term when they
-/// began.
+/// The last term in which a follower voted, sent with its ReadIndex request. The follower looks it
+/// up after its reads have begun, so it cannot have voted in a later term before they began.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FollowerVote {
     pub(crate) node: NodeId,

@@ -94,9 +94,8 @@ impl LeaderState {
             return None;
         }
         let term = vote.leader_id.term;
-        // The leader knows everything that earlier leaders committed only once the first entry of
-        // its own term is committed, because that entry comes after theirs. Until then, its last
-        // entry is used.
+        // A leader's commit index covers the commits of earlier leaders only once an entry of its
+        // own term is committed. Until then, its last log entry serves as the read index.
         let committed = state
             .cluster_committed()
             .filter(|id| id.leader_id.term == term || planted!("read-before-own-entry-committed"));

@@ -126,8 +126,8 @@ impl LogPart {
         })
     }
 
-    /// The index of the first entry that corrects the log clock (the replicated time), if there is
-    /// one.
+    /// The index of the first entry that corrects the log clock (the cluster's replicated time).
+    /// `None` if no entry does.
     pub fn clock_setting(&self) -> Option<u64> {
         let sets_clock = |entry: &&LogEntry| match &entry.payload {
             Payload::Normal(encoded) => {

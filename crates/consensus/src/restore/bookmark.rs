@@ -23,9 +23,9 @@ pub struct RowsSummary {
     pub digest: [u8; 32],
 }
 
-/// A position in the rows of a state, and the digest of the rows before it. It contains raw bytes
-/// of the last rows hashed, so it is as confidential as the rows. Its stored form is a protobuf
-/// message.
+/// A checkpoint of a scan over a state's rows: the position, and the running digest. It contains
+/// raw bytes of the last rows hashed, so it is as confidential as the rows. It is stored as a
+/// protobuf message.
 #[derive(Clone, Message)]
 #[prost(skip_debug)]
 pub struct RowStreamBookmark {

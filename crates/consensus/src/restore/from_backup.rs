@@ -43,8 +43,8 @@ use crate::snapshot::{ChunkedRowScan, Progress};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
 
-/// Verification stores its progress whenever the verified bytes have grown by the fraction
-/// `1 / PROGRESS_INTERVAL_DIVISOR`.
+/// Verification saves its progress each time the number of verified bytes has grown by `1 /
+/// PROGRESS_INTERVAL_DIVISOR`.
 const PROGRESS_INTERVAL_DIVISOR: u64 = 100;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it

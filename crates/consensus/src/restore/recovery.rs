@@ -145,7 +145,7 @@ fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> i
     let mut batch = Batch::default();
     // Delete the rows that describe the old cluster's members.
     let of_members = [
-        (keys::peer_directory(0), keys::peer_directory(NodeId::MAX)),
+        (keys::peer_directory_key(0), keys::peer_directory_key(NodeId::MAX)),
         (keys::founder_key(0), keys::founder_key(NodeId::MAX)),
         (
             keys::held_index_key(shard, 0),

@@ -245,9 +245,9 @@ impl Replay {
         Ok(later.collect())
     }
 
-    /// How many of the entries are certainly at or before `time`. The log clock after a sequenced
-    /// command depends on whether the command takes effect, which is known only once it is applied.
-    /// So the latest possible time is assumed.
+    /// How many of the entries are certainly at or before `time` on the log clock. A command that
+    /// the leader has evaluated advances the clock only if it takes effect, which is unknown until
+    /// it is applied. So this assumes the latest possible time.
     fn count_entries_until(&self, time: Millis, entries: &[LogEntry]) -> Result<usize, ReplayError> {
         let mut latest = self.machine.state().stamp;
         for (at, entry) in entries.iter().enumerate() {

@@ -41,7 +41,7 @@ impl StateExport {
     /// The state in this view. `None` if nothing has been applied yet, or if a snapshot is being
     /// installed.
     pub(crate) fn of(view: Arc<dyn View>, shard: ShardId) -> io::Result<Option<Self>> {
-        let installing = view.get(Family::RaftMeta, &keys::install_marker(shard));
+        let installing = view.get(Family::RaftMeta, &keys::install_marker_key(shard));
         if installing.map_err(io::Error::other)?.is_some() {
             return Ok(None);
         }

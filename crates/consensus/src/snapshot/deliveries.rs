@@ -17,10 +17,11 @@ use tokio::time::Instant;
 use crate::metric_definitions::{RAFT_SNAPSHOT_RATIO, RAFT_SNAPSHOT_SENT_BYTES, RAFT_SNAPSHOTS_SENT_TOTAL};
 use crate::status::{SnapshotStatus, SnapshotStep};
 
-/// The remaining time of a step is estimated only once the step has lasted this long.
+/// The remaining time for sending or installing a snapshot is estimated only once that step has
+/// lasted this long.
 const DURATION_BEFORE_ESTIMATE: Duration = Duration::from_secs(2);
-/// If a member has been silent for this long, its status shows no snapshot. The transfer may still
-/// succeed, because the member may be restarting.
+/// If a member has been silent for this long, its status no longer shows the snapshot transfer. The
+/// transfer may still succeed, because the member may be restarting.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// A member's refusal of a snapshot is forgotten after this time. The leader offers the snapshot
 /// again every second.

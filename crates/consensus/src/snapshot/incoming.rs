@@ -29,7 +29,7 @@ use crate::snapshot::{Progress, SnapshotData};
 /// this long.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// The lock on the staged tables. It holds the stager that writes them, if there is one.
+/// The lock on the staged table files. It also gives access to their [`Stager`], if one exists.
 pub(crate) type StagerGuard = OwnedMutexGuard<Option<Stager>>;
 
 /// The snapshot that this node is receiving or installing.
@@ -38,7 +38,7 @@ pub(crate) struct IncomingSnapshot {
     pub(crate) progress: Progress,
     /// Locked while a snapshot is received and installed, so that there is only one at a time.
     stager: Arc<Mutex<Option<Stager>>>,
-    /// False once it is known that no table is staged.
+    /// `false` once it is known that no table file is staged.
     may_have_tables: Arc<AtomicBool>,
 }
 

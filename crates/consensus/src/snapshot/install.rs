@@ -34,7 +34,7 @@ pub(crate) async fn write_install_marker(
 ) -> Result<(), EngineError> {
     crash_point!("install.staged").await;
     let mut batch = Batch::default();
-    batch.put(Family::RaftMeta, keys::install_marker(shard), codec::encode(mark));
+    batch.put(Family::RaftMeta, keys::install_marker_key(shard), codec::encode(mark));
     wait_for_stall_end(engine).await;
     engine.write(batch)?;
     crash_point!("install.mark-not-synced").await;
@@ -51,7 +51,7 @@ pub(crate) async fn finish_install(
     shard: ShardId,
     progress: &Progress,
 ) -> io::Result<bool> {
-    let stored = engine.view().get(Family::RaftMeta, &keys::install_marker(shard));
+    let stored = engine.view().get(Family::RaftMeta, &keys::install_marker_key(shard));
     let mark = match stored.map_err(io::Error::other)? {
         None => None,
         Some(stored) => Some(match codec::decode::<LegacyInstallMarker>(&stored) {
@@ -84,7 +84,7 @@ async fn install(
         let membership = codec::encode(&snapshot.membership);
         done.put(Family::Meta, keys::membership(shard), membership);
     }
-    done.delete(Family::RaftMeta, keys::install_marker(shard));
+    done.delete(Family::RaftMeta, keys::install_marker_key(shard));
 
     let tables = staging::clear_state(engine, *tables, progress).await?;
     if planted!("half-an-install-accepted") {
@@ -115,7 +115,7 @@ async fn convert_staged_rows(
 ) -> Result<SnapshotInstallMarker, EngineError> {
     engine.staging().discard(0).await?;
     let mut stager = Stager::resume(engine.clone(), "an earlier release").await?;
-    let (view, (from, to)) = (engine.view(), keys::staged_range(shard));
+    let (view, (from, to)) = (engine.view(), keys::legacy_staged_rows_range(shard));
     let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     for row in view.scan(Family::RaftMeta, from, to, Direction::Forward) {
         let (staged, value) = row?;
@@ -132,7 +132,7 @@ async fn convert_staged_rows(
 
 /// Deletes any snapshot rows that a release up to 0.2.0 has staged in the `RaftMeta` family.
 fn delete_staged_rows(engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
-    let (view, (from, to)) = (engine.view(), keys::staged_range(shard));
+    let (view, (from, to)) = (engine.view(), keys::legacy_staged_rows_range(shard));
     let bounds = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     let mut rows = view.scan(Family::RaftMeta, bounds.0, bounds.1, Direction::Forward);
     if rows.next().transpose()?.is_some() {

@@ -129,8 +129,8 @@ self_cell! {
     }
 }
 
-/// Reads a view's rows in chunks, family by family. Each chunk takes about the same time. So a
-/// caller that paces itself by that time sends evenly, and not in bursts that take all cores.
+/// Reads a view's rows in chunks, one column family after another. All chunks take about equally
+/// long to read, so a caller can throttle by read time without causing CPU bursts.
 pub(crate) struct ChunkedRowScan {
     view: Arc<dyn View>,
     shard: ShardId,

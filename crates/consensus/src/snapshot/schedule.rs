@@ -16,8 +16,8 @@ use crate::config::ConsensusConfig;
 use crate::log::change_count::ChangeCount;
 use crate::type_config::{LogId, TypeConfig};
 
-/// A change is in the memtables twice: in the log, and as the rows that it writes. This is its
-/// additional overhead in bytes, mostly for the keys of these rows.
+/// The memtable bytes that a change uses beyond its two copies (the log entry and the written
+/// rows). Most of them are the keys of the rows.
 const CHANGE_OVERHEAD_BYTES: u64 = 400;
 
 /// When snapshots are due.
@@ -49,8 +49,9 @@ impl SnapshotSchedule {
     }
 }
 
-/// The number of changes between two snapshots. Members measure slightly different sizes, but must
-/// compute the same interval to stay staggered. So it is rounded down to its three highest bits.
+/// The number of changes between two snapshots. It is rounded down to its three highest bits, so
+/// that members with slightly different `change_bytes` compute the same interval and their
+/// snapshots stay staggered.
 fn changes_between_snapshots(config: &ConsensusConfig, change_bytes: Option<u64>) -> u64 {
     let Some(change_bytes) = change_bytes else {
         return config.log_entries_kept;

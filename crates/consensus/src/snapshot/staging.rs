@@ -144,7 +144,7 @@ impl Stager {
     }
 }
 
-/// The disk is too small for a state.
+/// The disk has too little free space for a snapshot or a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the state needs {} MiB of disk space, and only {} MiB are free; free some space, or use a larger disk",
@@ -158,8 +158,8 @@ pub struct NotEnoughDiskSpace {
     pub free_bytes: u64,
 }
 
-/// Checks that a state of this size fits beside the store. Staged tables count as free space,
-/// because they are either a part of the state or deleted first.
+/// Checks that the disk has `needed_bytes` free for a snapshot or a backup. Staged tables count as
+/// free space, because they are either reused or deleted first.
 pub(crate) async fn check_room(
     engine: &dyn Engine,
     needed_bytes: u64,

@@ -2,7 +2,7 @@
 //!
 //! Under overload, an unbounded queue first makes a node slow and then gets it killed for lack of
 //! memory. So work needs a permit. The number of permits is limited, and so is the memory for all
-//! admitted work. If no permit is free, the work is refused immediately, with RESOURCE_EXHAUSTED
+//! admitted work. If no permit is free, the work is refused immediately, with `RESOURCE_EXHAUSTED`
 //! and a hint when to retry. Reads, mutations and streams are counted separately, so that a flood
 //! of one kind does not starve the others. Raft's traffic needs no permit.
 //!
@@ -25,9 +25,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireEr
 use crate::failure::Failure;
 use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 
-/// Imports may use the memory budget divided by this.
+/// All imports together may use `1 / IMPORT_DIVISOR` of the memory budget.
 const IMPORT_DIVISOR: u32 = 4;
-/// Partial responses may use the memory budget divided by this, because encoding copies them.
+/// Responses that are still being built may use `1 / PARTIAL_RESPONSE_DIVISOR` of the memory
+/// budget. They do not get all of it, because encoding copies them.
 const PARTIAL_RESPONSE_DIVISOR: u32 = 2;
 /// A partial response up to this size needs no reservation, so large ones cannot block small reads.
 pub const SMALL_PARTIAL_RESPONSE_BYTES: usize = 16 << 10;
@@ -46,9 +47,9 @@ pub enum WorkKind {
     Stream,
     /// A change stream, for as long as it runs. These are cheap, so they have a higher limit.
     Watch,
-    /// Work that reserves memory but takes no concurrency slot: a batch, whose calls have their own
-    /// permits, or an item of an import that another node has admitted. If items counted as
-    /// mutations, the imports of other nodes would take the permits of all mutations.
+    /// Work that reserves memory but takes no concurrency slot. It is either a batch, whose calls
+    /// get their own permits, or an import item that another node has admitted. If such items
+    /// counted as writes, imports on other nodes could take all write permits.
     Item,
 }
 
