@@ -34,7 +34,7 @@ use tokio::task::JoinHandle;
 const DUE_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause between two trims of history.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
-/// The pause between two rounds of a background task, if client requests wait for that task.
+/// The pause between two rounds of the background tasks that client requests may be waiting for.
 const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The function that runs one round (iteration) of a background task.
@@ -161,8 +161,9 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     tasks
 }
 
-/// Waits until this node has reapplied everything that was acknowledged before it started. It needs
-/// a leader for this, because its own log does not show which of the last entries were committed.
+/// Waits until this node has reapplied all writes that were acknowledged before it started. This
+/// needs a leader, because the node's own log does not show which of its last entries were
+/// committed.
 async fn await_recovery(shard: Arc<Shard>) {
     if shard.group.wait_log_reapplied().await {
         shard.node.lifecycle.advance(Phase::Serving);
@@ -177,8 +178,8 @@ async fn adjust_budget(shard: Arc<Shard>) {
         tokio::time::sleep(budget::CONTROL_PERIOD).await;
         let conditions = ControllerInputs {
             backlog: shard.engine.backlog(),
-            // A few applied entries per period do not count as writes: even an idle cluster has
-            // them, for its clock and its audit log.
+            // Up to two applied log entries per period do not count as write load. Even an idle
+            // cluster appends entries, for its clock and its audit log.
             follows_changes: !shard.leadership().is_me && shard.group.applied_index() > applied + 2,
         };
         controller.adjust_concurrency(&shard.node.budget, conditions);

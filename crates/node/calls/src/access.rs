@@ -95,7 +95,7 @@ pub fn authorize_monitoring_request(calls: &Calls, extensions: &Extensions) -> R
 pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
     match authorize_locally(shard, callers, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
-            // This rare step is boxed, so that it does not enlarge the future of every call.
+            // Boxed. Otherwise the future of every call would reserve memory for this rare step.
             Box::pin(reads::read_barrier(shard, call.deadline.at_most(BARRIER_TIMEOUT))).await?;
             authorize_locally(shard, callers, call)
         }
@@ -147,7 +147,7 @@ pub async fn run_while_authorized(
     run_until_refused(allowed, work).await
 }
 
-/// Runs the work of a stream, and ends it when the periodic check `allowed` fails.
+/// Runs the future `work` of a streaming call, and ends it when the periodic check `allowed` fails.
 pub async fn run_until_refused(
     allowed: impl Fn() -> Result<(), Failure>,
     work: impl Future<Output = Result<(), Failure>>,

@@ -51,7 +51,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The most batches that may wait to be stored.
 const PENDING_BATCHES_MAX: usize = 64;
-/// Maximum length of a request in a record, bytes.
+/// The maximum length of a request's text in an audit record, in bytes.
 const REQUEST_BYTES_MAX: usize = 2_000;
 /// Maximum length of an actor or a reason in an audit record, in bytes. A call with a longer one is
 /// refused, but is still audited.
@@ -67,7 +67,7 @@ pub(crate) struct Audit {
     filling_up: tokio::sync::Notify,
     /// Locked during a flush, so that only one task stores records.
     waiting: tokio::sync::Mutex<PendingBatches>,
-    /// Which accounts each caller has seen.
+    /// The accounts that were disclosed to each caller, for its daily limit.
     pub(crate) allowances: DisclosureQuotas,
 }
 
@@ -114,7 +114,7 @@ impl PendingRecord {
         if let Some(reason) = error.filter(|reason| is_refusal(*reason)) {
             record_refusal(calls, &self.call, self.method, reason);
         } else if self.record_request(calls, error) {
-            // This rare step is boxed, so that it does not enlarge the future of every call.
+            // Boxed. Otherwise the future of every call would reserve memory for this rare step.
             Box::pin(flush_before_answer(calls, deadline)).await;
         }
     }
@@ -152,7 +152,8 @@ impl PendingRecord {
     }
 }
 
-/// A drop guard that records a cancelled call, because its write may still take effect.
+/// A drop guard that writes the audit record of a cancelled call, because the call's write may
+/// still take effect.
 pub struct CancelGuard<'a> {
     calls: &'a Calls,
     begun: Option<&'a PendingRecord>,
@@ -229,7 +230,8 @@ pub fn record_credentials_read(calls: &Calls, call: &Call, context: v1::RequestC
     );
 }
 
-/// Records an effect of a call on an account that the method's name does not imply.
+/// Audits a side effect on an account that the method's name does not imply, such as a legal hold
+/// that an import restores.
 pub fn record_effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
     record(
         calls,
@@ -294,7 +296,7 @@ fn audited_call(call: &Call, method: &str) -> AuditedCall {
     }
 }
 
-/// Buffers these entries with the current time and a count of one.
+/// Adds these audit entries to the buffer, each with the current time and a `count` of 1.
 fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
     let time = calls.node.clock.now();
     let mut collected = calls.audit.collected.lock();
@@ -342,13 +344,13 @@ pub async fn flush(calls: &Calls) {
     }
 }
 
-/// Flushes the records before a response, but gives up in time to meet the deadline. The records
-/// are then stored later.
+/// Stores the buffered audit records before a response is sent. Stops waiting in time to meet the
+/// call's deadline, and leaves the records to a later flush.
 pub async fn flush_before_answer(calls: &Calls, deadline: Deadline) {
     drop(tokio::time::timeout(FLUSH_WAIT_MAX.min(deadline.remaining() / 2), flush(calls)).await);
 }
 
-/// Whether the cluster stores the audit log.
+/// Whether the cluster's feature level allows storing the audit log.
 pub fn is_stored(shard: &Shard) -> bool {
     feature_level::is_available(shard, Feature::AuditLog)
 }

@@ -66,13 +66,13 @@ impl Call {
         let (named, token) = match verify_token(node, &identity, metadata, connection) {
             Ok(Some(token)) => (Ok(token.caller.clone()), Ok(Some(token))),
             Ok(None) => (caller(identity, metadata), Ok(None)),
-            // Ignores the self-declared name. Otherwise an unauthenticated client could flood the
-            // audit log with distinct names.
+            // Ignore the name in the `holdfast-caller` header. Otherwise an unauthenticated client
+            // could flood the audit log with distinct names.
             Err(problem) => (caller(identity, &MetadataMap::new()), Err(problem)),
         };
         let (caller, token) = match named {
-            // Fail later, so that the audit record gets the serial number of the unusable
-            // certificate.
+            // Defer the error, so that the call's audit record gets the serial number of the
+            // unusable certificate.
             Err(problem) if has_certificate => (Caller::new(ANONYMOUS), Err(problem)),
             named => (named?, token),
         };
@@ -116,7 +116,8 @@ impl Call {
         }
     }
 
-    /// Sets the actor's trace ID for the change log to that of this call, unless it has one.
+    /// Copies this call's trace ID into `actor`, for the change log, unless `actor` already has a
+    /// trace ID.
     pub fn fill_trace_id(&self, actor: &mut Actor) {
         if actor.trace_id.is_empty() {
             actor.trace_id.push_str(&self.trace.trace_id);
@@ -153,9 +154,9 @@ fn verify_token(
     Ok(token)
 }
 
-/// The name of a caller without a token: from its certificate, or else self-declared. An invalid
-/// name is refused, not replaced: under another name, the caller would not find the records of its
-/// earlier requests.
+/// The name of a caller without a token: from its certificate, or else from the `holdfast-caller`
+/// header. An invalid name is refused, not replaced, because retries are deduplicated per caller
+/// name.
 pub(crate) fn caller(identity: ClientIdentity, metadata: &MetadataMap) -> Result<Caller, Problem> {
     let apart = match identity {
         ClientIdentity::Name(name) if is_reserved_name(&name) => {

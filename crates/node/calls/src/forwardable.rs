@@ -22,7 +22,7 @@ pub trait Forwardable: Message + Default + Clone + Sync + 'static {
     const CALLERS: Callers;
     /// Whether the request is idempotent, so that a retry is safe.
     const IDEMPOTENT: bool;
-    /// The permit that the request needs on the leader when it is forwarded.
+    /// The kind of admission permit that the leader takes before it executes the forwarded request.
     const WORK: Option<WorkKind>;
 
     /// The realm that the request addresses.
@@ -47,7 +47,7 @@ pub struct RequestAndResponse<'m, M: Forwardable> {
 }
 
 impl<'m, M: Forwardable> RequestAndResponse<'m, M> {
-    /// An exchange that has no response yet.
+    /// Wraps a request that has no response yet.
     pub fn of(request: &'m M) -> Self {
         RequestAndResponse {
             request,
@@ -107,7 +107,8 @@ macro_rules! for_each_step {
         $each! { ImportCheckpoint -> internal::ImportState, IMPORT_ACCOUNTS.callers, None,
         |checkpoint| Some(&checkpoint.parent) }
         $each! { BackupStep -> v1::RecordBackupResponse, Callers::All, None, |_| None }
-        // Idempotent, because a retry overwrites its rows with the same values.
+        // This request is idempotent, because a retry overwrites the same audit rows with the same
+        // values.
         $each! { AuditStep -> internal::AuditReply, Callers::All, None, |_| None }
     };
 }

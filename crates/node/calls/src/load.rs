@@ -21,12 +21,12 @@ use tonic::Code;
 pub(super) const WINDOW_SECONDS: usize = 10;
 /// The number of samples in an hour. One is taken every [`WINDOW_SECONDS`].
 const HISTORY_SAMPLES: usize = 3_600 / WINDOW_SECONDS;
-/// The number of latency buckets. Durations are counted in buckets, four for each power of two. The
-/// first has everything below 64 microseconds. The last begins above an hour, which is the longest
-/// that a unary call may take.
+/// The number of buckets in a latency histogram, which has four for each power of two. The first
+/// bucket counts everything below 64 microseconds. The last begins above an hour, which is the
+/// longest that a unary call may take.
 const LATENCY_BUCKETS: usize = 1 + 4 * LATENCY_OCTAVES;
 const LATENCY_OCTAVES: usize = 27;
-/// The binary logarithm of the first bucket's end, microseconds.
+/// The base-2 logarithm of the first latency bucket's upper bound, in microseconds.
 const FIRST_BUCKET_LOG2: u32 = 6;
 
 /// The call counters of all methods since the node started.
@@ -211,8 +211,8 @@ impl MethodCounts {
         })
     }
 
-    /// The latency below which this many of the calls finished, rounded up to a histogram bucket's
-    /// bound.
+    /// The latency within which the fastest `calls` calls finished, rounded up to the upper bound
+    /// of a histogram bucket.
     fn latency_quantile(&self, calls: u64) -> Duration {
         let mut counted = 0;
         let found = self.calls.iter().position(|in_bucket| {

@@ -88,9 +88,10 @@ pub async fn requests_of(
     Ok(join_all(requests).await)
 }
 
-/// Executes many requests through the write path, and returns an answer for each. They take effect
-/// in order and in one log entry, except at feature level 1. They are queued only once `turn`
-/// completes. The future is boxed for the same reason as in [`execute`].
+/// Executes many requests through the write path, and returns an answer for each. The requests are
+/// queued only once the future `turn` completes. They take effect in order and in one log entry,
+/// except at feature level 1 (release 0.1.0). The future is boxed for the same reason as in
+/// [`execute`].
 pub fn execute_all<'a>(
     calls: &'a Calls,
     prepared: Vec<PreparedRequest>,
@@ -144,9 +145,9 @@ async fn check_mutation(
     if let Some(transaction) = mutation.operation.transaction() {
         collections::require_for_steps(&writer.shard, &call.caller, &realm.value, transaction)?;
     }
-    // During a migration, a request may only compare an account with the source database. It writes
-    // nothing, so evaluation checks no role for it. But its result reveals information about
-    // secrets, so the role is checked here.
+    // A migration request may just compare an account with the source database. It then writes
+    // nothing, so the write path checks no role. But the result reveals information about the
+    // account's secrets, so the roles are checked here.
     if mutation.operation.moves() {
         for role in [Role::Mover, Role::Login] {
             rules::require(&writer.shard, &call.caller, Some(&realm.value.id), &[role])?;
@@ -181,7 +182,8 @@ async fn realm_of(
     match find() {
         // A leader that was deposed without noticing may not know the realm yet.
         Err(failure) if matches!(failure.reason(), Reason::RealmNotFound | Reason::RealmDeleted) => {
-            // This rare step is boxed, so that it does not enlarge the future of every mutation.
+            // Boxed. Otherwise the future of every mutation would reserve memory for this rare
+            // step.
             Box::pin(reads::read_barrier(shard, call.deadline)).await?;
             find()
         }

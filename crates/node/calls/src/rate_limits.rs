@@ -27,7 +27,8 @@ use tokio::time::Instant;
 
 use crate::call::Call;
 
-/// The burst size, as time at the full rate.
+/// The allowed burst: a caller may send at once as many requests as its rate limit allows in this
+/// time.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
 /// How many refusals per second are sent without delay. Callers that obey the retry hint rarely get
 /// more.
@@ -77,7 +78,8 @@ impl RateLimiter {
         )
     }
 
-    /// Counts a call that stands for `weight` requests, or refuses it.
+    /// Charges a call to the rate limits as `weight` requests, or refuses it if a limit is
+    /// exceeded.
     pub fn admit(&self, limits: &RateLimits, weight: usize) -> Result<(), Problem> {
         if limits.0.is_empty() {
             return Ok(());
@@ -85,8 +87,8 @@ impl RateLimiter {
         self.try_charge(&limits.0, weight, Instant::now())
     }
 
-    /// Charges a message of a stream, which cannot be refused. Returns when the next message may
-    /// follow, or `None` if it may follow now.
+    /// Charges a stream's message to the rate limits. The message is never refused. Instead, this
+    /// returns when the next message may be handled, or `None` if it need not wait.
     pub fn charge(&self, shard: &Shard, call: &Call, weight: usize) -> Option<Instant> {
         let limits = limits(&realm_of(shard, call)?.value, call.caller.as_str());
         let now = Instant::now();

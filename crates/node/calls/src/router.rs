@@ -68,8 +68,8 @@ pub trait ExecuteOnLeader<Layer>: Forwardable {
     ) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
 }
 
-/// What the caller is told after the last attempt. `unknown`: whether any attempt may have applied
-/// the mutation.
+/// The error to return after the last attempt. `unknown` is set if any attempt may have applied the
+/// mutation.
 fn final_failure(last: Failure, unknown: bool) -> Failure {
     if unknown && !reason_is_final_for_request_id(last.reason()) && !last.may_have_applied() {
         reached!("router.unknown-not-hidden");
@@ -221,8 +221,8 @@ async fn run_with_retries(
     }
 }
 
-/// The failure on a node that will not hear of a leader. `unknown`: an earlier attempt may have had
-/// an effect.
+/// The error on a node that is not a cluster member, and so will never learn of a leader. `unknown`
+/// is set if an earlier attempt may have applied the mutation.
 fn not_a_member(unknown: bool) -> Failure {
     if unknown {
         Problem::outcome_unknown().into()

@@ -79,7 +79,7 @@ impl Drop for ForwardObserver<'_> {
 
 /// Logs a request if it was slow, and exports its spans if its trace is sampled.
 fn report_request(calls: &Calls, ended: &FinishedRequest<'_>, trace: &TraceContext, timeline: &Timeline) {
-    // A forwarded request is counted by the node that received it from the client.
+    // Metrics count a forwarded request only on the node that received it from the client.
     if calls
         .slow_requests
         .record_if_slow(|| calls.node.clock.now(), ended, timeline)

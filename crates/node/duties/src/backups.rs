@@ -77,8 +77,8 @@ impl Backups {
         self.archive.lock().end.as_ref().map(|end| end.time)
     }
 
-    /// The age of the newest archived entry. `None`: this node has applied no later entry, so it
-    /// has nothing to archive. An empty archive is as old as this process.
+    /// The age of the newest archived log entry. `None` if this node has applied no later entry,
+    /// and so has nothing to archive. If the archive is empty, the age is this process's uptime.
     fn backlog_age(&self) -> Option<Duration> {
         let (applied, now) = (self.shard.group.applied_index(), self.shard.steady_now());
         let mut state = self.archive.lock();
@@ -111,7 +111,8 @@ struct ArchiveStatus(Mutex<ArchiveState>);
 
 #[derive(Debug, Default)]
 struct ArchiveState {
-    /// The digest of the state after some log entries that are not archived yet.
+    /// The state digests after some of the log entries that are not archived yet, with their log
+    /// indexes.
     digests: VecDeque<(u64, [u8; 16])>,
     /// Whether this node archives the log.
     is_archiver: bool,
@@ -124,7 +125,8 @@ struct ArchiveState {
     newest_since: Option<Instant>,
     /// Since when the log archive has continuously been behind its schedule.
     late_since: Option<Instant>,
-    /// Since when the newest archived entries have lacked a full backup to be restored from.
+    /// Since when the newest archived log entries cannot be restored, because there is no full
+    /// backup to replay them on.
     unrestorable_since: Option<Instant>,
     /// Why this node's last attempt to check or continue the archive failed.
     log_problem: Option<Problem>,
@@ -284,7 +286,7 @@ impl ArchiveStatus {
     }
 }
 
-/// Remembers the digest of the present state, and keeps the gauges up to date. Called every second.
+/// Remembers the current state digest, and updates the backup gauges. Called every second.
 pub fn record(backups: &Backups) {
     let running = backups
         .streams

@@ -32,8 +32,9 @@ pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
         has_level = true;
         schema::bootstrap::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL - 1)
     } else {
-        // A new cluster cannot be rolled back to an earlier release, so raise its feature level at
-        // once. Then no member normalizes identifiers as release 0.1.0 did.
+        // A new cluster is never rolled back to an earlier release, so raise its feature level at
+        // once. The default realm then need not support the identifier normalization of release
+        // 0.1.0.
         let deadline = Deadline::after(PROPOSAL_TIMEOUT);
         let oldest_normalizer = match feature_level::finalize(writer, deadline).await {
             Ok(_) => NORMALIZER_VERSION,

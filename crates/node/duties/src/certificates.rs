@@ -27,8 +27,8 @@ const REVOCATION_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of clients that an alarm names.
 const CLIENTS_NAMED_MAX: usize = 5;
 
-/// Reads the configured certificates as a start does, and checks this node's own as other nodes and
-/// clients will.
+/// Loads the configured certificates as at startup, and verifies this node's certificate the way
+/// other nodes and clients will.
 ///
 /// # Errors
 /// If a certificate is missing or cannot be used, or if others will reject it: it has expired,
@@ -131,8 +131,8 @@ async fn poll_files(shard: &Shard, tls: &Tls) {
                 log_certificate_errors(tls);
             }
             CertificateReload::Unchanged if asked => tracing::info!("the certificate files have not changed"),
-            // Log the refusal of a requested reload at once. The alarm about it is logged only when
-            // it begins, and then every hour.
+            // An operator requested this reload, so log the error now. The alarm about the error is
+            // logged only when it is raised, and then every hour.
             CertificateReload::Refused(why) if asked => {
                 tracing::error!(
                     why,

@@ -78,7 +78,8 @@ async fn run_due_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> R
         next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
         match execute_due_changes(calls, task, pace, due).await {
             Ok(has_more) => unfinished |= has_more,
-            // If a failure ended the round, the last buckets might never be reached.
+            // Continue after a failure. Otherwise the due changes in the last buckets might never
+            // be reached.
             Err(failure) => {
                 task.record_error(Err(failure));
                 proposal::leader_term(shard)?;
@@ -122,8 +123,8 @@ async fn execute_due_changes(
                 .filter(|_| is_cleanup(first));
             let rows;
             (rows, rest) = rest.split_at(urgent.unwrap_or(CHANGES_PER_ENTRY).min(rest.len()));
-            // Items that belong to a realm and not to an account share one scheduled cleanup, which
-            // may therefore need many steps.
+            // All items that belong directly to a realm, not to an account, share one cleanup. So a
+            // single cleanup may need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished.extend(
                 budget::run_unthrottled_if(urgent.is_some(), run_step(calls, task, pace, rows, steps))

@@ -36,9 +36,9 @@ pub async fn expire(task: &Task) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether these buckets have the record of a request whose ID was created before `before`. Without
-/// such a record, the leader proposes no deletion. A deletion would also make replicas refuse all
-/// requests of that age, which is necessary only if records were deleted.
+/// Whether these buckets have a deduplication record for a request ID created before `before`. If
+/// not, the leader proposes no deletion, because a deletion also makes replicas refuse all request
+/// IDs of that age.
 fn has_request_record_before(
     view: &dyn View,
     before: Millis,
@@ -57,10 +57,10 @@ fn has_request_record_before(
     Ok(false)
 }
 
-/// Requests whose IDs were created before this time are outside every realm's request window, so
-/// their records can be deleted. Records are kept a little longer than promised, so that a retry at
-/// the very end of the window still finds its record. `None`: there is no realm yet, or the log
-/// clock has not passed the first request window.
+/// The creation time before which request IDs are too old to be retried in any realm, so that their
+/// deduplication records can be deleted. It includes a margin, so that a retry at the very end of
+/// the request window still finds its record. `None` if there is no realm yet, or the log clock has
+/// not passed the first request window.
 fn request_expiry_cutoff(shard: &Shard) -> Result<Option<Millis>, Failure> {
     let windows = all_realms(shard)?
         .into_iter()

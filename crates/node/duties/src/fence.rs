@@ -38,7 +38,7 @@ enum FenceStatus {
 
 /// Checks once, before the node serves, whether a restore has fenced (replaced) this cluster.
 pub async fn check_at_start(shard: &Shard) {
-    // `watch` checks again, and reports a failure.
+    // The polling task `watch` checks again later, and reports any error.
     drop(tokio::time::timeout(STARTUP_TIMEOUT, read_fence(shard, &mut None)).await);
 }
 

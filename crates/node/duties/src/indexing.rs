@@ -52,8 +52,9 @@ async fn sweep_realm(task: &Task, number: RealmNumber) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes the index rows of these accounts. Only the first unfinished portion reports its position,
-/// so that the progress does not jump back.
+/// Writes the search index rows of these accounts. Several groups of accounts are indexed
+/// concurrently. Only the first unfinished group reports its position, so that the progress does
+/// not jump back.
 async fn index_accounts(
     task: &Task,
     realm: Arc<Versioned<Realm>>,
@@ -72,7 +73,7 @@ async fn index_accounts(
     let on_disk = task
         .read(move |input| sweep::uncached_index_list_keys(&*input.view, number, &all))
         .await?;
-    // Prefetched, so that the steps find these rows in memory.
+    // Prefetch these rows, so that the indexing steps below find them in memory.
     for rows in on_disk.chunks(READS_PER_STEP) {
         let fetched = shard.group.view().fetch(rows).await;
         fetched.map_err(|error| shard.stop_on_unreadable_row(&error))?;

@@ -46,7 +46,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The log clock advances at least this often.
 pub const LOG_CLOCK_TICK: Duration = Duration::from_secs(1);
 
-/// Proposes a separate log entry, bypassing the sequencer.
+/// Proposes `body` as a Raft log entry of its own, bypassing the sequencer that batches writes.
 async fn propose(shard: &Shard, body: Body) -> Result<(), Failure> {
     let (term, deadline) = (proposal::leader_term(shard)?, Deadline::after(PROPOSAL_TIMEOUT));
     let proposed = proposal::propose_entry(shard, body, term, deadline).await;
@@ -61,7 +61,7 @@ fn all_realms(shard: &Shard) -> Result<Vec<Versioned<Realm>>, Failure> {
     shard.read_applied(|view| schema::realm::all(view).collect())
 }
 
-/// The fraction of a realm's accounts that sort before this one, estimated from its slot.
+/// The fraction of a realm's accounts that sort before this one, estimated from its hash slot.
 fn fraction_of_accounts_before(realm: &Realm, account: &AccountId) -> f64 {
     f64::from(schema::account::slot(realm, account).0) / 65_536.0
 }

@@ -57,8 +57,9 @@ pub struct ConfirmedClockChange {
 pub async fn advance(writer: &Writer) -> Result<(), Failure> {
     let shard = &*writer.shard;
     if shard.time().is_after_outage() {
-        // Update the steady time now. In a restored cluster, the bootstrap time confirms it, and
-        // may have become known since the clocks were last compared.
+        // Update the node's estimate of the cluster's time (the steady time) now. In a restored
+        // cluster, the bootstrap time confirms that estimate, and may have become known since the
+        // clocks were last compared.
         shard.advance_time();
     }
     let now = ClockState::of(shard)?;
@@ -105,8 +106,8 @@ pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<ConfirmedClo
     let set_back_ms = now.steady.backward_jump_ms();
     if set_back_ms > 0 {
         feature_level::ensure_feature(writer, Feature::ClockCorrection, deadline).await?;
-        // While the log clock was ahead, the records of requests up to this time may have been
-        // deleted as expired. So older request IDs must be refused.
+        // While the log clock was ahead, the deduplication records of requests up to this time may
+        // have been deleted as expired. So older request IDs must be refused.
         let floor = now.wall_time().plus(CLOCK_SKEW_MS_MAX);
         now.set_back(floor, true).await?;
         return Ok(ConfirmedClockChange {
@@ -153,8 +154,9 @@ impl<'s> ClockState<'s> {
             && !planted!("clock-never-returns")
     }
 
-    /// Advances the log clock to the wall clocks, and records the jump as unconfirmed. If it
-    /// `may_be_outage`, it may be confirmed automatically later.
+    /// Advances the log clock to the wall clocks, and records the jump as unconfirmed. If
+    /// `may_be_outage` is set, an outage may explain the jump, which may then be confirmed
+    /// automatically later.
     async fn jump_forward(mut self, may_be_outage: bool) -> Result<(), Failure> {
         reached!("clock.leap-recorded");
         let (wall, leap_ms) = (self.wall_time(), self.steady.leap_ms());
@@ -240,8 +242,8 @@ impl<'s> ClockState<'s> {
     }
 }
 
-/// The time at which the clock jump after an outage of this length is confirmed automatically. 0:
-/// only an operator can confirm it.
+/// The time at which the clock jump after an outage of this length is confirmed automatically.
+/// Returns 0 if only an operator can confirm it.
 fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
     match outage_ms <= OUTAGE_MS_MAX {
         true => wall.plus(TIME_SERVER_WAIT_MS).0,

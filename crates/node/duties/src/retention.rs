@@ -73,10 +73,10 @@ pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
     .await
 }
 
-/// The first log index that the change log must keep, by the realms' retention rules and this
-/// node's limit on the number of changes. That limit allows deleting the changes before
-/// `by_entries`. All realms share one log, so the most generous rules apply. `None`: there is too
-/// little to delete. `view` includes the log up to `applied`.
+/// The first log index that the change log must keep, or `None` if there is too little to delete.
+/// All realms share one change log, so the longest retention time and the largest size limit apply.
+/// This node's limit on the number of changes also allows deleting those before the index
+/// `by_entries`. `view` includes the log up to `applied`.
 fn first_retained_index(
     view: &dyn View,
     applied: u64,
@@ -94,8 +94,9 @@ fn first_retained_index(
     let by_time = log.first_at(oldest)?;
     let by_time = by_time.map_or(applied + 1, |place| place.index);
     let by_size = log.oldest_index_within_bytes(bytes_max)?;
-    // Also keep the newest change that is past retention. It proves that nothing after it was
-    // deleted, so the log is known to cover the whole retention time even if nothing changed in it.
+    // Also keep the newest expired change. It proves that no later change was deleted, so the
+    // change log is known to cover the whole retention period, even if nothing changed in that
+    // period.
     let Some(last) = log.last_before(by_time.max(by_size).max(by_entries))? else {
         return Ok(None);
     };

@@ -225,14 +225,14 @@ impl Task {
         self.report.lock().record_step(ratio);
     }
 
-    /// Pauses a round that is ahead of schedule, or waits for something that has its own alarm. The
-    /// task does not count as stuck during that time.
+    /// Sleeps for `time`, during which the task does not count as stuck. It is for a round that is
+    /// ahead of schedule, or that waits for something with an alarm of its own.
     pub(crate) async fn pause(&self, time: Duration) {
         self.report.lock().pause(time);
         tokio::time::sleep(time).await;
     }
 
-    /// Waits until the budget allows the next step.
+    /// Waits until the budget for bulk work allows this task's next step.
     pub(crate) async fn acquire_step_permit(&self) -> StepPermit<'_> {
         self.shard.node.budget.acquire_step_permit(&self.throttle).await
     }
@@ -316,7 +316,7 @@ impl Task {
     }
 }
 
-/// Whether a failure is caused by a passing state of this node, and not by the work itself.
+/// Whether a failure is caused by a transient state of this node, and not by the work itself.
 pub(crate) fn is_temporary(failure: &Failure) -> bool {
     failure.may_have_applied()
         || matches!(

@@ -17,7 +17,7 @@ use holdfast_wire::status::Reason;
 
 use super::runner::Task;
 
-/// The size of the rows that are read at once, bytes.
+/// How many bytes of rows one scrub step reads.
 const STEP_BYTES: u64 = 1 << 20;
 /// The assumed upper bound on the ratio of uncompressed row size to size on disk.
 const COMPRESSION_RATIO: u64 = 2;

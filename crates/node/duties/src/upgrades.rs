@@ -25,8 +25,8 @@ pub async fn backfill_passkey_lookups(task: &Task) -> Result<(), Failure> {
     .await
 }
 
-/// Counts the usage of accounts that were stored before usage was tracked. Only the default realm
-/// can have any.
+/// Adds up the storage usage of accounts that were stored before usage was tracked. Only the
+/// default realm can have such accounts.
 ///
 /// The scan sums all accounts in one snapshot. The running usage counter in that snapshot already
 /// includes some of this sum, and tracks every later change. So the stored base is the sum minus

@@ -66,7 +66,8 @@ pub async fn try_bootstrap_at_start(shard: &Shard) -> Result<(), StartError> {
     if lacks_peers_to_rejoin(config) && config.cluster.found == Found::AtFirstStart {
         listen_for_members(shard).await?;
     }
-    // A backup location may take long to answer, so only `wait_until_joined` asks it.
+    // The backup location may be slow to answer, so it is not queried at startup.
+    // `wait_until_joined` queries it later.
     let result = match config.ledger_place() {
         Some(_) => initial_members::require_all_empty(shard).await.map(drop),
         None => bootstrap(shard, BootstrapTrigger::Configured).await,
@@ -83,8 +84,8 @@ fn lacks_peers_to_rejoin(config: &Config) -> bool {
     config.automation.rebuild_empty && config.cluster.initial_members.len() == 1 && !config.has_other_seeds()
 }
 
-/// Waits for calls from the members of an existing cluster, for a node that cannot ask them whether
-/// the cluster exists.
+/// Waits briefly for a call from a member of an existing cluster. A node that knows no other node's
+/// address has no other way to learn that the cluster exists.
 async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
     let has_failed = tokio::time::timeout(MEMBER_CALL_TIMEOUT, shard.node.fatal.wait())
         .await
@@ -101,9 +102,9 @@ async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
     }
 }
 
-/// Reports why this empty node, which is not an initial member, is still waiting to be added,
-/// unless a member answers at `cluster.join`. It may have lost its volume, or may simply be new. So
-/// it logs a warning soon, but raises the alarm much later.
+/// Waits until this empty node, which is not an initial member, is added to the cluster. If no
+/// member answers at `cluster.join`, the node may have lost its volume, or may simply be new. So it
+/// logs a warning soon, but raises the alarm much later.
 async fn wait_until_added(members: &Members) {
     let (shard, began, mut has_warned) = (&members.shard, Instant::now(), false);
     let why = "no member has added it. If it has run before or was restored, check its volume and node.data_dir. If \

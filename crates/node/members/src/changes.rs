@@ -141,8 +141,8 @@ async fn add_member(
         // A leader of release 0.2.0 would treat a read replica as a standby, and make it a voter.
         feature_level::ensure_feature(writer, Feature::ReadReplicas, call.deadline).await?;
     }
-    // The location, which marks a read replica, is stored before the node is added. Otherwise the
-    // leader could mistake a read replica for a standby, and promote it.
+    // Store the node's location, which has the read replica flag, before adding the node. Otherwise
+    // the leader could mistake a read replica for a standby, and promote it.
     if location != roster::location(shard, node)? {
         roster::update_record(writer, node, |member| member.location = location.clone()).await?;
     }
@@ -237,9 +237,10 @@ async fn remove(
             members.retain(|member| member.node_id != node);
         }));
     }
-    // The ID is marked as retired before the removal, so that no removed ID is ever forgotten. If
-    // the removal then fails, the member continues as before. During an unfinished membership
-    // change, no row can be written, but the mark was written before that change.
+    // Mark the node ID as retired before removing the member, so that no removed ID goes
+    // unrecorded. If the removal then fails, the member continues as before. During joint
+    // consensus, no row can be written, but the ID was then already marked before that change
+    // began.
     if !status.membership_changing() {
         roster::update_record(writer, node, |member| member.retired = true).await?;
     }

@@ -94,8 +94,8 @@ impl DigestComparison {
     }
 }
 
-/// Marks this node's state as confirmed if another member had the same digest. Readers wait for
-/// that, so it is done for each report, without waiting for slower members.
+/// Marks this node's state as confirmed if another member had the same state digest. Readers wait
+/// for that confirmation, so this runs for each report, without waiting for slower members.
 pub(crate) fn confirm_if_equal(shard: &Shard, other: &ReplicaReport) {
     let is_same = |theirs: &&StateDigest| shard.group.digest_after(theirs.index) == Some(theirs.digest);
     if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
@@ -112,7 +112,7 @@ pub(crate) fn confirm_if_equal(shard: &Shard, other: &ReplicaReport) {
 pub(crate) async fn compare(members: &Members, mut others: Vec<ReplicaReport>, voter_sets: Vec<Vec<NodeId>>) {
     let voters = VoterSets(voter_sets);
     if voters.have_majority(|node| node == members.node.id()) {
-        // The only voter needs no one to confirm its state.
+        // A cluster's only voter needs no other member to confirm its state.
         members
             .shard
             .group
@@ -171,10 +171,10 @@ async fn update_disputes(members: &Members, found: &DigestComparison, voters: &V
     !is_suspect
 }
 
-/// Compares this node with the voters that have not confirmed its state after the disputed log
-/// entries. A voter that is behind computes the digest that it would reach, which is added to
+/// Gathers more digests from the voters that have not confirmed this node's state after the
+/// mismatch. A voter that is behind computes the digest that it would reach, which is added to
 /// `others`. For a voter that is ahead, this node checks whether its own log leads to that voter's
-/// digest. Returns the voters for which it does, with their log indexes.
+/// digest. Returns the voters that pass this check, with their log indexes.
 async fn collect_evidence(
     members: &Members,
     found: &DigestComparison,

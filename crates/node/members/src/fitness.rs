@@ -47,7 +47,7 @@ pub fn write_blocker(shard: &Shard) -> Option<WriteBlocker> {
 
 /// Whether the member with this report could accept writes, and is not draining.
 pub(super) fn can_lead(report: &ReportReply) -> bool {
-    // Releases before 0.5.0 report only their disk.
+    // Releases before 0.5.0 do not set `unfit`, so check `disk_nearly_full` too.
     !report.draining && !report.disk_nearly_full && report.unfit.is_empty()
 }
 
@@ -58,7 +58,8 @@ pub(super) struct TransferBackoff {
 }
 
 impl TransferBackoff {
-    /// Transfers leadership if this node leads and has an obstacle, and another voter has none.
+    /// Transfers leadership if this node leads but would refuse writes, and another voter would
+    /// accept them.
     pub(super) async fn transfer_if_unfit(&mut self, shard: &Shard) {
         let is_resting = self
             .failed

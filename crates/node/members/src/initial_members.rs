@@ -124,8 +124,8 @@ pub(super) fn unfinished_bootstrap(voted: &[NodeId]) -> InitError {
 /// Checks that each address of `cluster.join` answers, and that no node there has joined.
 pub(super) async fn require_empty_seeds(shard: &Shard) -> Result<(), InitError> {
     let seeds = &shard.node.config.cluster.join;
-    // No node has the ID 0, so every node refuses. In every release, the refusal says whether the
-    // node has joined.
+    // Call each seed as node ID 0. No node has that ID, so every node refuses the call. In every
+    // release, the refusal says whether that node has joined a cluster.
     let answers = join_all(seeds.iter().map(|seed| probe(&shard.node, 0, seed))).await;
     let first = |is: fn(&ProbeReply) -> bool| answers.iter().position(is).map(|at| &seeds[at]);
     if let Some(seed) = first(ProbeReply::has_joined) {

@@ -36,8 +36,8 @@ pub fn has_data(shard: &Shard) -> bool {
     status.last_log.is_some() || !status.members.is_empty()
 }
 
-/// When refusing a caller from another cluster, notes in the error whether this node has joined its
-/// own cluster. If it has, a caller that has not joined any cluster stops.
+/// Adds to the error for a caller from another cluster whether this node has joined its own
+/// cluster. If so, and the caller has not joined any, the caller stops.
 pub fn with_joined_flag(shard: &Shard, refusal: Failure) -> Failure {
     match refusal {
         Failure::Local(problem) => (*problem).fact(JOINED_KEY, has_joined(shard)).into(),
@@ -132,8 +132,9 @@ fn old_release_error(node: NodeId) -> Failure {
     problem.fact("node_ids", node).into()
 }
 
-/// Refuses a client or admin address with the port of another service of the node, because clients
-/// and operators would not find it. Any other port may be right: a firewall may translate it.
+/// Refuses a client or admin address whose port belongs to a different service of the node, because
+/// callers would reach the wrong service. Any other port is accepted, because a firewall may
+/// translate it.
 fn check_ports(reply: &ReportReply, addresses: &PeerAddresses) -> Result<(), Rejection> {
     let listens = [
         ("peer", reply.peer_port),

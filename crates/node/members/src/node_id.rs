@@ -147,8 +147,8 @@ async fn find_id_conflict(
     best.filter(|answer| answer.node_id != config.node.id)
 }
 
-/// Answers CheckId: which ID an empty node may use that wants to start as `node` with this
-/// directory.
+/// Answers `CheckId`: tells an empty node, which asks to start with the ID `node` and this data
+/// directory ID, which node ID it may use.
 pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdReply {
     let group = &shard.group;
     let confirmed = shard.is_member() && group.read_barrier(Instant::now() + CONFIRM_TIMEOUT).await.is_ok();

@@ -78,8 +78,8 @@ impl Reachability {
             .collect()
     }
 
-    /// Whether a member reports a term after `term`. A deposed leader may not learn that from Raft,
-    /// if no node can reach it.
+    /// Whether any member reports a Raft term higher than `term`. A deposed leader may not learn
+    /// that from Raft, if no node can reach it.
     pub fn has_later_term(&self, term: u64) -> bool {
         self.0
             .lock()

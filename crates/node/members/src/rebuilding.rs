@@ -146,8 +146,8 @@ fn next_step(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option
         .iter()
         .filter_map(|(old, new)| Some((member(*old)?, *new)))
         .collect();
-    // If a node lost its data again while catching up, two members are former IDs of the same new
-    // node.
+    // If a node lost its data again while catching up, the membership contains two of its former
+    // IDs.
     let has_twin = |new: NodeId| pairs.iter().filter(|(_, other)| *other == new).count() > 1;
     let mut outdated = pairs
         .iter()
@@ -155,8 +155,8 @@ fn next_step(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option
     if let Some((old, _)) = outdated.next() {
         return Some(MembershipStep::Remove(old.id));
     }
-    // One rebuilt node at a time: the next is added only after the current one has replaced its
-    // former ID.
+    // Reintegrate one rebuilt node at a time: add the next only after the current one has replaced
+    // the member with its former ID.
     let begun = pairs.iter().find(|(_, new)| member(*new).is_some());
     let (old, new) = *begun.or(pairs.first())?;
     match member(new) {

@@ -16,7 +16,8 @@ pub(crate) fn require_member(status: &GroupStatus, node: NodeId) -> Result<(), F
     ))
 }
 
-/// The failure for a refused change. `otherwise` is the reason for a generic refusal.
+/// The error for a refused membership change. `otherwise` is the error reason to use if no more
+/// specific one applies.
 pub(crate) fn change_error(shard: &Shard, error: MembershipError, otherwise: Reason) -> Failure {
     match error {
         MembershipError::NotLeader { .. } => shard.not_leader(),

@@ -54,7 +54,8 @@ pub(super) fn stop_if_removed(shard: &Shard, refusal: &Status) {
 }
 
 /// Polls the addresses of `cluster.join` while this member has no leader, to learn of its removal.
-/// They may lead to nodes that joined after it lost contact.
+/// Those addresses may lead to members that this node does not know, because they joined after it
+/// lost contact.
 pub async fn poll_while_isolated(shard: Arc<Shard>) {
     let ask = |address| fetch_refusal(&shard, address);
     loop {

@@ -92,7 +92,7 @@ pub(crate) async fn update_record(
     changed.await.map(drop)
 }
 
-/// Records every member that is known to hold a part of the log, with its location. The leader
+/// Stores the node ID and location of every member that is known to hold log entries. The leader
 /// calls this periodically.
 pub async fn record_members(members: &Members) -> Result<(), Failure> {
     let (writer, me) = (&members.writer, members.node.id());

@@ -104,7 +104,8 @@ pub(super) fn has_caught_up(status: &GroupStatus, member: &MemberStatus) -> bool
 
 /// Whether this node is about to be promoted: to replace a voter whose address it has taken over,
 /// or to reach `automation.voters`. This uses the leader's value of that setting. Otherwise a node
-/// with a new value could stay unready, and block the rolling restart before it reaches the leader.
+/// restarted with a new value could stay unready, and block the rolling restart before the leader
+/// gets that value.
 pub fn awaits_promotion(members: &Members) -> bool {
     let status = members.shard.group.status();
     let wanted = status

@@ -16,8 +16,8 @@ use crate::Observer;
 
 const EVENTS_MAX: usize = 50;
 
-/// The statements about the cluster that are true now, each with the message for when it stops
-/// being true, if any.
+/// Sentences that describe the cluster's current state. Each maps to the event text, if any, to
+/// show when the sentence stops being true.
 type ClusterFacts = BTreeMap<String, Option<String>>;
 
 /// The events that this node has observed.

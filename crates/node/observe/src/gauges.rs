@@ -18,8 +18,8 @@ use holdfast_wire::v1;
 
 use crate::Observer;
 
-/// The members that have a lag gauge. A gauge cannot be removed, so a former member's is set to
-/// NaN.
+/// The state for updating gauges: the members that have a lag gauge. A gauge cannot be removed, so
+/// that of a former member is set to `NaN`.
 #[derive(Debug, Default)]
 pub(crate) struct Gauges {
     members: BTreeSet<NodeId>,

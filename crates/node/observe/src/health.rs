@@ -45,7 +45,8 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
         Phase::Serving if shard.later_bootstrap().is_some() => Readiness::SecondCluster,
-        // A fenced cluster still serves reads, but they miss all writes of the restored cluster.
+        // A cluster that a restore has replaced (fenced) still serves reads, but they miss all
+        // writes to the restored cluster.
         Phase::Serving if shard.successor().is_some() => Readiness::Replaced,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
         Phase::Serving if shard.is_locked() => Readiness::NoKey,
@@ -101,8 +102,8 @@ pub async fn update_periodically(observer: Arc<Observer>, health: Health) {
         leadership.mark_unchanged();
         let is_unsure = shard.group.confirmed_leader().is_none() || !has_caught_up(&observer);
         if phase == Phase::Serving && is_unsure {
-            // The node has just started, or a quorum may be back. Ask now, instead of waiting for
-            // the periodic probe.
+            // The node has just started, or a quorum may be reachable again. Run a read barrier
+            // now, instead of waiting for the periodic probe.
             drop(shard.group.read_barrier(Instant::now() + CHECK_INTERVAL).await);
         }
         let readiness = readiness(&observer);

@@ -14,13 +14,13 @@ use holdfast_wire::v1::{AlarmKind, RealmOverview};
 
 /// The alarm is raised when this percentage of a storage quota is used.
 const QUOTA_ALARM_PERCENT: i128 = 80;
-/// Smaller realms without a quota get no gauge, because a gauge cannot be removed, and test suites
-/// create many realms.
+/// A realm without a quota gets a size gauge only if it stores at least this many bytes. A gauge
+/// cannot be removed, and test suites create many small realms.
 const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
 /// Measuring many realms is slow. So the pause between two measurements grows by one interval for
 /// every this many realms.
 const REALMS_PER_SKIPPED_MEASUREMENT: usize = 50;
-/// The most realms or callers that an alarm names.
+/// The most realms or callers that one alarm's text lists.
 const ALARM_FINDINGS_MAX: usize = 5;
 /// The most realms in the overview.
 const OVERVIEW_REALMS_MAX: usize = 50;

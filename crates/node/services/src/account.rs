@@ -101,9 +101,9 @@ impl Read for v1::LookupAccountRequest {
                         matched_identifier: Some(messages::identifier_to_message(matched)),
                     });
                 }
-                // An identifier's index row (claim) names an account that does not have the
-                // identifier. That cannot happen while both are read from one view, but it can once
-                // they are in different shards. Then the lookup is retried as a linearizable read.
+                // The identifier's index row points to an account that does not have the
+                // identifier. This is possible only if the two are read from different snapshots,
+                // as with several shards. Retry the lookup as a linearizable read.
                 LookupResult::Disagreement if again => {
                     again = false;
                     read.freshness = Freshness::default();

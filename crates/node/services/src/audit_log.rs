@@ -139,9 +139,9 @@ impl<'v> MergedRows<'v> {
                     kind,
                 },
                 Some(start) if kind <= start.kind => AuditPosition { kind, ..start },
-                // Rows of the same time and node are sorted by kind, the highest first. So an
-                // earlier page returned the row of this kind, and its next row has a lower node ID
-                // or an earlier time.
+                // Rows with the same time and node are sorted by record kind, descending. So an
+                // earlier page has already returned this kind's row. Continue at a lower node ID or
+                // an earlier time.
                 Some(start) => AuditPosition {
                     node: start.node.saturating_sub(1),
                     kind,

@@ -170,8 +170,9 @@ impl ExecuteOnLeader<Service> for v1::BatchChangeAccountsRequest {
     }
 }
 
-/// Returns the answers, or the first failure that concerns the whole batch. The forwarding node or
-/// the client then retries the batch. The failure says whether the call may have had an effect.
+/// Returns the result of each change, or the first failure that affects the whole batch. After such
+/// a failure, the forwarding node or the client retries the batch. The failure says whether any
+/// change may have taken effect.
 pub(super) fn results_or_batch_failure<T>(
     answers: Vec<Result<T, Failure>>,
 ) -> Result<Vec<Result<T, Failure>>, Failure> {

@@ -187,8 +187,9 @@ fn find_handlers(calls: &[v1::BatchedCall]) -> Result<Vec<usize>, Problem> {
     Ok(handlers)
 }
 
-/// The shared read barrier of a batch with this many calls. `None`: this node is overloaded or
-/// lags, so each read passes its own barrier, and is refused or forwarded as if it came alone.
+/// The read barrier that the `calls` calls of a batch share. Yields `None` if this node is
+/// overloaded or lags. Each read then runs its own barrier, and is refused or forwarded like an
+/// unbatched call.
 fn shared_barrier(
     shard: Arc<Shard>,
     batch: &Call,
@@ -283,7 +284,7 @@ impl Batch {
         decode_request(request).map_err(refuse).ok()
     }
 
-    /// The context of a call whose caller waits for `timeout`.
+    /// Builds the context of one call in the batch, with this timeout.
     fn call(&self, method: &Method, trace: TraceContext, timeout: Duration) -> Call {
         Call {
             caller: self.call.caller.clone(),

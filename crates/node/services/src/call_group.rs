@@ -21,8 +21,8 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 
-/// The request extension that gives a batched call its context, in place of metadata and a
-/// connection.
+/// The context of a call inside a batch, passed as a request extension. It replaces the metadata
+/// and the connection that an unbatched call has.
 #[derive(Clone)]
 pub(super) struct BatchedCallContext {
     pub(super) call: Call,
@@ -250,7 +250,8 @@ impl<'a> CallGroup<'a> {
     /// Runs a job if its caller has a role for this method, and is within its rate limit.
     async fn run_authorized(&self, job: Box<dyn AnyJob + '_>, permit: Option<Permit>) -> Result<(), Failure> {
         self.check_roles().await?;
-        // After authorization, so that an unauthorized caller cannot use up a realm's rate limit.
+        // Check the rate limit after authorization, so that an unauthorized caller cannot use up a
+        // realm's limit.
         if self.method.is_on_client_port() {
             let limits = self.calls.rates.limits(&self.calls.shard, &self.call);
             self.calls.rates.admit(&limits, job.weight())?;
@@ -276,7 +277,8 @@ impl<'a> CallGroup<'a> {
         answer
     }
 
-    /// Ends the group's only call. A rate-limit refusal may be delayed, which slows down a flood.
+    /// Ends the group's only call. A rate-limit error may be delayed, to slow down a client that
+    /// floods the node.
     pub(super) async fn end_only_call<T>(
         mut self,
         result: Result<T, Failure>,

@@ -42,8 +42,8 @@ impl ExecuteOnLeader<Service> for v1::RecordConsentRequest {
     }
 }
 
-/// The consents of an account, or of the survivor of its merge. The merge is looked up only if the
-/// account has no consents of its own, so the usual read needs one row.
+/// The consents of an account, or of the account that it was merged into. The merge is looked up
+/// only if the account has no consents of its own, so the usual read needs one row.
 fn consents_of_person(rows: &RowView, id: &AccountId) -> Result<Consents, EngineError> {
     let mut found = rows.get::<kind::Consents>(id)?;
     if found.is_none()
@@ -84,7 +84,8 @@ impl Read for v1::ListConsentsRequest {
     }
 }
 
-/// Refuses an undeclared purpose, and a caller that the purpose does not list.
+/// Refuses a consent purpose that the realm has not declared, and a caller that is not among the
+/// purpose's allowed callers.
 fn require_purpose(shard: &Shard, call: &Call, realm: &Realm, name: &str) -> Result<(), Failure> {
     let Some(purpose) = realm.config.purposes.get(name) else {
         let violation = FieldViolation::new("purpose", "is not a purpose that the realm has declared");

@@ -90,7 +90,8 @@ impl ExecuteOnLeader<Service> for v1::AcknowledgeChangesRequest {
             .await?;
         let (number, consumer, missed) = changed.value;
         let gap = missed.map(|missed| describe_missed_purge(&self.consumer, &missed));
-        // Logged too, because clients from before 0.4.0 do not show the response's `gap`.
+        // Also log the missed purge, because clients before 0.4.0 do not show the response's `gap`
+        // field.
         if let Some(why) = gap.as_ref().filter(|_| changed.is_written) {
             tracing::warn!(realm = %name, why, "a consumer has missed a purge");
         }

@@ -141,8 +141,8 @@ async fn encoded_accounts(
     let others: Vec<usize> = (0..ids.len()).filter(|at| all[*at].is_none()).collect();
     let found = fresh.read_each(&others, |rows, at| accounts::read_account(rows, &ids[*at]));
     for (found, at) in found.await?.into_iter().zip(others) {
-        // Callers match the accounts by the names that they asked for. A UUID may be stored in a
-        // different case.
+        // Use the ID as requested, because callers match the results by name. A UUID may be stored
+        // in a different letter case.
         all[at] = require_readable(found)
             .ok()
             .map(|account| encode_account(fresh, account, &ids[at], mask, redactor, true));
@@ -189,8 +189,8 @@ fn encode_account(
     encoded
 }
 
-/// Returns the account, or an error if it is absent (`None`) or only a tombstone is left (its
-/// state).
+/// Returns the account if it can be read. Fails with `None` if it does not exist, and with its
+/// state if only a tombstone is left.
 fn require_readable(found: Option<Account>) -> Result<Account, Option<AccountState>> {
     let account = found.ok_or(None)?;
     if account.state() == AccountState::Deleted {

@@ -146,7 +146,8 @@ fn apply_disclosure<M: DisclosesAccounts + Rpc>(
     with_policy: Option<(DisclosurePolicy, &M)>,
     mut response: Encoded<M::Response>,
 ) -> Result<Encoded<M::Response>, Failure> {
-    // `get` has already redacted the accounts that it encoded.
+    // Accounts that the module `get` has encoded are already redacted, so only the rest of the
+    // response needs it.
     M::redact(
         &mut response.rest,
         HoldRedactor::of(&calls.shard, &call.caller, call.realm.as_ref()),

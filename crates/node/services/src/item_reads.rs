@@ -45,8 +45,8 @@ pub(super) fn realm_of(get: &GetItems) -> RealmId {
     }
 }
 
-/// Refuses a get unless its caller may read all its collections. `field` gives the field path of
-/// the key at an index, for errors.
+/// Refuses the request unless the caller may read every collection that it names. `field` maps a
+/// key's index to its field path, for error messages.
 pub(super) fn require_readable(
     calls: &Calls,
     call: &Call,
@@ -255,8 +255,8 @@ impl Read for v1::ListItemsRequest {
     }
 }
 
-/// Audits, for each account, that the items preserved by its legal holds were read, as
-/// GetHeldAccount does.
+/// Writes an audit record for each account whose items under legal hold were read, as
+/// `GetHeldAccount` does.
 async fn audit_held_reads(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::Item]) {
     let named = list.account.as_ref().map(|id| account_name(&list.realm, id));
     let owners = items.iter().map(|item| messages::account_of(&item.name));
@@ -360,9 +360,9 @@ impl ItemPage<'_> {
         Ok(is_wanted.then_some((ItemKey { place, ..key }, copy)))
     }
 
-    /// Whether the list must include expired or revoked items of an account under legal hold. The
-    /// hold copies an item only when its row is removed, which for an ended session can be days
-    /// later.
+    /// Whether the list must include this account's expired or revoked items, because it is under
+    /// legal hold. A hold preserves a copy of an item only when its row is removed, which can be
+    /// days after a session has ended.
     async fn includes_ended_held_items(&mut self, account: &AccountId) -> Result<bool, Failure> {
         if self.list.collection.as_deref() != Some(HELD_ITEMS) {
             return Ok(false);

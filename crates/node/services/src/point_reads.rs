@@ -200,8 +200,8 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         }
     }
 
-    /// Answers a call. Defers it instead if its item expires at or before `overdue`, because the
-    /// read must then wait for the log's clock. Returns whether the task should yield.
+    /// Answers one call, unless its item expires at or before `overdue`. Such a call is deferred,
+    /// because it must wait for the log clock to advance. Returns whether the task should yield.
     fn finish_read(
         &mut self,
         on: &ReadContext<'_>,

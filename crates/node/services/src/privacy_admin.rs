@@ -122,8 +122,8 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
         state == v1::KeyState::Resealing && stored.current().map(u32::from) == Some(visit.key_id);
     let mut earlier_verifier_keys = stored.earlier_verifier_keys.clone();
     let verifier_key = match stored.current() {
-        // No data key is in use yet. A proposed key may still be replaced, so no verifier key is
-        // reported.
+        // No data key is in use yet. A proposed key may still be replaced, so report no public key
+        // for verifying receipts.
         None => String::new(),
         Some(_) if shard.keys.is_receipt_key_inherited(&stored) => {
             earlier_verifier_keys.push(stored.verifier_key.clone());

@@ -165,8 +165,9 @@ fn evaluate_realm_update(
         if let Some(before) = before {
             let sessions = &mut collection.session_rules;
             sessions.follow(&before.session_rules, stamp, safe_time);
-            // Checks go by the log clock, and a raise by the safe time. So a raise would revive the
-            // sessions that have ended between the two.
+            // Refuse to raise the sessions' absolute timeout during an unconfirmed clock jump.
+            // Session checks use the log clock, but the raise is dated at `safe_time`, which
+            // excludes the jump. So it would revive the sessions that ended between the two times.
             if sessions.raise != before.session_rules.raise && safe_time < stamp.millis() {
                 violations.push(FieldViolation::new(
                     format!("realm.config.collections[\"{name}\"].ttl_max"),
@@ -211,8 +212,8 @@ fn resource_limits(config: &RealmConfig) -> impl PartialEq {
     (config.share, &config.caller_shares, kept)
 }
 
-/// Refuses to change the rules that determine the keys of identifier index rows, once the realm has
-/// had an account. The Raft proposal checks the same condition when it is applied.
+/// Refuses to change how identifiers map to index keys, once the realm has had an account. The Raft
+/// proposal checks the same condition when it is applied.
 fn check_immutable_rules(
     shard: &Shard,
     view: &dyn View,

@@ -134,8 +134,8 @@ fn set_revoked(rules: &mut AccessRules, revoke: &RevokeCertificate, now: Millis)
     Ok(true)
 }
 
-/// Refuses to lock out the caller, or to cut off running members. Nodes may share a certificate, so
-/// one revocation could otherwise end the quorum that is needed to undo it.
+/// Refuses to revoke a certificate that the caller or a running member uses. Nodes may share a
+/// certificate, so one revocation could otherwise break the quorum that is needed to undo it.
 async fn refuse_if_in_use(shard: &Shard, call: &Call, serial: &SerialNumber) -> Result<(), Failure> {
     let in_use = |why: String| Problem::new(Reason::CertificateInUse, why).fact("serial_number", serial);
     if call.serial_number() == serial.as_str() {

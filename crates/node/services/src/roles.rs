@@ -154,9 +154,9 @@ impl ExecuteOnLeader<Service> for v1::UpdateAccessRequest {
     }
 }
 
-/// Rejects a caller name that no token can have, because a rule that blocks such a caller would
-/// silently have no effect. Only a rule that grants roles (`refuses` is false) may name a token
-/// issuer that is not configured yet.
+/// Rejects a caller name that no bearer token can have, because a rule that blocks that name would
+/// silently have no effect. A rule that grants roles (`refuses` is `false`) may name a token issuer
+/// that is not configured yet.
 pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
     let of_token = name
         .trim_start_matches(CALLER_PATTERN_PREFIX)

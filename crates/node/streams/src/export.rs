@@ -50,7 +50,7 @@ const BATCH_INTERVAL: Duration = Duration::from_secs(5);
 const UNREAD_BATCHES_MAX: usize = 2;
 /// How long a caller may take to read one batch.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long an export waits for a view that is fresh enough.
+/// How long an export waits for a storage snapshot that is fresh enough.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts an ExportAccounts stream.

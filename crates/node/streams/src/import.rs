@@ -158,8 +158,7 @@ struct Import<'o> {
     calls: Arc<Calls>,
     call: Call,
     outbox: &'o Outbox<v1::ImportAccountsResponse>,
-    /// Set once an item has been started. From then on, a failure does not mean that nothing
-    /// happened.
+    /// Set once the first item has started. After that, a failed import may have had an effect.
     has_begun: &'o AtomicBool,
     options: v1::ImportOptions,
     state: ImportState,
@@ -173,7 +172,7 @@ struct Import<'o> {
     /// Orders conflicting items while they are sent separately, which is until the upgrade from
     /// release 0.1.0 is finalized.
     order: ImportOrder,
-    /// Tells the next job when it may take effect. `None` before the first job.
+    /// Signals when the next job (a group of items) may take effect. `None` before the first job.
     next_turn: Option<JobTurn>,
     /// The index of the newest item that has arrived.
     newest: u64,
@@ -248,8 +247,8 @@ impl<'o> Import<'o> {
             let unreserved = self.waiting.front().map(|item| item.index);
             self.checkpoint_if_due(unreserved.filter(|index| *index > self.state.reserved_through_index));
             let working = !self.steps.is_empty();
-            // Waits for memory only while this stream has no items in progress, because finished
-            // items free memory.
+            // Wait for memory only if this stream has no items in progress. Otherwise wait for
+            // those items, which free memory when they finish.
             let starved = self.next_items().filter(|_| !working);
             let room = !ended && self.paused_until.is_none() && self.has_room();
             // Stores the position even if nothing else happens for a while.
@@ -448,8 +447,8 @@ impl<'o> Import<'o> {
             self.position = self.position.max(result.index);
         }
         if ended && self.steps.is_empty() && self.waiting.is_empty() && failed.is_none() {
-            // Store the final position before sending the last result, because the caller takes
-            // that result to mean that it is stored.
+            // Store the final position before sending the last result. The caller takes that result
+            // as proof that the position is stored.
             self.store_final_position().await?;
         }
         crash_point!("import.settled-not-reported").await;
@@ -535,7 +534,8 @@ async fn wait_for_checkpoint(checkpoint: &mut Option<Checkpoint>) -> Result<Impo
 }
 
 /// The timestamp to put into an item's request ID. All items in a segment (a range of indexes)
-/// share it. If the segment is no longer stored, it is 0, so the request ID is refused as expired.
+/// share it. If the segment is no longer stored, the timestamp is 0, so the request ID is refused
+/// as expired.
 fn request_id_timestamp(state: &ImportState, index: u64) -> Millis {
     let segment = state
         .segments

@@ -136,7 +136,8 @@ impl<T: Send + 'static> Outbox<T> {
         }
     }
 
-    /// Ends the stream. If there is no space for an error, it replaces the unread answers.
+    /// Ends the stream. If `result` is an error and the buffer is full, the error replaces the
+    /// unread responses.
     pub(crate) fn end(self, result: Result<(), Failure>) {
         let Err(failure) = result else { return };
         if let Err(TrySendError::Full(error)) = self.sender.try_send(Err(failure.into())) {

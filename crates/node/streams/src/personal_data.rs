@@ -51,7 +51,7 @@ const MESSAGE_BYTES: usize = 1024 * 1024;
 /// How long a caller may take to read one message, and how many may be unread.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 const UNREAD_MESSAGES_MAX: usize = 2;
-/// How long an export waits for a view that is fresh enough.
+/// How long an export waits for a storage snapshot that is fresh enough.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Begins an export. With `with_session_values`, it has the values of sessions, but not their keys.
@@ -66,8 +66,8 @@ pub async fn start(
     let deadline = call.deadline.at_most(VIEW_TIMEOUT);
     let fresh = loop {
         let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
-        // A stream cannot be restarted if it meets an item that is about to expire. So check the
-        // view's freshness as if one expired right after it.
+        // The export cannot restart with a newer snapshot if it finds an item that is about to
+        // expire. So check the snapshot's freshness now, as if an item expired 1 ms after it.
         if fresh
             .may_serve_expiring_items(Some(fresh.log_clock()?.plus(1)))
             .await?

@@ -7,8 +7,8 @@
 
 use holdfast_node_base::budget::Priority;
 
-/// How many changes a stream may fall behind for lack of CPU time. Under full load, a node applies
-/// this many in a fraction of a second.
+/// How far a stream's lag, in changes, may grow for lack of CPU time before its priority is raised.
+/// Under full load, a node applies this many changes in a fraction of a second.
 const LAG_GROWTH_MAX: u64 = 1_000;
 
 /// Tracks the lag of a change stream, in changes, to choose its priority.

@@ -46,7 +46,7 @@ const UNREAD_CHUNKS_MAX: usize = 2;
 /// How long a caller may take to read one chunk. This is long, because a caller that stores chunks
 /// in a bucket may have to wait out an outage of that bucket.
 const READ_TIMEOUT: Duration = RetryPolicy::DURATION_MAX.saturating_add(Duration::from_secs(60));
-/// How long an export waits for a view that is fresh enough.
+/// How long an export waits for a storage snapshot that is fresh enough.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts an ExportState stream.

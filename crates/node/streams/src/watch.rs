@@ -62,7 +62,7 @@ pub type ChangeStream = Pin<Box<dyn Stream<Item = Result<v1::WatchAccountsRespon
 const UNREAD_MESSAGES_MAX: usize = 2;
 /// How long a caller may take to read one message.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long a stream waits for a first view that is fresh enough.
+/// How long a new stream waits for a storage snapshot that is fresh enough.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 /// An idle stream sends a message this often.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);

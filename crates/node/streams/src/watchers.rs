@@ -8,8 +8,8 @@ use holdfast_node_base::metric_definitions::{WATCH_LAG_SECONDS, WATCH_STREAMS};
 use holdfast_types::Millis;
 use parking_lot::Mutex;
 
-/// Maximum number of consumer names used as metric labels. A time series stays until the process
-/// ends, and callers choose the names.
+/// The most consumer names that are used as metric labels. A limit is needed because callers choose
+/// the names, and a time series stays until the process ends.
 const METRIC_NAMES_MAX: usize = 100;
 /// The metric label for all consumers beyond [`METRIC_NAMES_MAX`].
 const OTHERS_LABEL: &str = "others";

@@ -20,8 +20,8 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
         return Ok(());
     };
     let rules = rules::enforced_rules(shard)?;
-    // An overlong caller name could get roles through a wildcard rule, but would be too long for a
-    // rule of its own that revokes them.
+    // Refuse a caller name that is too long. It could get roles by matching a wildcard rule, but
+    // would not fit into an exact rule that revokes them.
     if call.caller.as_str().len() > CALLER_BYTES_MAX
         && rules
             .as_ref()

@@ -43,9 +43,9 @@ const LISTING_ROLES: &[Role] = &[Reader, Pipeline, Application, Login];
 pub enum AccountSelection {
     /// The response discloses no account.
     Nothing,
-    /// The request names its accounts.
+    /// The request identifies each of its accounts explicitly.
     Named,
-    /// The request names many accounts, only to read them.
+    /// The request is a batch read of explicitly identified accounts.
     Batch,
     /// The request searches for the accounts that match a condition.
     Found,
@@ -120,8 +120,8 @@ impl DisclosurePolicy {
         Ok(())
     }
 
-    /// Reserves one account of the caller's daily limit before a write, or refuses the write. The
-    /// response cannot be withheld afterwards, because the caller must learn what it has changed.
+    /// Reserves room for one account in the caller's daily disclosure limit, or refuses the write.
+    /// This runs before the write, because the response to a completed write cannot be withheld.
     pub fn reserve_for_write(self, calls: &Calls, call: &Call) -> Result<Option<Reservation>, Failure> {
         let Some(limit) = self.limit else { return Ok(None) };
         let left = calls

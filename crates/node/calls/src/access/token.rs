@@ -1,5 +1,5 @@
-//! Refuses calls with an expired token, and all token callers while the cluster cannot give them
-//! roles.
+//! Refuses calls with an expired bearer token. Also refuses all callers with a token until the
+//! upgrade is finalized and roles are enforced.
 
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::{Shard, rules};
@@ -8,9 +8,9 @@ use holdfast_wire::status::{Problem, Reason};
 
 use crate::call::Call;
 
-/// Refuses an expired bearer token, and any caller with a token while the cluster cannot give roles
-/// to such callers. These callers are recognised by their name, because a forwarded call does not
-/// carry its token.
+/// Refuses an expired bearer token. Also refuses any token until the cluster supports tokens and
+/// enforces roles. A forwarded call does not carry its token, so such a caller is recognised by the
+/// prefix of its name.
 pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     let name = call.caller.as_str();
     if !name.starts_with(TOKEN_CALLER) {

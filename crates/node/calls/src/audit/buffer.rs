@@ -11,7 +11,7 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of batches in the buffer.
 const BATCHES_MAX: usize = 32;
 
-/// The records since the last flush.
+/// The audit records that were added since the last flush.
 #[derive(Debug, Default)]
 pub(super) struct RecordBuffer {
     parts: Vec<RecordBatch>,

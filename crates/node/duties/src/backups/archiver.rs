@@ -20,8 +20,8 @@ use crate::backups::Backups;
 
 /// A file of the log archive is closed once it has this many bytes, before compression.
 const LOG_FILE_BYTES: usize = 32 << 20;
-/// If this node's log lacks the next entry, it waits this many intervals for another node to
-/// archive the entry. Then it leaves a gap in the archive.
+/// If this node's log lacks the next entry to archive, the node waits this many archiving intervals
+/// for another node to archive that entry. Then it leaves a gap in the archive.
 const INTERVALS_BEFORE_A_GAP: u32 = 10;
 /// The pause between two checks of the log archive while a new file is due, but no node has written
 /// it.
@@ -37,8 +37,8 @@ pub async fn archive_log(backups: Arc<Backups>) {
     let Some(section) = &backups.node.config.backup else {
         return;
     };
-    // Storage requests fail fast, because the next check resumes where the last one failed. They
-    // run at normal priority, or the archive would fall behind on a busy node.
+    // Requests to the backup location fail fast, because the next check resumes where the last one
+    // failed. Archiving runs at normal priority, or it would fall behind on a busy node.
     let place = open_backup_location(&backups, section, Priority::Normal)
         .await
         .fail_fast();
@@ -209,9 +209,9 @@ impl<'c> Archiver<'c> {
         Ok(())
     }
 
-    /// Finds the end of the log archive, and checks that this node may continue it. `false`: it
-    /// cannot tell yet. If the archive is new, this waits up to `first_ledger` for the erasure
-    /// ledger to exist.
+    /// Finds the end of the log archive, and checks that this node may continue it. Returns `false`
+    /// if that cannot be decided yet. If the archive is new, this waits up to `first_ledger` for
+    /// the erasure ledger to exist.
     async fn find_archive_end(&mut self, first_ledger: Duration) -> Result<bool, Problem> {
         let stalled_updated = self.stalled_updated.take();
         if self.backups.shard.group.bootstrap_id().is_none() {
@@ -300,8 +300,9 @@ impl<'c> Archiver<'c> {
         }
     }
 
-    /// Checks that this node could continue the archive, also if it is not its turn. `is_new`: the
-    /// last file was written since the previous check.
+    /// Checks that this node has the encryption key needed to continue the log archive, even if
+    /// another node is writing it now. `is_new` is set if the newest archive file was written since
+    /// the previous check.
     async fn check_key(&mut self, is_new: bool) -> Result<(), Problem> {
         let key = current_key(self.section)?;
         let encryption = match self.end.as_ref().filter(|_| !self.is_mine) {

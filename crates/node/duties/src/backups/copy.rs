@@ -88,9 +88,9 @@ impl<'c> BackupCopier<'c> {
         schedule: &mut Schedule<'_>,
         key: Option<&Key>,
     ) -> Result<Option<Manifest>, Problem> {
-        // Each attempt reopens the backup's snapshot, so the engine would keep it for as long as
-        // the backup location fails. But the snapshot still has accounts that were purged since. So
-        // it is released after too long without progress.
+        // Release the backup's snapshot after too long without progress, because it still contains
+        // accounts that were purged since. The engine would not release it while the backup
+        // location fails, because each attempt reopens it.
         if self.progressed.elapsed() >= KEPT_VIEW_IDLE_MAX {
             self.release_view().await;
             return Ok(None);

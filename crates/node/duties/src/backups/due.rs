@@ -19,7 +19,8 @@ use tokio::time::Instant;
 const CONCURRENT_HEADER_READS: usize = 16;
 /// The check of the archived log stores its progress each time it has examined this many files.
 const EXAMINED_FILES: usize = if cfg!(test) { 2 } else { sizes::EXAMINED_FILES };
-/// A backup that is further in the future than this was made while the clocks were wrong.
+/// A backup whose date is more than this many milliseconds in the future was made while the clocks
+/// were wrong.
 const FUTURE_BACKUP_MS_MAX: u64 = 300_000;
 /// How often all files of the log archive are listed, to find lost ones.
 const RELIST_PAUSE: Duration = Duration::from_secs(86_400);
@@ -193,8 +194,9 @@ impl<'p> Schedule<'p> {
             return Ok(NextBackup::Due(DueReason::First));
         };
         let shard = newest.shard()?;
-        // A backup is recent if it is so with or without the unconfirmed clock jumps. A new backup
-        // would not help after such a jump, because its name would get the date from before it.
+        // A backup counts as recent if it is recent by either time: with or without the unconfirmed
+        // clock jumps. A new backup would not help after such a jump, because it would be dated
+        // before the jump, too.
         let is_recent = |time: Millis| {
             let is_at =
                 |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_BACKUP_MS_MAX);

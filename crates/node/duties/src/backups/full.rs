@@ -21,9 +21,9 @@ use super::due::{DueReason, NextBackup, Schedule};
 use super::{Problem, current_key, full_interval, open_backup_location};
 use crate::backups::Backups;
 
-/// The delay after the start, and the longest interval between two ticks. At each tick, this node
-/// checks whether it archives the log and whether the key has changed. During a backup, it writes a
-/// heartbeat instead.
+/// The longest interval between two ticks of the backup task, and the delay before the first. At
+/// each tick, this node checks whether it is the log archiver and whether the backup key has
+/// changed. During a backup, it writes a heartbeat instead.
 const TICK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// An incomplete backup counts as interrupted once the node that writes it has missed this many
 /// heartbeats.

@@ -41,9 +41,9 @@ impl ArchiveTurn {
         }
     }
 
-    /// Whether it is this node's turn to archive the log. `age` is that of the newest archived
-    /// entry, and `stalled` is how long this node has seen no new file. After an outage, the age
-    /// alone would start all nodes at once, although the first one is already catching up.
+    /// Whether it is this node's turn to archive the log. `age` is the age of the newest archived
+    /// entry, and `stalled` is how long this node has seen no new archive file. After an outage,
+    /// `age` alone would make all nodes archive at once, although the first is already catching up.
     pub(super) fn has_begun(&self, age: Duration, stalled: Duration) -> bool {
         age >= self.due_age && stalled >= self.delay
     }

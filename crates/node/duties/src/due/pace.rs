@@ -9,8 +9,8 @@ use holdfast_markers::sizes::STEP_ITEMS_MAX;
 
 use super::{CHANGES_PER_ENTRY, URGENT_LOG_ENTRIES_MAX};
 
-/// How many expired items cleanup may have to remove for each item that clients write. It is above
-/// 1 to make up for the pauses between cleanup rounds.
+/// For each item that clients write, cleanup must remove up to this many expired items. The value
+/// is above 1 to make up for the pauses between cleanup rounds.
 const REMOVALS_PER_WRITE: usize = 2;
 /// The most item cleanups in an urgent (unthrottled) step. This bounds the step's memory.
 const CLEANUPS_MAX: usize = URGENT_LOG_ENTRIES_MAX * CHANGES_PER_ENTRY;

@@ -57,8 +57,8 @@ async fn require_key_lost_on_this_node(
     if !shard.keys.is_locked(stored) {
         return Err(format!("the leader has the keys; {ROTATE_HINT}"));
     }
-    // Wrapping the new keys will prove that the source of the current root key works. Nothing
-    // proves that for the previous root key, which may only be unreachable and not lost.
+    // The current root key is tested when it wraps the new data keys. The previous root key gets no
+    // such test, and may only be unreachable rather than lost.
     if shard.node.config.previous_root_key.is_some() {
         return Err(
             "the leader's [previous_root_key] may only need a new token or path; fix it, or remove it".into(),

@@ -192,7 +192,7 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
     Ok(())
 }
 
-/// The mutation with which the proposed keys take effect.
+/// Builds the mutation that makes the proposed data keys the active ones.
 fn activate_proposed(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> {
     let before = stored.value.current();
     let verifier_key = std::mem::take(&mut stored.value.proposed_verifier_key);
@@ -206,9 +206,9 @@ fn activate_proposed(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation
     stored.value.keys = std::mem::take(&mut stored.value.proposed);
     stored.value.resealed &= stored.value.current() == before;
     let mut mutation = stored.mutation();
-    // The data files still have the keys wrapped by the old root key, so request an erasure
-    // compaction. If the data key has changed too, the re-encryption scan requests that compaction
-    // when it ends.
+    // The data files still contain data keys wrapped by the old root key, so request a compaction
+    // that rewrites the files. If the data key has changed too, the re-encryption scan requests
+    // that compaction when it ends.
     if stored.value.resealed {
         mutation.extend(shard.read_applied(|view| ledger::append(view, [(None, &Erasure::Replaced)]))?);
     }

@@ -190,7 +190,8 @@ fn report_repairs(copier: &mut LedgerCopier) -> bool {
     !repaired.is_empty()
 }
 
-/// Raises an alarm if a related cluster has continued to erase after this one was restored.
+/// Raises an alarm if a related cluster, such as the one that this cluster was restored from, has
+/// erased accounts since the restore.
 async fn check_related_clusters(
     privacy: &Privacy,
     place: &Place,
@@ -214,9 +215,9 @@ async fn check_related_clusters(
     Ok(())
 }
 
-/// Marks erasures as final once all members have compacted the erased data out of their files, and
-/// the backup location has no data from before that compaction was requested. Reverts the mark if
-/// older data has appeared there.
+/// Marks erasures as final once no data file or backup has the erased data: all members have
+/// compacted their files, and the backup location has nothing from before that compaction was
+/// requested. Reverts the mark if an older backup has appeared.
 async fn mark_erasures_final(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
     let cluster_id = privacy.shard.node.cluster_id().to_string();
     let found = OldestBackupTimes::read(place, &cluster_id)

@@ -39,7 +39,8 @@ pub struct RetentionEffects {
     pub last: Option<AccountId>,
 }
 
-/// Examines the accounts after this one, until `found_max` of them have something that has expired.
+/// Scans the accounts after `after`, until it has found `found_max` accounts that have expired or
+/// have expired attributes.
 pub fn find(
     rows: &RowView,
     rules: &Retention,

@@ -71,8 +71,8 @@ pub async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> 
             // Drop the compaction requests whose erased data is gone from all backups, except the
             // newest. That one is needed to notice if an older backup reappears.
             stages.orders.retain(|earlier| earlier.number >= stages.settled);
-            // If too many compaction requests are stored, drop one. Its erasures then become final
-            // together with those of the new request.
+            // If too many compaction requests are stored, drop one. The erasures that it covered
+            // are then reported as final only when those of the new request are.
             if stages.orders.len() >= COMPACTION_ORDERS_MAX {
                 stages.orders.pop();
             }

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 
 use super::is_temporary;
 
-/// A task is stuck if its errors span this time, without a successful round between them.
+/// A task counts as stuck if it keeps failing for this long, without a successful round.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(300);
 /// A task is also stuck if a round takes no step for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// Each start and each election causes temporary errors. A task's status shows them only once they
-/// have lasted this long.
+/// A task's status shows temporary errors only once they have lasted this long, because each node
+/// start and each election causes some.
 const TRANSIENT_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]

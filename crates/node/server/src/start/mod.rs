@@ -68,14 +68,15 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for the other nodes' connections to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The final log archiving ends at the latest this long after the shutdown began. The steps before
-/// it take at most 21 s, and those after it 4 s. The systemd unit and the chart allow 60 s in all.
+/// The final log archiving ends at the latest this long after the shutdown began. The earlier
+/// shutdown steps take at most 21 s, and the later ones 4 s. The systemd unit and the Helm chart
+/// allow 60 s in all.
 const ARCHIVE_DEADLINE: Duration = Duration::from_secs(50);
-/// How long a shutdown waits until the collector has the last traces.
+/// How long a shutdown waits for the last traces to be sent to the collector.
 const TRACES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a read replica measures its staleness, in milliseconds. A read with a bound of a
-/// second then needs no round trip, anywhere on Earth.
+/// How often a read replica measures its staleness, in milliseconds. A read that tolerates one
+/// second of staleness then needs no round trip to the leader, however far away that is.
 const REPLICA_PROBE_MS: u64 = 250;
 
 /// A running node.
@@ -234,7 +235,8 @@ impl NodeHandle {
         self.observer.members.rebuilding.set_former_ids(former_ids);
     }
 
-    /// Tells a node that was rebuilt how much damaged data it still keeps. `None`: none.
+    /// Tells a rebuilt node about the damaged data that is still on its disk. `None` means that
+    /// there is none.
     pub fn report_damaged_data(&self, damaged: Option<DamagedData>) {
         self.observer.members.rebuilding.set_damaged_data(damaged);
     }

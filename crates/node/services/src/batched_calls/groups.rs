@@ -15,8 +15,9 @@ use super::{Batch, QueuedCall, RunningCalls, needs_barrier};
 use crate::call_group::CallGroup;
 use crate::point_reads::{self, PointRead, ReadyResponse};
 
-/// A group uses the earliest deadline of its calls. That may shorten a call's timeout by at most
-/// one part in this many. Clients send their remaining time, so timeouts are rarely exactly equal.
+/// A group of calls uses the earliest of their deadlines. This may shorten a call's timeout by at
+/// most the timeout divided by this number. A tolerance is needed because clients send their
+/// remaining time, so timeouts are rarely equal.
 const TIMEOUT_TOLERANCE_DIVISOR: u32 = 100;
 
 /// What the calls of a group must have in common.

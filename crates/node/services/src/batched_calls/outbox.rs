@@ -19,7 +19,7 @@ const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// A message takes no more responses once it has this size. Most clients accept 4 MiB.
 const MESSAGE_BYTES: usize = 256 << 10;
 
-/// A message, and the memory that it is charged until the caller has read it.
+/// A response message, and the memory reserved for it until the caller has read it.
 type ChargedMessage = (v1::BatchResponse, Vec<MemoryCharge>);
 
 pub(super) struct Outbox {

@@ -62,7 +62,8 @@ pub(super) fn confirmed_purge_progress(
             timestamp_at_position(view, &cursor.position)?.min(stamp_before(purged.stamp))
         }
     };
-    // Receipts never say that a consumer has acknowledged a purge from before its registration.
+    // Start at the consumer's registration time, because an erasure receipt must not say that a
+    // consumer has acknowledged an earlier purge.
     let registered = stamp_before(clock::corrections(view)?.stamp_at(Millis(consumer.create_time_ms + 1)));
     let known = registered.max(Stamp(consumer.acknowledged_stamp));
     let doubtful = cursor.purges_after.min(through);

@@ -160,7 +160,8 @@ impl<'a> ReadContext<'a> {
         *self.check_time.get_or_init(|| self.clock.max(self.fresh.now()))
     }
 
-    /// The fields that complete a cached response.
+    /// The per-call fields that are added to a cached response: the consistency token and the check
+    /// time.
     pub(crate) fn call_fields(&self) -> &CallFields {
         self.call_fields
             .get_or_init(|| CallFields::new(&self.token, &timestamp(self.check_time())))

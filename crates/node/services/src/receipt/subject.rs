@@ -64,7 +64,8 @@ impl SubjectLookup<'_> {
         KnownRealm::find(self.shard, self.view, (self.realm, None), (self.caller, ROLES))
     }
 
-    /// The purged realms that the caller may know of, oldest first.
+    /// The purged realms with this name, oldest first. Empty if the caller lacks the role to see
+    /// them.
     fn purged_realms(&self) -> Result<Vec<PurgedRealm>, Failure> {
         match rules::enforced_rules(self.shard)? {
             Some(rules) if !rules.value.allow(self.caller.as_str(), None, ROLES) => Ok(Vec::new()),
@@ -137,8 +138,8 @@ impl SubjectLookup<'_> {
         Err(Problem::account_not_readable(None).into())
     }
 
-    /// The subject for a purged account. `person` is the account with this ID, or the survivor of
-    /// its merge.
+    /// The receipt subject for a purged account. `person` is the account with this ID, or the
+    /// account that it was merged into.
     async fn purged_account(
         &self,
         realm: &Arc<Versioned<Realm>>,

@@ -32,8 +32,9 @@ pub(super) const ITEM_RETRY_WINDOW: Duration = Duration::from_secs(60);
 /// The pause between two attempts for an item.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long a job that was evaluated early waits for earlier jobs to finish. After that, it is
-/// evaluated again once they have, so that the caller's roles are checked again.
+/// How long a job (a group of import items) that was evaluated in advance waits for earlier jobs.
+/// After a longer wait, the job is evaluated again once they finish, so that the caller's roles are
+/// checked again.
 const EARLY_JOB_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Signals when an import job may take effect: once all items before it have their final results.
@@ -175,7 +176,8 @@ impl ItemSender {
         }
     }
 
-    /// Whether an earlier stream finished this item, and its result has expired.
+    /// Whether an earlier stream of this import finished the item, and the item's request ID has
+    /// expired since.
     pub(super) fn has_expired(&self, index: u64, failure: &Failure) -> bool {
         index <= self.finished_through && failure.reason() == Reason::RequestIdExpired
     }

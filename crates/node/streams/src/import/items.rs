@@ -166,8 +166,8 @@ pub(super) fn result_of(
     }
 }
 
-/// What was done with an item. The request records of older releases do not say this, so it is
-/// derived from the revision.
+/// Whether the item created, updated or skipped its account. Results stored by older releases do
+/// not say, so it is then derived from the account's revision and the import mode.
 fn action_of(done: &Done, mode: ImportMode) -> v1::ImportAction {
     match (done.action, mode) {
         (Some(ImportAction::Created), _) => v1::ImportAction::Created,
@@ -185,9 +185,9 @@ fn is_permanent(problem: &Problem) -> bool {
         problem.code(),
         Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition
     ) || problem.reason == Reason::EtagMismatch;
-    // These reasons are not the item's fault. After an expired request ID the stream ends, and the
-    // next stream gives the item a new one. After an unfinished upgrade is finalized, the import
-    // can continue.
+    // These errors are not caused by the item, and a later attempt can succeed. An expired request
+    // ID ends the stream, and the next stream gives the item a new ID. An unfinished upgrade can be
+    // finalized.
     own && !matches!(
         problem.reason,
         Reason::RealmNotFound | Reason::RequestIdExpired | Reason::UpgradeUnfinished | Reason::RealmMirrored

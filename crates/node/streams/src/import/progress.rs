@@ -128,10 +128,9 @@ fn apply_checkpoint(
         .iter()
         .rev()
         .find(|segment| segment.from_index <= progress.resume_after_index + 1);
-    // A segment (a range of items whose request IDs share a creation time) is replaced once its age
-    // is three quarters of the request window, even if its unfinished items have been tried. A slow
-    // import may have most of its reserved items still ahead, and their request IDs must not
-    // expire.
+    // Items in a segment (a range of indexes) share the timestamp in their request IDs. Replace a
+    // segment once it is three quarters as old as the request window, even if its unfinished items
+    // were already tried. Otherwise a slow import's remaining request IDs would expire.
     let from_index = if age_ms(in_use) >= window_ms / 4 * 3 {
         Some(progress.resume_after_index + 1)
     } else if age_ms(progress.segments.last()) >= window_ms / 2 {

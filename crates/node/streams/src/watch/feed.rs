@@ -168,9 +168,9 @@ impl Feed {
         self.include_accounts && states.into_iter().all(|state| self.filter.has_state(state))
     }
 
-    /// Whether the change is a purge in this realm that the rest of the snapshot will not show. A
-    /// merge and its undoing count too: they remove a person's data from an account that gets no
-    /// event when that person is purged.
+    /// Whether the change is a purge in this realm that the rest of the initial snapshot will not
+    /// show. A merge and its undoing count as purges: they move a person's data out of an account,
+    /// which then gets no event when that person is purged.
     fn must_send_purge(&self, change: &ChangeRow) -> bool {
         let event = &change.event.value;
         matches!(

@@ -112,7 +112,7 @@ impl Subscription {
         Ok((StreamStart::Changes(feed), subscription))
     }
 
-    /// The realm as it is now, if the caller may still follow it.
+    /// The current state of the stream's realm. Fails if the caller may no longer watch it.
     pub(super) fn realm(&self, shard: &Shard, call: &Call) -> Result<KnownRealm, Failure> {
         let meant = (&self.name, Some(self.number));
         KnownRealm::find(

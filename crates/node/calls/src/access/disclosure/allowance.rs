@@ -18,7 +18,8 @@ const QUOTA_PERIOD: Duration = Duration::from_secs(86_400);
 #[derive(Debug, Default)]
 pub struct DisclosureQuotas(Mutex<BTreeMap<String, SeenAccounts>>);
 
-/// A reservation for a write. It counts as one account until it is dropped.
+/// A slot in a caller's daily limit of accounts, held by a write in progress. It counts as one
+/// account until it is dropped.
 pub(crate) type Reservation = Arc<()>;
 
 #[derive(Debug)]
@@ -30,8 +31,8 @@ struct SeenAccounts {
 }
 
 impl DisclosureQuotas {
-    /// Counts these accounts, unless the caller would then have seen more than `limit`. The error
-    /// is the time until its count resets.
+    /// Adds these accounts to the caller's daily count, unless the count would exceed `limit`. The
+    /// error is the time until the count resets.
     pub(super) fn take(
         &self,
         caller: &str,
