@@ -1,4 +1,4 @@
-//! Binary values that people and other programs write as text.
+//! Decodes binary values from their text encodings, Base64 and Base32.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;

@@ -23,8 +23,8 @@ pub fn open(path: &Path) -> std::io::Result<File> {
         .mode(OWNER_ONLY_MODE)
         .open(path)?;
     if file.metadata()?.permissions().mode() & 0o077 != 0 {
-        // This fails if the file belongs to another user. Its permissions are then that user's
-        // decision.
+        // Ignore a failure, which occurs if another user owns the file. That user then decides its
+        // permissions.
         let _ = file.set_permissions(std::fs::Permissions::from_mode(OWNER_ONLY_MODE));
     }
     Ok(file)
@@ -63,8 +63,9 @@ pub fn is_stdin(path: &Path) -> bool {
     )
 }
 
-/// Standard output or standard error, if `path` means one of them. They must not be opened by name:
-/// if they are redirected to a file, that would write over its beginning.
+/// Standard output or standard error, if `path` names one of them. These streams must not be
+/// reopened by path: if a stream is redirected to a file, that would overwrite the file's
+/// beginning.
 pub fn output_stream(path: &Path) -> std::io::Result<Option<File>> {
     let stream = match path.to_str() {
         Some("-" | "/dev/stdout") => std::io::stdout().as_fd().try_clone_to_owned()?,

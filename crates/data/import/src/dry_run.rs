@@ -42,7 +42,8 @@ pub fn key(id: &AccountId) -> String {
     }
 }
 
-/// The rules that decide whether an account can be imported. All others stay at their defaults.
+/// Keeps only the realm settings that decide whether an account can be imported. All others get
+/// their defaults.
 fn import_relevant_rules(config: v1::RealmConfig) -> RealmConfig {
     RealmConfig {
         max_record_bytes: config.max_record_bytes,

@@ -1,4 +1,5 @@
-//! The options for accounts that exist, and the counts of what those accounts lose.
+//! The import options for updating existing accounts, and counts of the data that the import
+//! overwrites in them.
 
 use std::collections::BTreeMap;
 
@@ -95,7 +96,8 @@ pub(super) struct OverwriteStats {
 }
 
 impl OverwriteStats {
-    /// Notes the result of a line whose account was exported at this revision.
+    /// Counts the line as stale if it has updated an account that had changed since the revision
+    /// `exported`.
     pub(super) fn record_result(&mut self, line: u64, exported: Option<u64>, result: &v1::ImportItemResult) {
         if result.action() == v1::ImportAction::Updated
             && exported.is_some_and(|exported| exported < result.revision.saturating_sub(1))

@@ -135,7 +135,8 @@ impl Input {
         }
     }
 
-    /// Returns the records. If the meanings of a table's columns were guessed, `say` gets them.
+    /// Returns the records. If the input is another program's table, `say` is called with the
+    /// meanings of its columns.
     pub fn records(mut self, say: impl FnOnce(ColumnMeanings)) -> Result<Records, Error> {
         let records = match self.opened.take() {
             Some(records) => records,

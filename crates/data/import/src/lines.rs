@@ -53,7 +53,7 @@ pub fn items(
     let (sender, receiver) = mpsc::channel(READ_AHEAD_MAX);
     tokio::task::spawn_blocking(move || {
         let send = |read| sender.blocking_send(read).ok();
-        // Sending fails if the import has ended.
+        // Ignore a send error, which only means that the import has ended.
         let _ = match open() {
             Ok(records) => read_and_convert(records, wanted).try_for_each(send),
             Err(failure) => send(Err(failure)),

@@ -1,4 +1,4 @@
-//! The modes of an import, and what each one asks of its input.
+//! The import modes, and their requirements on the input.
 
 use clap::ValueEnum;
 use holdfast_client::v1;

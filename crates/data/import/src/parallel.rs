@@ -50,7 +50,7 @@ pub(super) fn convert_records<T: Send + 'static>(
         let (found, turns, work) = (found.clone(), sender.clone(), work.clone());
         thread::spawn(move || {
             while let Some((taken, results)) = take_batch(&found, &turns) {
-                // Sending fails if the caller has stopped.
+                // Ignore a send error, which only means that the caller has dropped the iterator.
                 let _ = results.send(taken.into_iter().filter_map(&*work).map(Ok).collect());
             }
         });

@@ -70,10 +70,9 @@ fn is_rejects_file_entry(line: &[u8]) -> bool {
 }
 
 impl Rejects {
-    /// Opens the list. An earlier run may have listed records after `after`, the point up to which
-    /// its report is known to be complete. Those entries are removed, including one that was only
-    /// partly written, because their results arrive again. Also returns the number of remaining
-    /// entries, by reason.
+    /// Opens the rejects file, and removes the entries for records after the index `after`,
+    /// including a partly written one. An earlier run's report is complete only up to `after`, so
+    /// the later results arrive again. Also returns the number of remaining entries, by reason.
     pub fn open(path: &Path, after: u64) -> std::io::Result<(Self, BTreeMap<String, u64>)> {
         if is_special_file(path) {
             let file = match files::output_stream(path)? {

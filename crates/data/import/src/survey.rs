@@ -84,7 +84,7 @@ impl ClaimSorter for Vec<Claim> {
 const RANK_UNVERIFIED: u64 = 2;
 const RANK_HAS_EXTERNAL_LOGIN: u64 = 1;
 
-/// An identifier that this record shares with another record, which has priority for it.
+/// A conflict over an identifier: another record in the file has it too, and has priority.
 pub(super) struct IdentifierConflict {
     pub(super) message: String,
     /// Whether the record with priority comes later in the file. If this record were sent, the

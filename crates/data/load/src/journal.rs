@@ -13,7 +13,8 @@ use crate::{Error, Result};
 /// each entry has the same data as raw text and as a parsed item.
 const ZSTD_LEVEL: i32 = -1;
 
-/// A [line](crate::reading::Line), and the result of evaluating it on the empty state.
+/// The journal entry of an [input line](crate::reading::Line), with the result of evaluating the
+/// line on the empty state.
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(crate) struct Entry {
@@ -25,7 +26,8 @@ pub(crate) struct Entry {
     /// it.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub(crate) item: Option<Bytes>,
-    /// `None`: no rows were spilled, and any item must be evaluated later, in input order.
+    /// The line's import result. `None`: no rows were written to the temporary files, and the
+    /// line's item, if any, must be evaluated later, in input order.
     #[prost(message, optional, tag = "4")]
     pub(crate) result: Option<v1::ImportItemResult>,
     #[prost(int64, tag = "5")]

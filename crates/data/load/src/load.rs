@@ -30,7 +30,8 @@ pub(crate) struct Checkpoint {
     facts: ResumeParameters,
     pub(crate) import_id: String,
     pub(crate) initial_state: InitialState,
-    /// The key of the temporary files, sealed with the data key if there is one.
+    /// The encryption key of the temporary files. It is itself encrypted with the cluster's data
+    /// key, if there is one.
     key: Vec<u8>,
     pub(crate) layout: SpillLayout,
     /// The durable length of each temporary file.
@@ -38,7 +39,8 @@ pub(crate) struct Checkpoint {
     pub(crate) read: InputPosition,
     /// Whether the input has been read to its end.
     pub(crate) is_read: bool,
-    /// The number of rows in the staged tables of all completely sorted files.
+    /// The number of rows that were written to staged tables from the temporary files whose sorting
+    /// is complete.
     pub(crate) sorted_rows: u64,
     /// The load's summary as JSON. Set once all rows are stored.
     summary: Option<String>,
@@ -232,7 +234,8 @@ impl Load<'_> {
             .evaluator
             .stamp(self.checkpoint.lock().read.index)
             .next(now());
-        // The stamp of this row marks the time from which the change log is complete.
+        // The stamp (row version) of the bootstrap row marks the time from which the change log is
+        // complete.
         self.write(stamp, &[bootstrap::write(FEATURE_LEVEL)])?;
         let state = State {
             digest: rand::random(),
@@ -248,8 +251,8 @@ impl Load<'_> {
 fn remove_temporary_files(params: &LoadParams) -> Result<()> {
     if params.folder.try_exists()? {
         std::fs::remove_dir_all(&params.folder)?;
-        // Sync the removal. Erasure compaction would not find files that reappear after a power
-        // failure.
+        // Sync the parent directory. Otherwise the removed files could reappear after a power
+        // failure, with personal data that no erasure would remove.
         if let Some(parent) = params.folder.parent() {
             std::fs::File::open(parent)?.sync_all()?;
         }

@@ -1,4 +1,5 @@
-//! Evaluates each line on the empty state, and spills what later stages need.
+//! The stage `reading`: evaluates each input line on the empty state, and writes what later stages
+//! need to temporary files.
 //!
 //! The threads work in rounds. Between two rounds, the files contain exactly the lines read so far.
 //! They are synced during the next round, and only then are their lengths stored in the checkpoint.
@@ -75,8 +76,8 @@ impl View for ClaimTrackingView {
     }
 }
 
-/// The hash that stands for all rows of an account when collisions are detected. An account without
-/// a given ID needs none, because derived IDs are unique.
+/// The hash of an account ID, used to detect lines that access the same account. `None` for an
+/// empty ID, because generated IDs are unique.
 fn account_hash(id: &str) -> Option<u64> {
     (!id.is_empty()).then(|| {
         uuid::Uuid::try_parse(id).map_or_else(|_| xxh3_64(id.as_bytes()), |uuid| xxh3_64(uuid.as_bytes()))
@@ -92,8 +93,8 @@ pub(crate) fn read_realm(
 }
 
 impl Load<'_> {
-    /// Evaluates and spills the input after the last checkpoint. `total` is the input's approximate
-    /// size, in bytes or users.
+    /// Evaluates the input after the last checkpoint, and writes the results to the temporary
+    /// files. `total` is the input's approximate size, in bytes or users.
     pub(crate) fn read<T>(
         &self,
         total: Option<u64>,
@@ -253,7 +254,7 @@ impl Load<'_> {
                 .add(self.layout.file_for_claim_access(hash), &touch.to_be_bytes(), b"")?;
         }
         // `Meta` rows, such as the erasure ledger's last number, are shared by all lines. So a line
-        // that writes one is deferred.
+        // that writes one is evaluated later, in input order.
         if outcome.writes.iter().any(|write| write.row().0 == Family::Meta) {
             return Ok(entry);
         }

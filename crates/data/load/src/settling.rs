@@ -70,7 +70,7 @@ impl Load<'_> {
 }
 
 impl FinalStage<'_> {
-    /// Whether another line accesses the same account or claim.
+    /// Whether another input line accesses the same account or unique identifier.
     pub(crate) fn line_collides(&self, line: &Entry) -> bool {
         self.collisions.deferred.contains(line.index) || self.collisions.first.contains(line.index)
     }
@@ -86,8 +86,8 @@ impl FinalStage<'_> {
             return Ok(None);
         };
         let view: Arc<dyn View> = self.load.params.engine.view().into();
-        // Reread the realm, because an identifier in an older canonical form changes the realm's
-        // row.
+        // Reread the realm, because importing an identifier in an older canonical form updates the
+        // realm's row.
         self.realm = read_realm(&*view, self.realm.value.number, Some(&self.realm))?;
         let outcome = self.load.evaluator.evaluate_item(view, &self.realm, item)?;
         self.usage = self.usage + outcome.growth;

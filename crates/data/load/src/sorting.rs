@@ -29,7 +29,8 @@ struct TableMetadata {
 }
 
 impl Load<'_> {
-    /// The staged tables, and the number of their rows by file.
+    /// Lists the sorted tables that are staged for ingestion, and counts their rows by the
+    /// temporary file that they came from.
     fn staged_tables(&self) -> Result<(Vec<StagedTable>, BTreeMap<usize, u64>)> {
         let tables = self
             .params
@@ -47,7 +48,8 @@ impl Load<'_> {
         Ok((tables, counts))
     }
 
-    /// Returns the tables with the rows of all lines that are not deferred.
+    /// Sorts the temporary row files into tables for ingestion. The rows of `deferred` lines are
+    /// left out.
     pub(crate) fn sort_row_files(&self, deferred: &LineBitmap) -> Result<Vec<StagedTable>> {
         let (params, (tables, earlier)) = (self.params, self.staged_tables()?);
         let next = tables.last().map_or(0, |last| last.number + 1);

@@ -13,9 +13,10 @@ use crate::load::{Load, LoadDirectory};
 use crate::reading::{Batch, Line};
 use crate::{LoadParams, Result, blocks};
 
-/// The approximate size of one user in an input file.
+/// The approximate size of one user in an input file. It converts a view's user count to an input
+/// size.
 const USER_BYTES: u64 = 700;
-/// The batch size for queuing users that could not be loaded cleanly.
+/// The number of users with load problems that are added to the migration's queue at once.
 const QUEUE_BATCH_USERS: usize = 2_000;
 
 /// Bulk-loads the PostgreSQL view of a move, or resumes that load. `confirm` is empty, or the
@@ -97,8 +98,8 @@ fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
     })
 }
 
-/// Queues the users that could not be loaded cleanly, for the live migration to handle. Returns the
-/// total number of users, and the number queued.
+/// Queues the users that were rejected or lost data in the load, so that the live migration imports
+/// them again. Returns the total number of users, and the number queued.
 fn queue_failed_users(load: &Load<'_>, loader: &Loader<'_>) -> Result<(u64, u64)> {
     let queue = |ids: Vec<String>| load.params.runtime.block_on(loader.queue_users(&ids));
     let (mut users, mut queued, mut waiting) = (0, 0, Vec::new());

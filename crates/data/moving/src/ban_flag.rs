@@ -1,4 +1,4 @@
-//! Compares bans that have other codes in the row than in the account.
+//! Compares bans whose codes differ between the source row and the account.
 //!
 //! Suppose that an account has the ban `fraud`, and its row `inactive`. If that is the source's
 //! flag for all bans, nothing is lost. If it means "address not confirmed", the user can lift it,
@@ -22,8 +22,8 @@ use crate::{RetryableResult, message_with_hint};
 type FlagsByBan = BTreeMap<String, BTreeSet<String>>;
 
 impl Session<'_> {
-    /// The paths in which the bans of an account and its row differ. Changes nothing. The source
-    /// must be fenced.
+    /// The field paths in which the bans of an account and of its source row differ. Changes
+    /// nothing. The fence, which blocks the application's writes to the source, must be enabled.
     pub(crate) async fn compare_bans(
         &self,
         account: &v1::Account,

@@ -59,8 +59,8 @@ pub(crate) async fn listed_tables(db: &Client, settings: &Settings) -> Retryable
     Ok(tables)
 }
 
-/// Runs a query that uses the CTEs of [`RELATIONS_SQL`]. `with_constant` includes the listed tables
-/// that have no triggers.
+/// Runs a query that uses the CTEs of [`RELATIONS_SQL`]. `with_untriggered` includes the listed
+/// tables that have no triggers.
 async fn query_relations(
     db: &Client,
     settings: &Settings,
@@ -94,7 +94,8 @@ pub(crate) async fn missing_triggers(db: &Client, settings: &Settings) -> Retrya
     ))
 }
 
-/// The tables whose fence does not match `is_up`. A missing trigger counts as a disabled fence.
+/// The tables whose fence (the trigger that rejects writes) is not in the expected state: enabled
+/// if `is_up`, else disabled. A missing trigger counts as disabled.
 pub(crate) async fn tables_with_wrong_fence(
     db: &Client,
     settings: &Settings,
@@ -121,7 +122,8 @@ pub(crate) async fn broken_triggers(db: &Client) -> RetryableResult<Vec<String>>
     Ok(first_column_texts(&db.query(query, &[]).await?))
 }
 
-/// Names the oldest other transaction that writes to the tables, or has locked rows of them.
+/// Describes the oldest other transaction that writes to the tables or locks their rows, for an
+/// error message.
 pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> RetryableResult<String> {
     let query = "
         SELECT concat('process ', pid, ' of ', usename, ', open since ' || date_trunc('second', xact_start))

@@ -34,7 +34,8 @@ const USERS_PER_SECOND: u32 = 3_500;
 
 const LONG_COPY_SECONDS: u64 = 3_600;
 
-/// Findings beyond this many kinds are counted together.
+/// The maximum number of kinds of findings that the report lists. Further kinds are counted
+/// together.
 const FINDING_KINDS_MAX: usize = 200;
 const EXAMPLES_MAX: usize = 5;
 
@@ -197,7 +198,8 @@ impl Move {
 }
 
 impl Session<'_> {
-    /// Lets the cluster validate each user, through an import that only compares.
+    /// Has the cluster validate each user, through an import in the mode `COMPARE`, which writes
+    /// nothing.
     async fn check_users(
         &self,
         checked: &mut MoveCheckReport,

@@ -1,4 +1,4 @@
-//! Makes a text fit the source's encoding.
+//! Replaces the characters that the source database's encoding cannot represent.
 //!
 //! PostgreSQL refuses a whole argument because of one character, so one user's name could stop all
 //! changes. The comparison names the accounts whose characters were replaced.
@@ -14,7 +14,7 @@ use crate::RetryableResult;
 #[derive(Default)]
 pub(crate) struct EncodingSupport(HashMap<char, bool>);
 
-/// The name of the source's encoding, unless that has all characters.
+/// The name of the source database's encoding. `None` if it can represent all characters.
 pub(crate) async fn limited_encoding(db: &Client) -> RetryableResult<Option<String>> {
     let name: String = db.query_one("SHOW server_encoding", &[]).await?.get(0);
     Ok((!["UTF8", "SQL_ASCII"].contains(&name.as_str())).then_some(name))

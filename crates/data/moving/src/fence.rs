@@ -1,4 +1,5 @@
-//! Keeps the fence enabled or disabled, as the phase requires.
+//! Keeps the fence, the trigger that rejects writes to the source, enabled or disabled as the
+//! migration's phase requires.
 //!
 //! The application can change the fence by accident. A bulk load may enable all triggers, and a
 //! schema migration may replace a table.
@@ -9,13 +10,13 @@ use crate::state::{self, State};
 use crate::{Move, RetryableResult, catalog};
 
 impl Move {
-    /// A description of the fault, if the fence does not match the phase.
+    /// An error message if the fence is enabled or disabled contrary to the migration's phase.
     pub(crate) async fn fence_fault(&self, db: &Client, state: &State) -> RetryableResult<Option<String>> {
         let is_up = state.phase.has_fence();
         let tables = catalog::tables_with_wrong_fence(db, &self.settings, is_up)
             .await?
             .join(", ");
-        // A mismatch means nothing if the phase has changed since it was read.
+        // Ignore a mismatch if another command has changed the phase since `state` was read.
         if tables.is_empty() || State::read(db).await?.epoch != state.epoch {
             return Ok(None);
         }

@@ -19,8 +19,9 @@ pub struct ForcedRollbackReport {
 }
 
 impl Move {
-    /// Closes the realm and lifts the fence. `lost` is the ID of the move's cluster, if all its
-    /// nodes are stopped permanently. It is ignored while one of them answers.
+    /// Closes the realm for writes, and lets the source take writes again. `lost` is the ID of the
+    /// target cluster, if all its nodes are stopped permanently. It is ignored while one of them
+    /// answers.
     pub async fn force_rollback(&self, lost: Option<&str>) -> Result<ForcedRollbackReport, Error> {
         without_retry(Box::pin(async {
             let (db, state) = self.connect_with_step_lock(&[]).await?;
@@ -87,8 +88,8 @@ impl Move {
         self.require_not_finished(state, &realm).await?;
         let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
         if realm::is_mirror_of(&realm, state) {
-            // Record a restored cluster as the target first. Once the realm is closed, a retry
-            // could not tell that it had accepted writes.
+            // Store the restored cluster as the migration's target before closing its realm.
+            // Afterwards, a retry could not tell that the realm had accepted writes.
             if is_open {
                 realm::set_restored_target(db, found).await?;
             }

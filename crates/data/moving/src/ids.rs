@@ -164,7 +164,8 @@ impl<'s> IdEvidence<'s> {
             return Some(format!("the view's ID is {table}.{id}"));
         }
         let mut right = in_table(&self.compared);
-        // A foreign key may name another user, such as the moderator who has issued a ban.
+        // A foreign key is weak evidence, because it may reference another user, such as the
+        // moderator who has issued a ban.
         if right.is_empty() && !self.read.contains(column) {
             right = in_table(&self.referring);
         }

@@ -65,8 +65,8 @@ impl Move {
 }
 
 impl Loader<'_> {
-    /// Reads the move's state. Fails unless the source has the newest data, and queues all its
-    /// changes.
+    /// Reads the migration's state. Fails unless the source database has the newest data, and its
+    /// triggers queue all its changes.
     async fn state(&self) -> RetryableResult<State> {
         let state = State::read(&self.db).await?;
         if state.phase.has_fence() {
@@ -134,7 +134,8 @@ impl Loader<'_> {
         .await
     }
 
-    /// Fails unless the queue has all changes since this load began.
+    /// Fails if another `run` or `load` has taken over the migration since the load `id` began,
+    /// because the queue may then lack changes.
     pub async fn require_queue_complete_since_load(&self, id: &str) -> Result<(), Error> {
         without_retry(Box::pin(async {
             let state = self.state().await?;
@@ -178,7 +179,8 @@ impl Loader<'_> {
     pub async fn mark_copy_complete(&self, id: &str, users: u64) -> Result<(), Error> {
         self.require_queue_complete_since_load(id).await?;
         without_retry(Box::pin(async {
-            // The problems that were found with an earlier cluster must be checked again.
+            // Queue the users whose problems were found with an earlier target cluster, so that
+            // they are checked again.
             queue::add_users_with_problems(&self.db, false).await?;
             let sql = "UPDATE holdfast_move.state SET copied = $1, is_copied = true";
             self.db.execute(sql, &[&users.cast_signed()]).await?;

@@ -17,8 +17,9 @@ use crate::session::Session;
 const MERGED_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
      merge, or give the survivor the row's bans and delete the row";
 
-/// Makes the operator accept the migration problems of merged accounts again. An import cannot
-/// write a merged account, so undoing the merge later would not restore the row's bans.
+/// Cancels the operator's acceptance of the problems of merged accounts, so that they need a new
+/// review. An import cannot write a merged account, so undoing the merge later would not restore
+/// the source row's bans.
 pub(crate) async fn withdraw_acceptance(db: &Client) -> RetryableResult<()> {
     let is_merged = ProblemColumns::detect(db)
         .await?
@@ -35,7 +36,8 @@ fn has_state(change: &v1::AccountChange, state: v1::AccountState) -> bool {
 }
 
 impl Session<'_> {
-    /// Sets the cause `merged` on each `unreadable` problem whose account is merged into another.
+    /// Sets the cause `merged` on each problem of the kind `unreadable` whose user's account has
+    /// been merged into another account.
     pub(crate) async fn mark_merged_problems(&self, found: &mut [Problem]) -> RetryableResult<()> {
         let unreadable = found.iter().filter(|one| one.kind == UNREADABLE);
         let ids: Vec<String> = unreadable.map(|one| one.user_id.clone()).collect();
@@ -78,7 +80,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// The change that merged this account, if the last survivor of its merge chain is purged.
+    /// The change event that merged this account, if the final surviving account of its merge chain
+    /// has been purged.
     async fn merge_change_if_survivor_purged(&self, id: &str) -> RetryableResult<Option<v1::AccountChange>> {
         let line = self
             .merge_chain(format!("{}/accounts/{id}", self.migration.realm))

@@ -48,7 +48,7 @@ pub struct Problem {
     pub user_id: String,
     /// `collision`, `unreadable`, `incomplete`, `differs`, `stray`, `purged` or `vanished`.
     pub kind: String,
-    /// The fields, and what is wrong with them. It has no secret.
+    /// The affected fields, and what is wrong with them. The text contains no secret.
     pub detail: String,
     /// What the operator should do about the problem.
     pub advice: String,
@@ -71,7 +71,8 @@ impl Problem {
         }
     }
 
-    /// Whether the row was rejected as a whole, so that its account has none of its data.
+    /// Whether the source row was rejected as a whole, so that none of its data was copied to the
+    /// account.
     pub(crate) fn is_uncopied(&self) -> bool {
         self.kind == UNREADABLE || self.cause == Some(ProblemCause::PasskeyTaken)
     }
@@ -271,7 +272,7 @@ pub(crate) async fn uncopied_user_ids(db: &Client, ids: &[String]) -> RetryableR
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
-/// The IDs that have no problem, or only a `stray` one.
+/// The users among `ids` that have no stored problem, or only one of the kind `stray`.
 pub(crate) async fn ids_without_problem(db: &Client, ids: &[&String]) -> RetryableResult<Vec<String>> {
     let sql = "SELECT unnest($1::text[])
                EXCEPT SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind <> $2";

@@ -23,7 +23,8 @@ use crate::{RetryableResult, queue};
 /// Why a row is protected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProtectionReason {
-    /// The row was soft-deleted or hidden, and `run` has not seen a live account for it since.
+    /// The source row was soft-deleted or hidden by the view, and `run` has not seen a live account
+    /// for this user since.
     SoftDeleted,
     /// The row's data was never copied, so its account has the restriction `source_unreadable`.
     Uncopied,
@@ -51,7 +52,8 @@ impl ProtectionReason {
 #[derive(Clone, Copy)]
 pub(crate) struct Protection {
     pub(crate) reason: ProtectionReason,
-    /// Set by `settle`: changes after this revision of the account are replicated again.
+    /// Set by `holdfast move settle`. The account's changes after this revision are replicated to
+    /// the source row again.
     pub(crate) settled: Option<u64>,
 }
 
@@ -102,8 +104,8 @@ pub(crate) async fn update_from_problems(
     for (id, user) in users {
         let problem = found.get(id);
         if user.is_soft_deleted() || problem.is_some_and(|one| one.is_uncopied()) {
-            // After the switch, no row becomes protected. A row that is soft-deleted or unreadable
-            // then was made so by `put_back` itself.
+            // After the cutover, add no rows to the list. A row that becomes soft-deleted or
+            // unreadable then was written by `put_back` itself.
             let reason = if user.is_soft_deleted() {
                 ProtectionReason::SoftDeleted
             } else {
@@ -119,15 +121,15 @@ pub(crate) async fn update_from_problems(
 
 impl Session<'_> {
     /// Adds a page's soft-deleted and unreadable rows to the list of protected rows, unless the
-    /// move's state has left `epoch`.
+    /// migration's epoch is no longer `epoch`.
     pub(crate) async fn protect_page(&self, db: &Client, page: &Users, epoch: i64) -> RetryableResult<()> {
         let ids = page.keys().filter(|id| !matches!(page[*id], User::Present(_)));
         self.add_to_protected_list(db, ids.cloned().collect(), epoch)
             .await
     }
 
-    /// Adds all rows that the view hides to the list of protected rows, unless the move's state has
-    /// left `epoch`.
+    /// Adds all rows that the view hides to the list of protected rows, unless the migration's
+    /// epoch is no longer `epoch`.
     pub(crate) async fn protect_hidden_rows(&self, epoch: i64) -> RetryableResult<()> {
         for part in PageRange::all(self.db).await? {
             let ids_without_rows = self

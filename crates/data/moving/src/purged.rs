@@ -1,4 +1,4 @@
-//! Rows whose accounts are purged.
+//! Finds source rows that remain although their accounts have been purged.
 //!
 //! A closed realm still allows purges, and no trigger reports them. So `verify`, `switch`, `back`
 //! and `finish` search for such rows. They list the accounts, because the change log may have been
@@ -26,11 +26,11 @@ impl Session<'_> {
                 let is_soft_deleted = users[&id].is_soft_deleted() || hidden.contains(&id);
                 let name = format!("{}/accounts/{id}", migration.realm);
                 let remains = match state {
-                    // Only a soft-deleted row needs this check, because the ordinary comparison
-                    // reports any other row of a merged account.
+                    // Follow the merge chain only for a soft-deleted row. For any other row, the
+                    // ordinary comparison already reports that its account is merged.
                     Merged => is_soft_deleted && Box::pin(self.merge_chain(name)).await?.ends_purged,
-                    // A hidden row does not count: it may be anonymized, and kept only for foreign
-                    // keys.
+                    // A row that the view hides does not count: it may be anonymized, and kept only
+                    // for foreign keys.
                     _ => users[&id].has_row(),
                 };
                 found.extend(remains.then_some(id));

@@ -19,7 +19,8 @@ use crate::settings::Settings;
 use crate::view::User;
 use crate::{RetryableResult, catalog, message_with_hint, redact_error, refusal, restrictions, withheld};
 
-/// Begins a transaction that bypasses the fence.
+/// Begins a transaction that may write to the source although the fence (the trigger that rejects
+/// writes) is enabled.
 pub(crate) const BEGIN_BYPASSING_FENCE: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
 
 /// How many accounts the dry run before a switch passes to `put_back`.
@@ -79,7 +80,8 @@ impl PutBack {
                 session.source_user_id(&change),
                 withheld::is_lockout_or_expiry(&change),
             );
-            // Only the purge of a whole realm has no accounts, and it must not empty the source.
+            // A change lacks an account only if the whole realm was purged, and that must not empty
+            // the source.
             let mut account = change
                 .account
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
@@ -168,7 +170,8 @@ fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &ConvertedSourceRow
 pub(crate) struct FailedCall(String, tokio_postgres::Error);
 
 impl From<FailedCall> for AttemptError {
-    /// The error is transient, because the operator can replace the function while `run` retries.
+    /// Treat the error as transient, because the operator can fix the SQL function while `run`
+    /// retries.
     fn from(FailedCall(id, error): FailedCall) -> Self {
         let why = message_with_hint(&redact_error(error));
         AttemptError::Passing(format!("put_back fails for the account {id}: {why}"))

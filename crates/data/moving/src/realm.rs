@@ -12,7 +12,7 @@ use crate::session::Session;
 use crate::state::State;
 use crate::{Move, RetryableResult, refusal, timeline};
 
-/// The consumer's name under which the source appears in erasure receipts.
+/// The change feed consumer name under which the source database appears in erasure receipts.
 const CONSUMER_NAME: &str = "moved-from-postgres";
 
 /// The shortest `deletion_grace` allowed. A user whom the view hides by mistake is purged
@@ -50,8 +50,9 @@ pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> RetryableResult<()> {
     ))
 }
 
-/// Makes a restored cluster the move's target, if its realm was open for writes. Each side may have
-/// changes that the other lacks, so nothing is copied, and `verify` reports the differences.
+/// Stores a cluster that was restored from a backup as the migration's target, for use when its
+/// realm was open for writes. Source and cluster may each have changes that the other lacks, so
+/// nothing is copied, and `verify` reports the differences.
 pub(crate) async fn set_restored_target(db: &Client, found: &str) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET target = $1, feed_cursor = NULL, verified_with = NULL
                WHERE target <> $1";
@@ -188,8 +189,9 @@ impl Move {
         }
     }
 
-    /// Whether the source is a promoted standby that may have missed both a switch and the return.
-    /// Each of them increments the mirror's generation, but so does each start of `run`.
+    /// Whether the source is a promoted standby that may have missed both a cutover and the
+    /// following rollback. Each of the two increments the mirror's generation, but so does each
+    /// start of `run`.
     pub(crate) async fn may_have_missed_rollback(
         &self,
         db: &Client,
@@ -209,8 +211,8 @@ impl Move {
         self.was_switched().await
     }
 
-    /// Whether a move has ever tried to switch to this realm. The evidence is the move's change
-    /// feed consumer, which only a switch registers.
+    /// Whether a migration has ever attempted the cutover to this realm. Only a cutover registers
+    /// the migration's change feed consumer, so this checks for that consumer.
     pub(crate) async fn was_switched(&self) -> RetryableResult<bool> {
         let request = v1::ListConsumersRequest {
             parent: self.realm.clone(),
@@ -220,7 +222,8 @@ impl Move {
         Ok(listed.consumers.iter().any(|one| one.id == CONSUMER_NAME))
     }
 
-    /// Opens or closes the realm, and returns the new generation.
+    /// Opens the realm for writes (`switched`) or closes it, and returns the mirror's new
+    /// generation.
     ///
     /// The caller must read `realm`, with its etag, before this function checks the phase. A
     /// rollback changes first the phase and then the etag. So a stalled process fails one of the

@@ -1,4 +1,5 @@
-//! Moves whose setup is that of release 0.4.0 or 0.5.0, and their migration.
+//! Supports migrations whose setup SQL is from release 0.4.0 or 0.5.0, and upgrades their stored
+//! state.
 //!
 //! Only the owner of the tables can run the new SQL, so such a move must continue without it. It
 //! has no list of [protected](crate::protected) rows, and only a problem's `detail` tells its
@@ -65,7 +66,8 @@ pub(crate) fn problem_columns_from_detail() -> ProblemColumns {
     }
 }
 
-/// Fills the columns of the problems that were stored without them.
+/// Fills the columns `cause`, `paths` and `vanished` of the problems that an earlier release stored
+/// without them.
 pub(crate) async fn migrate_problems(db: &Client) -> RetryableResult<()> {
     let ProblemColumns {
         cause,
@@ -79,7 +81,8 @@ pub(crate) async fn migrate_problems(db: &Client) -> RetryableResult<()> {
     Ok(db.batch_execute(&sql).await?)
 }
 
-/// Corrects a newly filled list of protected rows with what the earlier setup had stored.
+/// Corrects a newly built list of protected rows, using the problems and the table `inactive` that
+/// an earlier release has stored.
 pub(crate) async fn correct_protected_list(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "-- A person may have cleared the mark of a row whose account is still deleted.
@@ -108,7 +111,8 @@ fn was_absent_before(change: &v1::AccountChange) -> bool {
 }
 
 impl Session<'_> {
-    /// The changed users that the list of protected rows would contain, if the setup had one.
+    /// Infers which of the changed users have protected rows. This is for old setups, which store
+    /// no list of protected rows.
     pub(crate) async fn infer_protected_users(
         &self,
         changes: &[v1::AccountChange],

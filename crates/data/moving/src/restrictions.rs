@@ -22,9 +22,11 @@ use crate::view::{USERS_PER_PAGE, User, Users};
 
 /// The field's name. As a differing path, it means that only the account or only the row has a ban.
 pub(crate) const RESTRICTIONS_PATH: &str = "restrictions";
-/// The path for a row that bans its user for as long as the account does, but with other codes.
+/// The differing field path that is reported if the source row bans its user for as long as the
+/// account does, but with other codes.
 pub(crate) const BAN_CODE_PATH: &str = "restrictions.code";
-/// The path for a row that bans its user for longer than the account does.
+/// The differing field path that is reported if the source row bans its user for longer than the
+/// account does.
 pub(crate) const BAN_EXPIRY_PATH: &str = "restrictions.expire_time";
 
 /// Expiry times closer than this count as equal, because sources often store whole seconds.
@@ -39,8 +41,9 @@ pub(crate) fn is_lockout(restriction: &v1::Restriction) -> bool {
     restriction.code == LOCKED_OUT && restriction.expire_time.is_some()
 }
 
-/// Prepares an account for `put_back`, which usually bans the user if the state is `SUSPENDED`.
-/// The lockout stays in the list only if the source `stores_lockouts` with their ends.
+/// Keeps `put_back` from turning a temporary lockout into a ban, as it usually does for the state
+/// `SUSPENDED`. The lockout stays among the restrictions only if the source can store it with its
+/// expiry time (`stores_lockouts`).
 pub(crate) fn hide_lockout(account: &mut v1::Account, stores_lockouts: bool) {
     if account.state() == v1::AccountState::Suspended && account.restrictions.iter().all(is_lockout) {
         account.set_state(v1::AccountState::Active);
@@ -67,7 +70,8 @@ pub(crate) fn ban_codes(all: &[v1::Restriction], now_ms: i64) -> BTreeSet<String
     active_bans(all, now_ms).map(|ban| ban.code.clone()).collect()
 }
 
-/// Whether a row has exactly the codes and ends of an account's restrictions.
+/// Whether a source row's restrictions have exactly the same codes and expiry times as the
+/// account's.
 pub(crate) fn row_has_same_restrictions(account: &v1::Account, row: &User) -> bool {
     let terms =
         |all: &[v1::Restriction]| BTreeSet::from_iter(all.iter().map(|one| (one.code.clone(), end_ms(one))));
@@ -95,7 +99,8 @@ pub(crate) fn restrictions_of_row(user: &User) -> &[v1::Restriction] {
     }
 }
 
-/// Removes from a row the differences that do not count: in lockouts, and in the precision of ends.
+/// Adjusts a source row's restrictions, so that lockouts and rounded expiry times do not count as
+/// differences from the account.
 fn drop_irrelevant_differences(account: &v1::Account, user: &mut User, now_ms: i64) {
     let User::Present(row) = user else { return };
     let row = &mut row.item.account.get_or_insert_default().restrictions;

@@ -189,8 +189,8 @@ impl Move {
                 Ok(())
             }
             Phase::Switched => {
-                // The schema migration that has removed the fence may also break the view and end
-                // this command. So the fence is repaired first.
+                // Repair the fence first. The schema migration that removed it may also have broken
+                // the view, which would end this command.
                 self.repair_fence(db, &state).await?;
                 Box::pin(self.session(db).await?.replicate_to_source(&state)).await
             }
@@ -219,7 +219,8 @@ impl Move {
         }
     }
 
-    /// Enables the fence again, so that a source that may lack changes does not overwrite accounts.
+    /// Makes the source reject writes again (enables the fence). The source may lack changes, so it
+    /// must not overwrite accounts.
     async fn restore_fence(&self, db: &Client, mut state: State, why: &str) -> RetryableResult<()> {
         // Drop the feed cursor that `back --force` has left. It is older than the writes that the
         // source has taken since.
@@ -236,7 +237,8 @@ impl Move {
         Ok(())
     }
 
-    /// Fails if a standby may have missed both the copy to a restored cluster and the switch to it.
+    /// Fails if the source is a promoted standby that may have missed both the copy to a restored
+    /// cluster and the cutover to that cluster.
     async fn require_no_switch_to_restored_cluster(&self, db: &Client, state: &State) -> RetryableResult<()> {
         let Some(known) = &state.target else { return Ok(()) };
         if !timeline::refuses_writes(db).await? {
@@ -256,7 +258,8 @@ impl Move {
         ))
     }
 
-    /// Accepts a restored cluster as the target, if both sides agree on which one takes the writes.
+    /// Accepts a cluster that was restored from a backup as the migration's target, if source and
+    /// cluster agree on which of them takes the writes.
     async fn accept_restored_cluster(
         &self,
         db: &Client,
@@ -298,10 +301,12 @@ impl Move {
                 "use a new realm, or name this one with --confirm",
             ));
         }
-        // A source that has stored no target predates any switch of this move. If the realm already
-        // mirrors this move, leave it as it is, because closing it could undo a switch.
+        // If the source has stored no target cluster, its state is older than any cutover. If the
+        // realm is already this migration's mirror, do not close it, because that could undo a
+        // cutover.
         let closes = !is_own || state.target.is_some();
-        // Only the move's own realm can prove that a promoted standby has missed no switch.
+        // After a failover, only a realm that is already this migration's mirror can prove that the
+        // promoted standby has missed no cutover.
         if closes && timeline::has_unhandled_failover(db).await? {
             Box::pin(self.require_not_finished(state, &realm)).await?;
             return Err(crate::refusal(
@@ -383,13 +388,14 @@ impl Session<'_> {
                 Box::pin(self.describe_collision(problem, user)).await?;
             }
         }
-        // A row that the view hides keeps its problem, as a soft-deleted row does.
+        // Treat rows that the view hides as soft-deleted, so that their stored problems are not
+        // cleared.
         hidden::treat_as_soft_deleted(self.db, &mut users).await?;
         self.reclassify_problems(&users, &mut found, is_switched).await?;
         Box::pin(self.mark_merged_problems(&mut found)).await?;
         problems::store(self.db, &users, &found, false).await?;
-        // Keep the protection of lagging users. Some of their fields were not compared, so row and
-        // account may still differ.
+        // Do not end the protection of rows that lag behind their accounts. Some of their fields
+        // were not compared, so row and account may still differ.
         users.retain(|id, _| !lagging.contains(id));
         protected::update_from_problems(self.db, &users, &found, is_switched).await
     }

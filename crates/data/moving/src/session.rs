@@ -62,7 +62,7 @@ impl Move {
         Box::pin(self.checked_session(db, self.unchecked_session(db))).await
     }
 
-    /// Returns the session, or fails if the triggers queue other IDs than the view has.
+    /// Awaits `session`, and fails if the triggers would queue IDs that do not match the view's.
     pub(crate) async fn checked_session<'m>(
         &self,
         db: &Client,
@@ -105,8 +105,8 @@ impl Move {
     }
 }
 
-/// The suffix of the [conversion ID](Session::conversion_id) of a command that maintains the list
-/// of protected rows.
+/// A suffix of the [conversion ID](Session::conversion_id). It shows that the command maintains the
+/// list of protected rows.
 pub(crate) const PROTECTION_SUFFIX: &str = " listing";
 
 impl Session<'_> {

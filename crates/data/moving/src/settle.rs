@@ -35,8 +35,9 @@ pub enum Side {
 }
 
 impl Move {
-    /// Makes a protected row and its account equal. The bans, withdrawals and newest credentials of
-    /// both stay. Returns the problem that the user still has. Needs [`run`](Self::run).
+    /// Makes a protected source row and its account equal. The bans, consent withdrawals and newest
+    /// credentials of both are kept. Returns the user's remaining migration problem, if any. Needs
+    /// [`run`](Self::run).
     pub async fn resolve_conflict(&self, id: &str, keep: Side) -> Result<Option<Problem>, Error> {
         without_retry(Box::pin(async {
             let (db, state) = self.connect_with_step_lock(&[]).await?;
@@ -254,7 +255,8 @@ fn sort_key(time: Timestamp) -> (i64, i32) {
 }
 
 impl Session<'_> {
-    /// The row, if it is protected and can be converted completely.
+    /// Reads the user's source row. Fails unless the row is protected and can be converted
+    /// completely.
     async fn row_to_settle(
         &self,
         id: &String,
@@ -312,8 +314,8 @@ impl Session<'_> {
         ))
     }
 
-    /// Fails if the account of another protected row is merged into this one, because that row's
-    /// ban would be lost.
+    /// Fails if another user with a protected row has been merged into this user's account, because
+    /// that row's ban would be lost.
     async fn require_no_protected_merge(&self, id: &String) -> RetryableResult<()> {
         let sql = "SELECT user_id FROM holdfast_move.problems JOIN holdfast_move.protected USING (user_id)
                    WHERE user_id <> $1";

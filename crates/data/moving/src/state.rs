@@ -8,24 +8,27 @@ use tokio_postgres::error::SqlState;
 use crate::encoding::EncodingSupport;
 use crate::{RetryableResult, refusal};
 
-/// The error for a fence that could not get its table locks. `by` is appended to the message.
+/// The error for a timeout while locking the source's tables to change the fence. `by` is appended
+/// to the message.
 pub(crate) fn fence_lock_timeout(by: &str) -> AttemptError {
     AttemptError::Passing(format!("a long transaction on the tables holds up the fence{by}"))
 }
 
-/// Which side takes the writes.
+/// The phase of a migration, which decides whether the source database or Holdfast takes the
+/// writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// The source takes the writes, and the realm follows it.
+    /// The source takes the writes, and they are replicated to the realm.
     Mirroring,
     /// Neither side takes writes, while the queue is drained.
     Fenced,
-    /// The realm has all changes, and is being opened.
+    /// The realm has all of the source's changes, and is being opened for writes.
     Opening,
-    /// The realm takes the writes, and the source follows it.
+    /// The realm takes the writes, and they are replicated to the source.
     Switched,
-    /// The realm is being closed, and its last changes are put back.
+    /// A rollback is in progress: the realm is being closed for writes, and its last changes are
+    /// written to the source.
     Closing,
     /// The source takes the writes after `back --force`. `run` has not reached the realm since.
     Forced,
@@ -146,7 +149,7 @@ impl State {
         }
     }
 
-    /// Aborts a switch or a return. The side that took the writes before takes them again.
+    /// Aborts a cutover or a rollback. The side that took the writes before takes them again.
     pub(crate) async fn abort(mut self, db: &Client, why: String) -> RetryableResult<()> {
         self.note = Some(why);
         let phase = match self.phase {

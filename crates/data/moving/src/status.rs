@@ -22,7 +22,8 @@ pub struct Status {
     pub phase: Phase,
     /// Whether the source refuses writes despite the phase, because a standby was promoted.
     pub awaits_run: bool,
-    /// Whether the fence does not match the phase. Then both sides take writes, or neither does.
+    /// Whether the fence (the trigger that rejects writes to the source) does not match the phase.
+    /// Then both sides take writes, or neither does.
     pub has_wrong_fence: bool,
     /// Whether `run` is connected to the source.
     pub running: bool,
@@ -38,7 +39,7 @@ pub struct Status {
     pub queued: u64,
     /// The age of the oldest entry in the queue.
     pub lag_seconds: f64,
-    /// After the switch: the source has all changes before this time.
+    /// After the cutover: the source has all of Holdfast's changes before this time.
     pub complete_time: Option<String>,
     /// When the last verification ended.
     pub verify_time: Option<String>,
@@ -46,7 +47,7 @@ pub struct Status {
     pub open_problems: u64,
     /// The number of accepted problems.
     pub accepted_problems: u64,
-    /// The first open problems.
+    /// The first few problems that the operator has not accepted.
     pub problems: Vec<Problem>,
     /// What else prevents the next step, and what to do.
     pub obstacles: Vec<String>,
@@ -73,7 +74,8 @@ impl Move {
                 }
             };
             let mut obstacles = Box::pin(obstacles).await.unwrap_or_else(|trouble| vec![message_with_hint(&trouble)]);
-            // This fails if a table is gone, which is an obstacle already.
+            // Ignore an error. It occurs if a table is missing, which is already reported as an
+            // obstacle.
             let fence_fault = self.fence_fault(&db, &state).await.unwrap_or_else(|trouble| {
                 obstacles.extend(Some(message_with_hint(&trouble)).filter(|why| !obstacles.contains(why)));
                 None
@@ -180,7 +182,8 @@ impl Session<'_> {
     }
 }
 
-/// Why a verification is no longer valid, or `None`. The fingerprint `harmless` may have changed.
+/// Why a verification is no longer valid, or `None`. A change of the fingerprint named `harmless`
+/// is ignored.
 pub(crate) fn why_unverified(
     verified_with: Option<&str>,
     now: &BTreeMap<String, String>,

@@ -21,9 +21,9 @@ const NEWER_REALM_MESSAGE: &str = "the realm may have changes that the source la
 const VERIFY_HINT: &str = "start `holdfast move run`, and verify";
 
 impl Move {
-    /// Makes Holdfast take the writes. Accepts the problems of the users in `accept`. Returns how
-    /// long it has waited for the pause to end, or `None` if there was nothing to do.
-    /// Needs [`run`](Self::run).
+    /// Performs the cutover, after which Holdfast takes the writes. Accepts the problems of the
+    /// users in `accept`. Returns how long it has waited for the write pause to end, or `None` if
+    /// there was nothing to do. Needs [`run`](Self::run).
     pub async fn switch(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
         without_retry(Box::pin(async {
             let (db, state) = self.connect_with_step_lock(accept).await?;
@@ -167,7 +167,7 @@ impl Move {
         .await
     }
 
-    /// Fails if the realm may have a change that the source lacks, as after a forced return.
+    /// Fails if the realm may have a change that the source lacks, as after `back --force`.
     async fn require_source_up_to_date(&self, db: &Client, state: &State) -> RetryableResult<()> {
         if state.target.is_some() && state.verified_with.is_none() && self.was_switched().await? {
             return Err(refusal(NEWER_REALM_MESSAGE, VERIFY_HINT));
@@ -230,8 +230,8 @@ impl Move {
         Ok((db, state))
     }
 
-    /// Enters a phase. While open transactions block the fence's locks, it retries, and lets other
-    /// writers proceed in between. Returns how long the last attempt took.
+    /// Enters a phase. If open transactions block the table locks for the fence, this retries, and
+    /// lets other writers proceed between attempts. Returns how long the last attempt took.
     pub(crate) async fn enter_phase(
         &self,
         db: &Client,
@@ -258,7 +258,8 @@ impl Move {
         }
     }
 
-    /// Waits until one side takes the writes, and fails unless that is the `goal`.
+    /// Waits until the source or Holdfast takes the writes, and fails unless the phase is then
+    /// `goal`.
     ///
     /// It lifts a timed-out fence only if this command has enabled it, in the epoch `own`. Any
     /// other fence may be that of a promoted standby which has missed the rest of a switch.

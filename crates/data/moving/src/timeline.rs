@@ -40,7 +40,7 @@ pub(crate) async fn has_unhandled_failover(db: &Client) -> RetryableResult<bool>
     Ok(db.query_one(&sql, &[]).await?.get(0))
 }
 
-/// Whether the source refuses writes although the fence is down.
+/// Whether the source rejects writes because of a failover, although the phase would allow them.
 pub(crate) async fn refuses_writes(db: &Client) -> RetryableResult<bool> {
     let sql = format!(
         "SELECT {IS_NEW_SQL} AND phase IN ('mirroring', 'forced') FROM holdfast_move.timeline, holdfast_move.state"

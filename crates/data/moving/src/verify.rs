@@ -31,7 +31,7 @@ pub struct VerificationReport {
     pub doubted: u64,
     /// The number of problems that are not accepted.
     pub open_problems: u64,
-    /// The first open problems.
+    /// The first few problems that the operator has not accepted.
     pub problems: Vec<Problem>,
 }
 
@@ -115,7 +115,7 @@ impl ReplicationWait<'_> {
 }
 
 impl Session<'_> {
-    /// Waits until the copy is complete, and no step is under way.
+    /// Waits until the initial copy is complete, and no cutover or rollback is in progress.
     async fn wait_for_copy(&self, progress: Progress<'_>) -> RetryableResult<State> {
         let users = self.view.estimate_users(self.db).await?;
         loop {

@@ -36,7 +36,7 @@ impl Rows {
     }
 }
 
-/// What the source has for one ID.
+/// The source's data for one user ID.
 pub(crate) enum User {
     Present(Box<ConvertedSourceRow>),
     Absent {
@@ -74,7 +74,7 @@ impl User {
 /// Users by their IDs.
 pub(crate) type Users = BTreeMap<String, User>;
 
-/// The next users in the order of the source's index.
+/// A page of users from the view, in the order of the source's ID index.
 #[derive(Default)]
 pub(crate) struct Page {
     pub(crate) users: Users,
@@ -335,8 +335,8 @@ impl View {
         }
     }
 
-    /// Whether the ID is valid for the column's type. That of an account created in Holdfast may
-    /// not be.
+    /// Whether the ID is valid for the type of the view's ID column. The ID of an account that was
+    /// created in Holdfast may be invalid.
     pub(crate) fn fits_id_type(&self, id: &str) -> bool {
         match self.id_type {
             Type::INT4 => id.parse::<i32>().is_ok(),

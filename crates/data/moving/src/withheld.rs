@@ -1,5 +1,5 @@
-//! Withholds the changes of accounts from [protected](crate::protected) rows, and opens a problem
-//! for each.
+//! Keeps account changes from being written to [protected](crate::protected) source rows, and
+//! stores a migration problem for each affected user.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,11 @@ use crate::session::Session;
 use crate::view::{User, Users};
 use crate::{RetryableResult, restrictions};
 
-/// The restriction of an account whose row may have an unknown ban. An operator can lift it.
+/// The restriction code for an account whose source row may have a ban that was never copied. An
+/// operator can lift the restriction.
 pub(crate) const SOURCE_UNREADABLE: &str = "source_unreadable";
 
-/// The restriction that a mirror gives an account which the source has deleted.
+/// The restriction code that a mirror import gives an account whose user the source has deleted.
 pub(crate) const SOURCE_DELETED: &str = "source_deleted";
 
 const NEVER_COPIED: &str = "the account never got this row";
@@ -134,8 +135,8 @@ impl Session<'_> {
                 .get(&id)
                 .map_or(ProtectionReason::Inherited, |one| one.reason);
             let lives = |account: &v1::Account| matches!(account.state(), Active | Suspended);
-            // A snapshot entry does not say what happened. So a live account for a soft-deleted row
-            // counts as undeleted.
+            // A snapshot entry has the account's state, but not how it changed. So treat a live
+            // account whose row is soft-deleted as undeleted.
             let is_back =
                 reason == ProtectionReason::SoftDeleted && change.account.as_ref().is_some_and(lives);
             reasons.insert(
@@ -170,7 +171,7 @@ impl Session<'_> {
                 // A rollback has closed the realm for writes. This user's open problem will abort
                 // that rollback.
                 Err(error) if error.reason == "REALM_MIRRORED" => {}
-                // The next attempt reads the account again.
+                // The account's state has changed. The retry reads the account again.
                 Err(error) if ["STATE_FORBIDS", "ACCOUNT_PURGED"].contains(&error.reason.as_str()) => {
                     let why = format!("{} has changed before it could be restricted", account.name);
                     return Err(AttemptError::Passing(why));

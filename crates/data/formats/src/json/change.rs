@@ -71,7 +71,7 @@ impl From<v1::AccountChange> for ChangeJson {
     }
 }
 
-/// The id in the name of an account.
+/// Extracts the account ID from an account's resource name.
 pub fn account_id(name: &str) -> String {
     name.rsplit('/').next().unwrap_or_default().to_owned()
 }

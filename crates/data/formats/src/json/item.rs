@@ -17,7 +17,7 @@ pub struct ItemJson {
     pub collection: String,
     /// The item's key.
     pub key: String,
-    /// A JSON value as a text, so that it comes back byte for byte.
+    /// The item's JSON value, embedded as a string so that a round trip preserves its exact bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub json: Option<String>,
     /// A binary value, in Base64.

@@ -225,9 +225,9 @@ impl AccountJson {
         matches!(self.validated_state(), Ok(PendingDeletion | Deleted | Merged))
     }
 
-    /// The state in the JSON. The service derives an account's state from its restrictions and
-    /// deletion. So a state that does not follow from them would be lost, and a suspended user
-    /// would get access again.
+    /// Parses and validates the `state` field. The server derives an account's state from its
+    /// restrictions and deletion. So `SUSPENDED` without a restriction is rejected, because the
+    /// import would give that user access again.
     fn validated_state(&self) -> Result<v1::AccountState, String> {
         if self.state.is_empty() {
             return Ok(v1::AccountState::Unspecified);
@@ -243,8 +243,8 @@ impl AccountJson {
         Ok(state)
     }
 
-    /// The account with everything that can be restored. Attributes always have their type and the
-    /// time they were set.
+    /// Converts an account to the JSON for an exact restore, in which every attribute has its type
+    /// and the time it was set.
     pub(crate) fn restorable(mut account: v1::Account) -> Self {
         let attributes = std::mem::take(&mut account.attributes);
         AccountJson {

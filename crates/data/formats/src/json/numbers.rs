@@ -36,7 +36,8 @@ pub(super) fn check_account(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks one attribute, bare or with its type.
+/// Checks that the number in one attribute keeps all its digits. The attribute may be a bare value
+/// or a typed object.
 pub(super) fn check_attribute(text: &str) -> Result<(), String> {
     match text.trim_start().as_bytes() {
         [b'-' | b'0'..=b'9', ..] => check_precision(text.trim(), false),
@@ -110,7 +111,7 @@ fn has_long_number(text: &str) -> bool {
         match byte {
             b'0'..=b'9' => digits += 1,
             b'.' => {}
-            // A number close to 0, which may be rounded to 0.
+            // A negative exponent means a tiny number, which may be rounded to 0.
             b'-' if matches!(before, b'e' | b'E') => return true,
             _ => digits = 0,
         }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::{AccountJson, numbers};
 
-/// The account in `text`, or the error.
+/// Parses an account from JSON text.
 pub(crate) fn account(text: &str) -> Result<AccountJson, String> {
     // serde would accept an array as the list of fields in order.
     if !text.trim_start().starts_with('{') {
@@ -41,8 +41,7 @@ pub(crate) fn list<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     Ok(list.into_iter().flatten().flatten().collect())
 }
 
-/// The fields of a JSON object of any kind, or the error. A number that would lose digits becomes
-/// text.
+/// Parses any JSON object into its fields. A number that would lose digits becomes a string.
 pub(crate) fn object(text: &str) -> Result<Map<String, Value>, String> {
     if !text.trim_start().starts_with('{') {
         return Err("this is not a JSON object".to_owned());

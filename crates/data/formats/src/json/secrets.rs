@@ -286,7 +286,7 @@ impl AccountJson {
         self.consent_keys = JsonForm::from_api(secrets.consent_keys);
     }
 
-    /// Sets the last login from its time alone, which is all that other programs export.
+    /// Sets the last login with only a timestamp, because other programs export no more about it.
     pub(crate) fn set_last_login(&mut self, time: Timestamp) {
         let (method, time) = ("import".to_owned(), Some(time));
         self.activity = Some(JsonForm::from_api(v1::LoginActivity {

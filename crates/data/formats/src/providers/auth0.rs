@@ -88,7 +88,7 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
 }
 
 /// The user's id as in Auth0's tokens, such as `auth0|64b7…`. An export of password hashes has only
-/// the part after `|`.
+/// the ID's part after `|`.
 fn user_id(fields: &mut Fields) -> Result<Option<String>, String> {
     if let Some(id) = fields.take_text("user_id")? {
         return Ok(Some(id));

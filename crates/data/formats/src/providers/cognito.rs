@@ -34,7 +34,8 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
         draft.add_phone(&restore_plus_prefix(phone), verified, true);
     }
     let subjects = take_identities(draft, &mut fields)?;
-    // For users of other providers, Cognito generates a name such as `google_107691`. Leave it out.
+    // For users of other providers, Cognito generates a name such as `google_107691`. Do not import
+    // such a generated user name.
     let is_made_up = |name: &str| is_uuid(name) || subjects.iter().any(|subject| name.ends_with(subject));
     if let Some(name) = username.filter(|name| !is_made_up(name)) {
         draft.add_username(&name);

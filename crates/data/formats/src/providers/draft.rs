@@ -43,13 +43,15 @@ pub(super) struct AccountDraft {
     password: (HashParts, String),
     factors: SecondFactors,
     /// Suspicious fields of unknown meaning. Each is reported as ambiguous, unless a known field
-    /// already supplies that password, second factor or restriction.
+    /// already supplies what it is suspected to hold: the password, a second factor or a
+    /// restriction.
     suspects: Vec<(String, Suspicion)>,
     /// The fields that restrict the account.
     restriction_fields: Vec<restrictions::RestrictionField>,
     /// The name of a field that shows that the user logs in at an external identity provider.
     provider: Option<String>,
-    /// True while the current value has a mapped meaning, so its content is not treated as suspect.
+    /// True while a value that the user has mapped is processed. Such a value is not checked for
+    /// secrets.
     is_value_mapped: bool,
 }
 

@@ -127,8 +127,8 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
     for mut provider in take_providers(&mut fields)? {
         let name = provider.take_text("providerId")?.unwrap_or_default();
         let subject = provider.take_text_with_alias(["rawId", "uid"])?;
-        // `password` and `phone` are Firebase's own logins. The account already has the same
-        // address and number.
+        // `password` and `phone` are Firebase's built-in login methods, not external identities.
+        // The account already has their email address and phone number.
         if let Some(subject) = subject.filter(|_| !matches!(name.as_str(), "password" | "phone")) {
             draft.add_external(names::known_issuer(&name).unwrap_or(&name), &subject);
             draft.leave_out_fields("providerUserInfo.", provider)?;
@@ -217,7 +217,7 @@ fn take_providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
     Ok(providers)
 }
 
-/// Parses the claims, which Firebase stores as a text with JSON.
+/// Parses the custom claims, which Firebase stores as a string that contains JSON.
 fn parse_claims(claims: Value) -> Value {
     let object = claims.as_str().and_then(|text| json::object(text).ok());
     object.map_or(claims, Value::Object)

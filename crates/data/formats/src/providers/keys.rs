@@ -1,4 +1,4 @@
-//! Decides which keys of the objects inside a column may be shown.
+//! Decides which keys of the JSON objects inside a column may appear in messages and mapping files.
 //!
 //! A key can be a secret, as in `{"devices":{"TOKEN":true}}`, and its form does not always reveal
 //! that. But many users have the name of a field, and only one has a token. So a rare key is shown
@@ -27,14 +27,15 @@ const COMMON_NAME_WORDS: &str = "access account address admin age api app assign
 #[derive(Default)]
 pub(super) struct KeyCounts(HashMap<String, (u64, u64)>);
 
-/// The keys after the first `start` bytes of a path, each with the path of its object.
+/// The JSON keys in `path` after its first `start` bytes, each with the path of the object that
+/// contains it.
 fn nested_keys(path: &str, start: usize) -> impl Iterator<Item = (&str, &str)> {
     let dots = path.match_indices('.').filter(move |(at, _)| *at >= start);
     dots.filter_map(|(at, _)| Some((&path[..at], path[at + 1..].split(['.', '[']).next()?)))
 }
 
 impl KeyCounts {
-    /// Counts the keys after the first `start` bytes of a path. Rows count from 1.
+    /// Counts row number `row` (from 1) for each JSON key in `path` after its first `start` bytes.
     pub(super) fn add(&mut self, path: &str, start: usize, row: u64) {
         for (_, key) in nested_keys(path, start) {
             let (rows, last) = self.0.entry(key.to_lowercase()).or_default();

@@ -250,7 +250,7 @@ fn is_verified(text: &str) -> Result<bool, String> {
     }
 }
 
-/// The value in a cell. Empty if the cell has a word for "no value".
+/// Cleans the text of a CSV cell. Returns an empty string for a null placeholder such as `NULL`.
 fn clean_cell(
     draft: &mut AccountDraft,
     name: &str,

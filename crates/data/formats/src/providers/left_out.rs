@@ -33,11 +33,11 @@ const SECRET_PLACEHOLDER: &str = "(secret)";
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Remark {
     pub(super) field: String,
-    /// The form of a value that was left out, such as `xxxx@xxxxxxx.xxx`, without its content.
-    /// `None` if the value was changed.
+    /// The masked value that was left out, such as `xxxx@xxxxxxx.xxx`. `None` if the value was
+    /// changed instead.
     pub(super) example: Option<String>,
     pub(super) why: Cow<'static, str>,
-    /// Whether data was lost that the mapping says to import.
+    /// Whether the remark reports the loss of data that should have been imported.
     pub(super) is_loss: bool,
 }
 
@@ -61,7 +61,8 @@ pub struct ExtraData {
     pub claims: Vec<Vec<u8>>,
     /// All suspicious fields, including those that are not reported as ambiguous for this user.
     pub(super) findings: Vec<(String, Suspicion)>,
-    /// The kind of value in each column, if a mapping file is drafted.
+    /// The class of each column's value, such as empty or true. Filled only while a mapping file is
+    /// drafted.
     pub(super) shapes: Vec<&'static str>,
 }
 

@@ -28,13 +28,13 @@ const NEGATIONS: &str = "none never off disabled";
 /// How the values of a column block a login.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum LoginBlock {
-    /// True or a timestamp restricts the account with this code.
+    /// If the value is true or a timestamp, the account gets a restriction with this code.
     If(String),
     /// The account is restricted with this code until the timestamp in the column.
     Until(String),
-    /// True or a time means that the user was deleted.
+    /// If the value is true or a timestamp, the user was deleted.
     Deleted,
-    /// Only true allows a login.
+    /// The user may log in only if the value is true.
     Active,
     /// Only these values allow a login. `*` matches any value.
     ActiveIfOneOf(Vec<String>),
@@ -153,7 +153,7 @@ pub(super) fn is_blocking_word(text: &str) -> bool {
     is_in_word_list(BLOCKING_WORDS, text) || text.eq_ignore_ascii_case("deleted")
 }
 
-/// Whether the text says "no" in any way.
+/// Whether the text means "no": a spelling of false, or one of [`NEGATIONS`].
 pub(super) fn is_negation(text: &str) -> bool {
     parse_flag(text) == Ok(false) || is_in_word_list(NEGATIONS, text)
 }

@@ -117,8 +117,8 @@ impl Mapping {
         })
     }
 
-    /// The first mapped field that is not allowed for a provider's export, which has a fixed place
-    /// for that data. Such fields can be mapped only for tables.
+    /// The first `--map` field that is allowed only for tables. An identity service's export has
+    /// fixed fields for that data, so it cannot be mapped.
     pub fn table_only_field(&self) -> Option<String> {
         let is_of_tables = |meaning: &&Meaning| match meaning {
             Meaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
@@ -293,8 +293,8 @@ impl Mapping {
     }
 }
 
-/// Guesses the meaning of a column. Some names have their meaning only in an export of Holdfast,
-/// which has account ids. In most other tables, a state is a part of an address.
+/// Guesses the meaning of a column. Columns such as `state` are account fields only in a Holdfast
+/// export (`is_export`). In most other tables, `state` is part of a postal address.
 fn guess_column_meaning(name: &str, is_export: bool, has_state: bool) -> Option<Meaning> {
     match Column::parse(name) {
         Ok(Column::State | Column::Revision) if !is_export => None,

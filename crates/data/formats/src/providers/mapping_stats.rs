@@ -189,7 +189,8 @@ impl MappingStats {
         }
     }
 
-    /// The entry of a field. A nested field gets its own, unless its name may be personal data.
+    /// The statistics entry for a field. A nested field gets its own entry, unless its name may be
+    /// personal data.
     fn entry_for(&mut self, field: &str) -> Option<&mut FieldStats> {
         let known = self.entries[self.entry_index(field)?].name.len();
         let ends = field

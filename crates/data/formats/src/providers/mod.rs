@@ -142,7 +142,7 @@ const SERVICE_SIGNATURES: [(Service, &[&str]); 4] = [
     ),
 ];
 
-/// Fields that many services write.
+/// Field names that several identity services use, so that they do not identify one service.
 const COMMON_FIELDS: [&str; 10] = [
     "id",
     "sub",
@@ -244,7 +244,8 @@ impl Service {
     }
 }
 
-/// The provider that seems to have written these fields. `None` for Holdfast's own format.
+/// The identity service whose export seems to have these field names. `None` for Holdfast's own
+/// format.
 pub(crate) fn detect_service(fields: &[String]) -> Option<Service> {
     match fields.iter().any(|field| field == "account_id") {
         true => None,

@@ -63,7 +63,8 @@ pub(crate) struct JsonPaths {
 }
 
 impl JsonPaths {
-    /// Adds the paths that `known` lacks. Returns false if there are too many.
+    /// Records the JSON paths of `object` that are not columns of `known`. Returns `false` if the
+    /// number of paths exceeds the limit.
     pub(crate) fn add(&mut self, known: &JsonLayout, object: Map<String, Value>) -> bool {
         self.rows += 1;
         let row = known.to_row(object);
@@ -91,7 +92,7 @@ impl JsonPaths {
 }
 
 impl JsonLayout {
-    /// The columns are the paths that the user has named, and the `found` ones.
+    /// Builds a layout whose columns are the JSON paths in `mapping` and those `found` in the file.
     pub(crate) fn new(mapping: &Mapping, found: &JsonPaths) -> Self {
         let found = found.visible_paths();
         // Drop a path that is always empty but has nested paths. Programs write `null` or `[]` for
@@ -262,7 +263,7 @@ impl JsonLayout {
     }
 }
 
-/// The well-known provider that an entry of a list names.
+/// The well-known identity provider, such as Google, that a list entry refers to.
 fn known_provider(entry: &Value) -> Option<String> {
     let name = ["provider", "providerId"]
         .iter()

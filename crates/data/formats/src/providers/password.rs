@@ -173,7 +173,8 @@ impl HashParts {
         }
     }
 
-    /// Turns `n=16384,r=8` or `{"n":16384}` into settings.
+    /// Splits the setting `parameters`, such as `n=16384,r=8` or `{"n":16384}`, into separate hash
+    /// settings.
     fn expand_parameters(&mut self) -> Result<(), HashError> {
         let Some(text) = self.0.remove("parameters") else {
             return Ok(());
@@ -196,7 +197,7 @@ impl HashParts {
         said.try_for_each(|said| said.or_else(|why| invalid_hash(format!("has parameters, but {why}"))))
     }
 
-    /// The algorithm without differences of spelling: `PBKDF2WithHmacSHA256` is `pbkdf2sha256`.
+    /// The normalized algorithm name: `PBKDF2WithHmacSHA256` becomes `pbkdf2sha256`.
     fn algorithm(&self) -> Option<String> {
         let mut name = self.get("algorithm")?.to_lowercase();
         name.retain(|c| c.is_ascii_alphanumeric());
@@ -211,8 +212,9 @@ impl HashParts {
             .any(|(digest, _)| name.trim_start_matches("hmac") == *digest)
     }
 
-    /// Builds the stored form of a hash that names its algorithm. It is wrapped if the password was
-    /// salted or re-encoded before hashing.
+    /// Builds the stored form of a hash string that names its own algorithm. If the password was
+    /// salted or re-encoded before hashing, the result is a `$wrapped$` PHC string that records
+    /// those steps.
     fn wrap_complete_hash(mut self, whole: &str) -> Result<String, HashError> {
         // Drop a separate salt that the hash string already contains. Some programs store it twice.
         if self

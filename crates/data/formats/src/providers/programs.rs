@@ -94,7 +94,8 @@ pub static PROGRAMS: [Program; 7] = [
             ("attributes.given_name", "user.firstName"),
             ("attributes.family_name", "profile.lastName"),
             ("attributes.family_name", "user.lastName"),
-            // `activated` is a timestamp. It need not block logins, because the status column does.
+            // `activated` is only a timestamp. The status column already says whether the user may
+            // log in.
             ("attributes.activated", "activated"),
         ],
         ..PROGRAM_DEFAULTS

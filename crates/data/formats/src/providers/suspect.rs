@@ -197,7 +197,8 @@ pub(crate) enum Suspicion {
     LoginBlock,
 }
 
-/// What a value in a field with this name may be. `None` if it is harmless.
+/// Classifies a field by its name and value, for example as a possible secret. `None` if it is
+/// harmless.
 pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
     let traits = NameTraits::cached(name);
     let says_no = login_block::is_negation(text);
@@ -235,7 +236,7 @@ pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
     })
 }
 
-/// What a field with this name may be, whatever its values are.
+/// Classifies a field by its name alone, for example as a possible secret.
 pub(super) fn classify_name(name: &str) -> Option<Suspicion> {
     let traits = NameTraits::cached(name);
     Some(match traits.guessed {

@@ -25,11 +25,13 @@ pub struct View(Layout);
 pub struct ConvertedSourceRow {
     /// The import item. Its `index` is left at 0.
     pub item: v1::ImportItem,
-    /// The row's values that the item lacks, by column. No description contains a value.
+    /// The row's values that were lost in the conversion, by column. The descriptions never quote a
+    /// value.
     pub losses: Vec<FieldViolation>,
     /// How many of the `losses` are credentials.
     pub lost_credentials: usize,
-    /// The other changes to values, by column. No description contains a value.
+    /// The changes to the row's values that lose no data, by column. The descriptions never quote a
+    /// value.
     pub remarks: Vec<FieldViolation>,
     /// The password's hash as the row has it. The item may have it in another form.
     pub original_hash: Option<Secret<String>>,

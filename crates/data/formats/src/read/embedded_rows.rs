@@ -1,5 +1,6 @@
-//! Finds a row inside a value. Two stray quotation marks turn all that is between them into one
-//! value, and the table stays valid. The accounts in those lines would be lost without an error.
+//! Detects rows that were swallowed by a quoted CSV cell. Two stray quotation marks turn all lines
+//! between them into one value, and the table stays valid. The accounts in those lines would be
+//! lost without an error.
 
 use holdfast_accounts::hash::{self, Reading};
 

@@ -67,8 +67,8 @@ impl Table {
     }
 }
 
-/// The format of a text from this origin that begins with `head`, or `None` if more text is needed.
-/// `all` means that there is no more.
+/// Detects the format of a text from its first bytes, `head`. Returns `None` if more text is
+/// needed. `all` says that `head` is the whole text.
 pub(super) fn detect_format(head: &[u8], all: bool, origin: &Origin) -> Option<TextFormat> {
     let start = head.iter().position(|byte| !is_blank(*byte));
     let Some(start) = start else {

@@ -106,7 +106,8 @@ impl Records {
     /// `None` also if the file cannot be read.
     pub fn guess_service(path: &Path, encoding: Option<NamedEncoding>) -> Option<Service> {
         let (name, input) = open(path).ok()?;
-        // Any provider works here, because the users are located in the same way for all.
+        // Any service works here, because the list of users is found in the same way for all
+        // services.
         let origin = Origin::Service(Service::Auth0, Arc::default());
         let records = Self::open_without_origin_check(name, input, encoding, origin).ok()?;
         providers::detect_service(&records.field_names())

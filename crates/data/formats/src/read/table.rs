@@ -185,16 +185,17 @@ impl Header {
     }
 }
 
-/// The id in the cell `at`. `None` if the cells may have shifted, because the value could then be
-/// another account's id.
+/// The account ID in the cell at index `at`. `None` if the cells may have shifted to other columns,
+/// because the value could then be another account's ID.
 pub(super) fn id_from_cells(cells: &[String], at: usize, names: &[String]) -> Option<String> {
     let id = cells.get(at).filter(|_| cells.len() == names.len())?;
     Some(cell::unescape(id).unwrap_or(id).to_owned())
 }
 
-/// Rejects a row of totals. `None` if the row is to be skipped. `names` are those of the columns.
+/// Rejects a spreadsheet's row of totals. Returns `None` for a row to skip: a blank row, a border
+/// or a repeated header. `names` are the column names.
 pub(super) fn check_row(cells: &[String], names: &[String]) -> Option<Result<(), String>> {
-    // Skip rows that have only empty cells, or only lines drawn around parts of the table.
+    // Skip rows that have only empty cells, or only border characters such as `---`.
     let drawn = |cell: &String| {
         cell.chars()
             .all(|c| matches!(c, '-' | '=' | '_' | '*' | '`' | '~'))

@@ -47,7 +47,7 @@ pub(super) struct UserListScanner {
     /// The name of the top-level field whose value is being read.
     field: Vec<u8>,
     pub(super) paging: PaginationFields,
-    /// Whether a list of users begins after the last byte.
+    /// Whether the scanner has stopped at the start of a list of users.
     pub(super) found: bool,
 }
 

@@ -59,7 +59,8 @@ pub(crate) fn unescape(cell: &str) -> Option<&str> {
 
 /// Whether a spreadsheet or an import would change this text.
 fn needs_escape(text: &str) -> bool {
-    // A text that already looks escaped needs another apostrophe, so that its own one survives.
+    // Text that already looks escaped needs a second apostrophe, because an import removes the
+    // first.
     let text = text.trim_start_matches('\'');
     text.is_empty()
         || text.starts_with(['=', '+', '-', '@'])

@@ -30,7 +30,7 @@ pub enum Column {
     Label(String),
     /// The codes of all restrictions.
     Restrictions,
-    /// When restrictions end by themselves, such as `fraud=2026-01-31T12:00:00Z`.
+    /// The expiry times of restrictions, such as `fraud=2026-01-31T12:00:00Z`.
     RestrictionEnds,
     /// The account's revision, which grows with each change.
     Revision,
@@ -75,7 +75,7 @@ impl Column {
             })?;
             Some(name[prefix.len()..].trim().to_owned()).filter(|rest| !rest.is_empty())
         };
-        // Further addresses have columns such as `email 2`.
+        // Additional identifiers have numbered columns, such as `email 2`.
         let numberless = plain.trim_end_matches(|c: char| c.is_ascii_digit());
         let is_first = matches!(&plain[numberless.len()..], "" | "1");
         Ok(match numberless {
@@ -130,7 +130,7 @@ impl Column {
         })
     }
 
-    /// The column that has exactly this name in the documentation.
+    /// Parses a column name that must be spelled exactly as in the documentation.
     pub fn parse_exact(text: &str) -> Result<Column, String> {
         let text = text.trim();
         let column = Column::parse(text).ok();

@@ -1,5 +1,5 @@
-//! The column `restriction_ends` of a table. It has the restrictions that end by themselves, each
-//! as its code and its end: `fraud=2026-01-31T12:00:00Z`.
+//! The column `restriction_ends` of a table. It lists each restriction that expires, as its code
+//! and its expiry time: `fraud=2026-01-31T12:00:00Z`.
 
 use holdfast_wire::v1;
 
@@ -11,7 +11,7 @@ pub(crate) fn format_entries(restrictions: &[v1::Restriction]) -> Vec<String> {
     restrictions.iter().filter_map(item).collect()
 }
 
-/// Sets the ends of restrictions from the items of the column.
+/// Sets the expiry times of `restrictions` from the column's `code=time` entries.
 pub(crate) fn apply_entries(restrictions: &mut [RestrictionJson], items: &[String]) -> Result<(), String> {
     for item in items {
         let (code, end) = item.split_once('=').ok_or_else(|| {

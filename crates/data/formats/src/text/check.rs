@@ -15,9 +15,9 @@ enum Utf8Validity {
     Invalid(u64),
 }
 
-/// Refuses a text that would be imported in the wrong encoding: valid UTF-8 if the user names
-/// another encoding (`is_named`), or anything else if the user names none. `text` is read without
-/// the named encoding.
+/// Refuses a text that would be imported in the wrong encoding. If `--encoding` names another
+/// encoding (`is_named`), the text must not be valid UTF-8 with non-ASCII characters. Otherwise it
+/// must be valid UTF-8. `text` must be opened without the named encoding.
 pub(crate) fn encoding(name: &str, text: TextReader, is_named: bool) -> Result<(), Error> {
     match (scan_utf8(text)?, is_named) {
         (Utf8Validity::Invalid(line), false) => {

@@ -49,7 +49,7 @@ pub fn read(path: &Path) -> Result<String, Error> {
     String::from_utf8(text.buffered().to_vec()).map_err(|_| Error::invalid(format!("{name} is not UTF-8")))
 }
 
-/// The text as one argument for a shell.
+/// Quotes the text as a single shell argument.
 pub fn quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,@+".contains(c);
     match !text.is_empty() && text.chars().all(is_plain) {

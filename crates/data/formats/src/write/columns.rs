@@ -18,7 +18,8 @@ pub const DEFAULT_COLUMNS: &str = "account_id, state, restrictions, display_name
 /// The columns of a table.
 pub struct Columns {
     pub(super) columns: Vec<Column>,
-    /// For each column, the number of values that were left out because they have another type.
+    /// For each column, the number of values that were omitted because their type differs from the
+    /// column's.
     left_out: Vec<u64>,
 }
 
@@ -125,7 +126,7 @@ fn identifiers<'a>(account: &'a v1::Account, kind: &str, issuer: &str) -> Vec<&'
 
 /// The value with the type of its column, or `None` if it has another type.
 fn cast_value(value: Value, of_type: &str) -> Option<Value> {
-    /// Every whole number up to this one is also a double.
+    /// The largest integer up to which a double represents every integer exactly.
     const EXACT_DOUBLE_INTEGER_MAX: u64 = 1 << 53;
     match (of_type, value) {
         ("string", Value::StringValue(text)) => Some(Value::StringValue(text)),

@@ -46,7 +46,8 @@ impl Csv {
 fn format_cell((column, value): (&Column, Option<Value>)) -> String {
     match value {
         None => String::new(),
-        // An attribute can be an empty list. Another empty list means that there is no value.
+        // Only an attribute's empty list is written out. In other columns, an empty list becomes an
+        // empty cell.
         Some(Value::StringListValue(list))
             if list.values.is_empty() && !matches!(column, Column::Attribute(..)) =>
         {

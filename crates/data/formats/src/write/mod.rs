@@ -62,8 +62,8 @@ impl Encoder {
         }
     }
 
-    /// The columns from which values were left out because they have another type, with the number
-    /// of those values.
+    /// Each column that has omitted values because their type differs from the column's, with the
+    /// number of those values.
     pub fn left_out(&self) -> Vec<(String, u64)> {
         match &self.0 {
             Format::Json { .. } => Vec::new(),

@@ -202,7 +202,7 @@ impl ColumnBuffer {
                 levels(1, 0);
                 all.push(truth);
             }
-            // There is no value. A value of another type than the column's does not get here.
+            // The value is null. Values whose type differs from the column's were already dropped.
             _ => levels(0, 0),
         }
     }

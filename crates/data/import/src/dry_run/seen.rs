@@ -20,9 +20,10 @@ pub(super) struct DryRunState {
     current: u64,
     /// The current account as the cluster stores it.
     pub(super) stored: Option<Account>,
-    /// Whether an account that verifies an identifier takes it from one that has not verified it.
+    /// Whether an account with a verified identifier takes it away from an account that has it
+    /// unverified.
     displaces_unverified: bool,
-    /// The accounts that the current one may take identifiers from.
+    /// The other accounts, from which the account being checked may take identifiers.
     others: RefCell<HashMap<AccountId, Account>>,
 }
 

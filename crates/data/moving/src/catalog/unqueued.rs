@@ -73,7 +73,7 @@ pub(crate) async fn volatility_warnings(db: &Client, settings: &Settings) -> Ret
     ))
 }
 
-/// The name of the fingerprint that a failover changes.
+/// The key of the fingerprint for PostgreSQL's timeline, which changes at each failover.
 pub(crate) const TIMELINE_FINGERPRINT: &str = "the timeline (after a failover)";
 
 /// Fingerprints of the database objects whose change invalidates a verification, keyed by a name

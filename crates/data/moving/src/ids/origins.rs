@@ -114,7 +114,8 @@ pub(super) struct ViewQueries<'s> {
     /// The stack of (query, output column) pairs being resolved. It detects the cycle in a
     /// recursive query.
     open: Vec<(&'s NodeTree<'s>, u32)>,
-    /// The number of `COALESCE`s that were followed, apart from those that `FULL JOIN` makes.
+    /// The number of `COALESCE` expressions resolved so far, except those generated for a
+    /// `FULL JOIN`. It reveals comparisons whose operands contain one.
     choices: usize,
 }
 

@@ -13,9 +13,9 @@ pub(crate) enum ProblemCause {
     ViewFails,
     /// The account is [merged](crate::merged) into another.
     Merged,
-    /// The row could be converted at the switch, but has become unreadable since.
+    /// The source row was convertible at the cutover, but has become unreadable since.
     BecameUnreadable,
-    /// Another account has a passkey of the row. That rejects the whole row.
+    /// One of the row's passkeys belongs to another account, so the import rejects the whole row.
     PasskeyTaken,
 }
 
@@ -77,8 +77,8 @@ impl ProblemColumns {
         )
     }
 
-    /// SQL for whether a problem is accepted: individually, or after the switch by the paths in
-    /// `$1`.
+    /// An SQL condition for whether a problem is accepted. The operator can accept it individually.
+    /// After the cutover, a difference is also accepted if all its field paths are in `$1`.
     pub(crate) fn is_accepted_sql(&self) -> String {
         format!(
             "(accepted OR kind = '{DIFFERS}' AND ({} <@ $1::text[]) IS TRUE

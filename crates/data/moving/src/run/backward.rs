@@ -115,8 +115,8 @@ impl Session<'_> {
             }
             let has_all = (state.cursor.as_ref().zip(goal.as_ref()))
                 .is_some_and(|(cursor, goal)| cursor_has_reached(cursor, goal));
-            // During a return, all changes are passed to `put_back` first, so that no row is
-            // compared while it lags behind its account.
+            // During a rollback, pass all changes to `put_back` first, so that no row is compared
+            // while it lags behind its account.
             if has_all || goal.is_none() {
                 let entries = self.read_queue().await?;
                 self.compare_users(&mut comparer, &(&entries.changed | &entries.compare_only), &state)

@@ -30,7 +30,7 @@ pub(super) struct RecentDeletions(VecDeque<Instant>);
 struct ForwardReplicator<'s> {
     session: &'s Session<'s>,
     writer: Importer<'s>,
-    /// When the writer last got results.
+    /// When the writing import stream last received results from the cluster.
     last_response: Option<Instant>,
     comparer: Importer<'s>,
     deletions: &'s mut RecentDeletions,
@@ -245,8 +245,8 @@ impl ForwardReplicator<'_> {
             ) {
                 (None, _) | (_, User::Unreadable(..)) => {}
                 (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) => {
-                    // An account that was deleted after a switch keeps its identifiers until it is
-                    // copied.
+                    // An account that was deleted after a cutover keeps its identifiers until its
+                    // source row is imported again.
                     let deleted = self.session.describe_collision(problem, user).await?;
                     queue::add(self.session.db, &deleted, false).await?;
                 }
@@ -262,7 +262,8 @@ impl ForwardReplicator<'_> {
                 Box::pin(self.session.queue_passkey_holders(&user.item)).await?;
             }
         }
-        // Reads would slow the initial copy down. The verification after it finds merged accounts.
+        // Look for merged accounts only after the initial copy, because the reads would slow it
+        // down. The verification after the copy finds the earlier ones.
         if state.is_copied {
             Box::pin(self.session.mark_merged_problems(&mut found)).await?;
         }
@@ -270,7 +271,8 @@ impl ForwardReplicator<'_> {
         protected::update_from_problems(self.session.db, users, &found, false).await
     }
 
-    /// Stops before too many accounts are deleted. Absent users without an account do not count.
+    /// Fails if importing these users would exceed `deletions_per_minute_max`. Absent users without
+    /// an account do not count as deletions.
     async fn limit_deletions(&mut self, users: &Users) -> RetryableResult<()> {
         let absent = users
             .iter()

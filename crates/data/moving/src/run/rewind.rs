@@ -47,7 +47,8 @@ impl LastChange {
         }
     }
 
-    /// The stored change, unless it belongs to an earlier target cluster.
+    /// The last replicated change that `state` stores, unless it belongs to an earlier target
+    /// cluster.
     fn from_state(state: &State) -> Option<Self> {
         let mut words = state
             .witness
@@ -108,7 +109,8 @@ impl Session<'_> {
         Err(AttemptError::Passing(why.to_owned()))
     }
 
-    /// Whether the cluster has this change. Also `true` if its history no longer reaches that far.
+    /// Whether the cluster has this change. Also `true` if the change is older than the retained
+    /// history.
     async fn cluster_has_change(&self, witness: &LastChange) -> RetryableResult<bool> {
         let (migration, name) = (self.migration, &witness.name);
         let request = v1::GetAccountRequest {

@@ -61,8 +61,8 @@ impl AccountDraft {
         Ok(())
     }
 
-    /// Takes out the nested fields that have their own mapping from a value that is also mapped.
-    /// Returns the rest of the value, which is not checked for secrets.
+    /// Extracts the nested fields that have their own mapping from `value`, which is itself mapped.
+    /// Returns the rest of `value`, which is not checked for secrets.
     pub(super) fn extract_mapped_fields(&mut self, name: &str, mut value: Value) -> Result<Value, String> {
         if self.mapping.maps_nested_field(name) {
             let before = std::mem::replace(&mut self.is_value_mapped, true);
@@ -182,7 +182,7 @@ impl AccountDraft {
         }
         let text = fields::scalar_text(value).unwrap_or_default();
         let is_provider = ["provider", "providers"].iter().any(|end| name.ends_with(end));
-        // The path may name the provider, as `identities.google.userId` does.
+        // The field's path may name the identity provider, as in `identities.google.userId`.
         let is_login = || {
             name.contains("identities")
                 && name
@@ -217,7 +217,7 @@ impl AccountDraft {
 
     /// Adds an attribute. A name that is not allowed is replaced by the closest one that is.
     pub(in crate::providers) fn add_attribute(&mut self, name: &str, value: Value) {
-        /// One attribute is reserved for the time of creation, which is added last.
+        /// One attribute is reserved for the user's creation time, which is added last.
         const ATTRIBUTES_USABLE_MAX: usize = ATTRIBUTES_MAX - 1;
         if is_empty(&value) {
             return;

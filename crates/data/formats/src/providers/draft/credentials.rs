@@ -77,7 +77,8 @@ impl AccountDraft {
         self.mapping.mark_seen_and_get_meaning(field) == Some(&Meaning::Ignore)
     }
 
-    /// Records that a credential cannot be stored, unless the user does not want it anyway.
+    /// Records that a credential cannot be stored. It does not count as lost if
+    /// `--without-credentials` or `--map ignore` excludes it.
     pub(in crate::providers) fn report_lost_credential(&mut self, field: &str, why: &str) {
         match self.mapping.without_credentials || self.is_ignored(field) {
             true => self
@@ -149,7 +150,7 @@ impl AccountDraft {
 
     pub(super) fn add_totp_part(&mut self, field: &str, part: &'static str, text: String) {
         match part {
-            // A column such as `mfa` may be a flag, and not the secret.
+            // A column such as `mfa` may hold a yes/no flag instead of the TOTP secret.
             "secret" if login_block::is_negation(&text) || login_block::parse_flag(&text).is_ok() => {
                 self.add_factor_flag(field, &text)
             }
@@ -189,8 +190,9 @@ impl AccountDraft {
         self.factors.is_off |= !["sms", "mail", "phone"].iter().any(|kind| name.contains(kind));
     }
 
-    /// Adds the status of the second factor in a row that was joined from a table of factors.
-    /// Returns false if the value is not about that factor, and may be the status of the account.
+    /// Handles a status column in a row that was joined with a table of second factors. Returns
+    /// `false` if the value does not describe the second factor, and so may be the account's
+    /// status.
     pub(super) fn add_factor_status(&mut self, text: &str) -> bool {
         let is_only_sign = self.factors.shown_by.as_deref().is_none_or(guess::is_factor_type);
         let has_factor = self.factors.shown_by.is_some() || self.factors.secret.is_some();
@@ -208,7 +210,7 @@ impl AccountDraft {
         let items = list.trim_matches(['{', '}']);
         let codes = match cell::parse_list(items) {
             Ok(codes) if list.starts_with('[') => codes,
-            // A hash can contain commas, and then it is in quotation marks.
+            // A hash that contains commas is quoted.
             _ if items.starts_with('"') => {
                 cell::parse_list(&format!("[{items}]")).unwrap_or_else(|_| vec![items.to_owned()])
             }

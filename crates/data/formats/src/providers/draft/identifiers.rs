@@ -173,8 +173,9 @@ impl AccountDraft {
         }
     }
 
-    /// If an account's only identifier became an attribute, its owner could not log in. So the
-    /// account gets the identifier back, and the import rejects the account and says why.
+    /// If the account's only identifier was invalid and became an attribute, its owner could not
+    /// log in. So this adds the invalid identifier back, and the import then rejects the account
+    /// with the reason.
     pub(in crate::providers) fn finish_identifiers(&mut self) {
         if let Some(demoted) = self
             .demoted
@@ -253,8 +254,8 @@ fn verified_by_import() -> VerificationJson {
     }
 }
 
-/// Restores the `+` of a phone number if a spreadsheet has removed it. Only for services that
-/// always store it.
+/// Restores the `+` of a phone number if a spreadsheet has removed it. Use this only for services
+/// whose numbers always have the `+`.
 pub(in crate::providers) fn restore_plus_prefix(number: String) -> String {
     if number.bytes().all(|byte| byte.is_ascii_digit()) {
         format!("+{number}")

@@ -19,8 +19,8 @@ pub(super) struct RestrictionField {
 }
 
 impl AccountDraft {
-    /// Adds a value that says whether the user may log in. Without a mapping file, it also stays as
-    /// an attribute.
+    /// Applies the value of a column that says whether the user may log in. Without a mapping file,
+    /// the value is also kept as an attribute.
     pub(super) fn add_login_block(&mut self, bar: &LoginBlock, name: &str, text: &str) -> Result<(), String> {
         match (bar.effect(text)?, bar) {
             (LoginEffect::None, LoginBlock::ActiveUntil) if login_block::parse_flag(text) == Ok(true) => {
@@ -111,7 +111,8 @@ impl AccountDraft {
         let last = ends.max_by_key(|one| (one.time.is_none(), &one.time))?;
         let end = last.time.clone()?;
         match &flag.time {
-            // The end time is older than the flag, so it belongs to an earlier ban.
+            // The end time precedes the time at which the ban flag was set, so it belongs to an
+            // earlier ban.
             Some(begin) if *begin > end => None,
             None if login_block::has_passed(&end) && self.mapping.assigned_meaning(&last.field).is_none() => {
                 let what = format!("has passed, but `{}` still bars the login", flag.field);

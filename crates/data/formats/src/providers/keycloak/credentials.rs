@@ -83,7 +83,7 @@ fn parse_password(fields: &mut Fields) -> Result<HashParts, String> {
     ] {
         parts.set(part, fields.take_text(field)?.unwrap_or_default());
     }
-    // Keycloak's first algorithm has no suffix and uses SHA-1.
+    // Keycloak's original algorithm, `pbkdf2` without a suffix, uses SHA-1.
     if parts
         .get("algorithm")
         .is_some_and(|name| name.eq_ignore_ascii_case("pbkdf2"))
@@ -123,7 +123,7 @@ fn parse_totp(kind: &str, fields: &mut Fields) -> Result<Credential, String> {
     };
     let mut settings = Vec::new();
     for name in ["algorithm", "digits", "period"] {
-        // In older exports, 0 means the realm's default.
+        // In older exports, a TOTP setting of `0` means the realm's default.
         settings.extend(
             fields
                 .take_text(name)?

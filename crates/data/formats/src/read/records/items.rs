@@ -64,8 +64,8 @@ impl Records {
         }
     }
 
-    /// Skips an object up to its next list of users. An object without such a list is itself a
-    /// user, and is returned.
+    /// Advances inside a JSON object to its next list of users. An object without such a list is
+    /// itself a user, and is returned.
     fn seek_users(&mut self, seek: UserListScanner) -> Result<Option<RecordBytes>, Error> {
         let mut seek = seek.for_origin(&self.parser.origin);
         let line = self.lines.line_number();
@@ -94,8 +94,8 @@ impl Records {
         Ok(None)
     }
 
-    /// An error as the last record, if the text ends inside an array or an object, or with a page
-    /// of users that is not the last one.
+    /// Returns a final error record if the input is incomplete: it ends inside an array or an
+    /// object, or its last page of users says that more pages follow.
     fn truncation_error(&mut self) -> Option<Record> {
         let endless = |what: &str, line: u64| {
             format!(
