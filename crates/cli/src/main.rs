@@ -29,9 +29,10 @@ use crate::terminal::exit::{self, Exit, Failure};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's options. Freed memory is released after a second. With the default of ten seconds or
-/// more, a node would exceed its budget whenever its cache is refilled. The per-thread caches keep
-/// only small blocks, because hundreds of threads may read files.
+/// jemalloc's options. Freed memory returns to the operating system after one second. With the
+/// default of ten seconds or more, a node would exceed its memory budget whenever its cache is
+/// refilled. The per-thread caches keep only small blocks, because hundreds of threads may read
+/// files.
 #[expect(unsafe_code, reason = "jemalloc reads a C string through this symbol")]
 #[unsafe(export_name = "malloc_conf")]
 static ALLOCATOR_OPTIONS: &[u8; 100] =

@@ -126,7 +126,7 @@ fn every_configuration_is_valid() {
             // `Cargo.toml`.
             if block.contains("[node]") {
                 fs::write(&file, block).unwrap();
-                if let Err(failure) = settings::configuration(&file) {
+                if let Err(failure) = settings::read_node_config(&file) {
                     panic!("{}: {}", path.display(), failure.message);
                 }
                 valid += 1;

@@ -37,7 +37,8 @@ impl Backoff {
 }
 
 /// A random number in `0.0..1.0`, from the operating system or, in a simulation, from the
-/// simulator. If there is none, 0.5: a wait without jitter is better than a failed call.
+/// simulator. Returns `0.5` if the random source fails, because a wait without jitter is better
+/// than a failed call.
 pub(crate) fn random_fraction() -> f64 {
     let bits = getrandom::u32().unwrap_or(u32::MAX / 2);
     f64::from(bits) / (f64::from(u32::MAX) + 1.0)

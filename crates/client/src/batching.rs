@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use self::exchange::{BatchRouter, QueuedCall};
-use self::lane::{InFlightGuard, Lane, SLOT_HOLD_MAX};
-use crate::call::{FailedAttempt, no_response};
+use self::lane::{InFlightGuard, Lane, IN_FLIGHT_SLOT_TIMEOUT};
+use crate::call::{FailedAttempt, no_response_status};
 use crate::client::Client;
 use crate::endpoints::Endpoints;
 use crate::near::NearbyNodes;
@@ -28,14 +28,15 @@ use crate::trace::Trace;
 
 /// Larger requests are not batched, so that a full batch fits the smallest message limit that a
 /// node can have.
-const REQUEST_BYTES_MAX: usize = 4 << 10;
+const BATCHABLE_REQUEST_BYTES_MAX: usize = 4 << 10;
 /// The node name in errors of a call whose batch was never sent, because its runtime stopped.
 const NO_NODE_PLACEHOLDER: &str = "the client's queue";
 
 impl Client {
-    /// A clone with its own batches, which batches even a lone call. An ordinary client sends a
-    /// lone call at once, unbatched. Lists, streams, large requests, retries, attempts with a
-    /// timeout below 20 ms, and calls to nodes before release 0.4.0 are never batched.
+    /// A clone of this client that has its own batch queues, and batches a call even if no other
+    /// call is in progress. An ordinary client sends such a call at once, unbatched. Lists,
+    /// streams, large requests, retries, attempts with a timeout below 20 ms, and calls to nodes
+    /// before release 0.4.0 are never batched.
     #[must_use]
     pub fn gathering(&self) -> Client {
         let batcher = Batcher::new(&self.shared.accounts, self.nearby.clone(), LoneCallMode::Batched);
@@ -85,9 +86,9 @@ impl<R> BatchableCall<'_, R> {
         deadline: Instant,
         trace: Trace<'_>,
     ) -> Option<Result<R, FailedAttempt>> {
-        // Do not batch a call with a short timeout, because its wait in the queue must leave the
-        // node time to answer.
-        if limit < 2 * SLOT_HOLD_MAX {
+        // Do not batch a call with a short timeout. Waiting in the queue could leave the node too
+        // little time to answer.
+        if limit < 2 * IN_FLIGHT_SLOT_TIMEOUT {
             return None;
         }
         let call = v1::BatchedCall {
@@ -96,7 +97,7 @@ impl<R> BatchableCall<'_, R> {
             ..self.call
         };
         let (reply, replied) = oneshot::channel();
-        let node = self.lane.add(QueuedCall {
+        let node = self.lane.enqueue(QueuedCall {
             call,
             deadline,
             reply,
@@ -109,7 +110,7 @@ impl<R> BatchableCall<'_, R> {
             Ok(Err(_)) => Err(Status::unavailable(
                 "the batch ended without an answer to this call",
             )),
-            Err(_) => Err(no_response(address, limit)),
+            Err(_) => Err(no_response_status(address, limit)),
         };
         let decode = |bytes| (self.decode)(bytes).map_err(|error| Status::internal(error.to_string()));
         Some(answer.and_then(decode).map_err(|status| FailedAttempt {
@@ -134,13 +135,14 @@ impl Batcher {
         self.reads = Lane::new(BatchRouter::new(endpoints.clone(), Some(nearby)));
     }
 
-    /// Counts a call as in progress in its lane. `None` if the call cannot be batched. The inner
-    /// `None` means that it is sent unbatched anyway.
+    /// Counts a call as in progress in its batch queue until the guard is dropped. Returns `None`
+    /// if the call cannot be batched. The inner `None` means that the call is sent unbatched,
+    /// because no other call of that queue is in progress.
     pub(crate) fn register_call<M: Rpc, R: Message + Default>(
         &self,
         request: &M,
     ) -> Option<(InFlightGuard<'_>, Option<BatchableCall<'_, R>>)> {
-        if !M::METHOD.is_batchable || request.encoded_len() > REQUEST_BYTES_MAX {
+        if !M::METHOD.is_batchable || request.encoded_len() > BATCHABLE_REQUEST_BYTES_MAX {
             return None;
         }
         let lane = match M::METHOD.effect {

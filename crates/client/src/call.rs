@@ -22,9 +22,9 @@ use crate::near::{self, Attempt, NearbyNodes};
 use crate::retry::{Progress, RetryPolicy, Step};
 use crate::trace::Trace;
 
-/// The key in a response's metadata for the leader's address. The address is that of the leader's
-/// client port or admin port, whichever was called.
-pub(crate) const LEADER_HINT: &str = "holdfast-leader";
+/// The response metadata key for the leader's address. The address has the same kind of port
+/// (client or admin) as the call used.
+pub(crate) const LEADER_HINT_KEY: &str = "holdfast-leader";
 
 /// The error reason of a node whose disk is nearly full. Another node may have space.
 pub(crate) const DISK_FULL: &str = "DISK_FULL";
@@ -114,9 +114,10 @@ impl Call<'_> {
                         Err(error) => break error,
                     };
                     let (target, near) = near::choose_node(self.nearby, self.endpoints, 1);
-                    // Boxed, because a batched call would otherwise copy these kilobytes, too.
+                    // Box this future, which takes kilobytes. Otherwise it would enlarge the future
+                    // of every call, even a batched one that never uses it.
                     let answer = Box::pin(tokio::time::timeout(left, send(target.channel, request))).await;
-                    let answer = answer.unwrap_or_else(|_| Err(no_response(&target.address, limit)));
+                    let answer = answer.unwrap_or_else(|_| Err(no_response_status(&target.address, limit)));
                     (self.observe_response(answer, target.address), near)
                 }
             };
@@ -130,7 +131,7 @@ impl Call<'_> {
 
             let error = status_to_error(self.endpoints, &status, &address);
             self.record_node_health(near, &error, &address);
-            let hint = metadata_text(status.metadata(), LEADER_HINT).or_else(|| self.leader_hint_in(&error));
+            let hint = metadata_text(status.metadata(), LEADER_HINT_KEY).or_else(|| self.leader_hint_in(&error));
             let news = record_failure(self.endpoints, &error, hint, &address);
             let progress = Progress {
                 attempts,
@@ -147,11 +148,12 @@ impl Call<'_> {
                 continue;
             }
             if let Step::Retry { wait, elsewhere } =
-                self.policy().step(&error, progress, backoff::random_fraction())
+                self.retry_policy().step(&error, progress, backoff::random_fraction())
             {
                 moves += u32::from(elsewhere);
-                // A newly hinted leader has not been tried yet, so skip the backoff. From the third
-                // attempt on, wait anyway, because nodes may redirect to each other.
+                // Skip the backoff if the error named a new leader, because that node has not been
+                // tried yet. From the third attempt on, wait anyway, because nodes may redirect to
+                // each other.
                 let is_untried = elsewhere && news && attempts <= 2;
                 let wait = if is_untried { Duration::ZERO } else { wait };
                 if sleep_before_retry(wait, deadline, &error, &address, attempts).await {
@@ -174,7 +176,7 @@ impl Call<'_> {
         self.attempt_timeout.map_or(left, |timeout| timeout.min(left))
     }
 
-    fn policy(&self) -> RetryPolicy {
+    fn retry_policy(&self) -> RetryPolicy {
         RetryPolicy {
             attempts_max: self.options.attempts_max.unwrap_or(self.config.attempts_max),
             backoff: self.config.backoff,
@@ -189,7 +191,7 @@ impl Call<'_> {
     ) -> Result<R, FailedAttempt> {
         self.endpoints.identity().learn_cluster_id(&answer);
         let response = answer.map_err(|status| FailedAttempt { address, status })?;
-        if let Some(leader) = metadata_text(response.metadata(), LEADER_HINT) {
+        if let Some(leader) = metadata_text(response.metadata(), LEADER_HINT_KEY) {
             self.endpoints.handle_leader_hint(leader);
         }
         Ok(response.into_inner())
@@ -280,9 +282,9 @@ async fn sleep_before_retry(
     deadline.saturating_duration_since(Instant::now()) >= ATTEMPT_TIME_MIN
 }
 
-/// Converts a node's status into an error. The message names the address if the address may be
-/// wrong or needs TLS. A node of another cluster counts as unavailable as long as some other
-/// endpoint may be right.
+/// Converts a node's gRPC status into an error. The message names the address if the address may be
+/// wrong or needs TLS. If the node belongs to another cluster, the code is `UNAVAILABLE`, as long
+/// as another endpoint may belong to the right cluster.
 pub(crate) fn status_to_error(endpoints: &Endpoints, status: &Status, address: &str) -> ClientError {
     let mut error = ClientError::from_status(status);
     let is_stranger = error.reason == WRONG_CLUSTER;
@@ -300,7 +302,7 @@ fn is_node_specific(error: &ClientError) -> bool {
     error.is_retryable() && (error.code != Code::ResourceExhausted || error.reason == "OVERLOADED")
 }
 
-pub(crate) fn no_response(address: &str, limit: Duration) -> Status {
+pub(crate) fn no_response_status(address: &str, limit: Duration) -> Status {
     Status::deadline_exceeded(format!(
         "{address} did not respond within {} ms",
         limit.as_millis()
@@ -335,8 +337,8 @@ pub(crate) fn record_failure(
     address: &str,
 ) -> bool {
     if let Some(leader) = hint.filter(|leader| canonical_address(leader) != address) {
-        // A leader hint is normally probed first. But if the failed node cannot serve the request
-        // at all, use the hinted address at once.
+        // A hinted leader is normally probed before it is used. Skip the probe if the failed node
+        // cannot serve the request at all.
         if !is_node_specific(error) && error.reason != DISK_FULL {
             endpoints.handle_leader_hint(leader);
         } else if endpoints.set_leader(leader) && !endpoints.avoids_leader {

@@ -20,10 +20,9 @@ use crate::import::release_too_old;
 use crate::token::TOKEN_EXPIRED;
 
 /// Maximum time between two messages. An idle stream gets a message every five seconds.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// After a stream has moved away from the leader, it stays on its node for at least this long, even
-/// if that node is the leader again. Without a healthy follower, it would otherwise move after each
-/// message.
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The minimum time between two moves of a watch stream away from the leader. Without a healthy
+/// follower, the stream would otherwise reconnect after each message.
 const NODE_SWITCH_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// The interval at which a resuming stream asks its token source again.
 const TOKEN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -54,7 +53,7 @@ pub struct Watch {
     /// The request that continues the stream.
     request: v1::WatchAccountsRequest,
     stream: Option<Streaming<v1::WatchAccountsResponse>>,
-    /// The first message of `stream`, if it has not been returned.
+    /// The first message of `stream`, until it is returned to the caller.
     first: Option<v1::WatchAccountsResponse>,
     /// When the stream last switched from the leader to another node.
     left_leader: Option<Instant>,
@@ -87,7 +86,7 @@ impl Client {
         options: &CallOptions,
     ) -> Result<v1::ListAccountChangesResponse, ClientError> {
         request.consistency = request.consistency.or_else(|| options.consistency.clone());
-        self.change_call(options)
+        self.change_service_call(options)
             .run(request, |channel, request| async move {
                 let response = change_service(channel).list_account_changes(request).await;
                 response.map_err(retry_if_unimplemented)
@@ -96,7 +95,7 @@ impl Client {
     }
 
     /// A call of ChangeService.
-    fn change_call<'a>(&'a self, options: &'a CallOptions) -> Call<'a> {
+    fn change_service_call<'a>(&'a self, options: &'a CallOptions) -> Call<'a> {
         Call {
             endpoints: &self.shared.followers,
             ..self.call(options, Effect::Read)
@@ -123,8 +122,8 @@ impl Watch {
             };
             match message {
                 Ok(Some(message)) => {
-                    // An older node omits the secrets, so its accounts would seem to have lost
-                    // their credentials.
+                    // A node of an older release ignores `include_secrets`. Fail, because the
+                    // accounts would seem to have lost their credentials.
                     let is_bare = |one: &v1::AccountChange| one.account.is_some() && one.secrets.is_none();
                     if self.request.include_secrets && message.changes.iter().any(is_bare) {
                         self.stream = None;
@@ -162,7 +161,7 @@ impl Watch {
         let Some(stream) = &mut self.stream else {
             return Ok(None);
         };
-        match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
+        match tokio::time::timeout(WATCH_IDLE_TIMEOUT, stream.message()).await {
             Ok(message) => message,
             Err(_) => Err(Status::unavailable("the service stopped sending changes")),
         }
@@ -173,7 +172,7 @@ impl Watch {
     async fn open(&mut self) -> Result<(), ClientError> {
         let (first, stream) = self
             .client
-            .change_call(&self.options)
+            .change_service_call(&self.options)
             .open(self.request.clone(), Some, |channel, request| async move {
                 let response = change_service(channel).watch_accounts(request).await;
                 response.map_err(retry_if_unimplemented)

@@ -32,14 +32,14 @@ const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Batching does not change the result of a call.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedClientState>,
     /// Batches concurrent calls. `None`: each call is sent alone.
     pub(crate) batcher: Option<Batcher>,
     /// The nearby nodes that serve reads. `None`: reads go to the leader.
     pub(crate) nearby: Option<Arc<NearbyNodes>>,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct SharedClientState {
     pub(crate) config: ClientConfig,
     /// A separate connector, because admin ports learn their cluster ID independently of client
     /// ports.
@@ -98,7 +98,7 @@ impl Client {
         let client = Client {
             batcher: Some(Batcher::new(&accounts, None, LoneCallMode::Alone)),
             nearby: None,
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedClientState {
                 config,
                 admin_connector,
                 accounts,
@@ -113,9 +113,9 @@ impl Client {
     }
 
     /// A clone that balances its reads over all voters, or over all nodes of the caller's region if
-    /// it has one. The more changes this clone makes, the fewer reads the leader gets. Consistency
-    /// is not affected. A node that is slow or fails gets no reads for a while. Must run within a
-    /// Tokio runtime.
+    /// a region is set. The more writes this clone makes, the fewer reads the leader gets.
+    /// Consistency is not affected. A node that is slow or fails gets no reads for a while. Must
+    /// run within a Tokio runtime.
     #[must_use]
     pub fn spreading_reads(&self) -> Client {
         let near = self.nearby.as_ref().map(|nearby| nearby.caller.clone());

@@ -29,8 +29,8 @@ use crate::transport::{Connector, InvalidEndpoint};
 const FAILURE_COOLDOWN: Duration = Duration::from_millis(1_500);
 /// The timeout of a probe, and the minimum interval between two probes of one address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// After a failure, a connection is replaced only if it is at least this old, because many calls
-/// fail at the same time.
+/// After a failure, a connection is replaced only if it is at least this old. Many calls fail at
+/// the same time, and each would otherwise reconnect.
 const RECONNECT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// How long an address is remembered as belonging to another cluster.
 const WRONG_CLUSTER_TTL: Duration = Duration::from_secs(10);
@@ -154,7 +154,8 @@ impl Endpoints {
                     channel,
                 };
             }
-            // A node reported an invalid address for the leader. Use the seeds instead.
+            // A node reported an invalid address for the leader. Use the configured addresses
+            // instead.
             state.leader = None;
         }
         let address = if self.avoids_leader {
@@ -238,8 +239,8 @@ impl Endpoints {
         has_answered && self.set_leader(&address)
     }
 
-    /// Records that an address belongs to another cluster. Returns whether any seed may still
-    /// belong to the right one.
+    /// Records that an address belongs to another cluster. Returns whether any configured address
+    /// may still belong to the expected cluster.
     pub(crate) fn record_wrong_cluster(&self, address: &str) -> bool {
         self.mark_failed(address);
         let mut state = self.lock();
@@ -292,8 +293,8 @@ impl Endpoints {
 }
 
 impl RoutingState {
-    /// The next seed that is not the leader and has not just failed. If there is none, simply the
-    /// next seed.
+    /// The next configured address that is not the leader and has not failed recently. If there is
+    /// none, simply the next configured address.
     fn next_follower(&self) -> &str {
         let now = Instant::now();
         let count = self.seeds.len();
@@ -317,7 +318,7 @@ fn validate_endpoint(seed: &str, has_tls: bool) -> Result<(), &'static str> {
     }
     let host = rest.split('/').next().unwrap_or_default();
     match host.rsplit_once(':').filter(|_| !host.ends_with(']')) {
-        // With a scheme, the port can be left out, as in a web address.
+        // An endpoint with a scheme, such as `https://`, may omit the port.
         None if !scheme.is_empty() => Ok(()),
         Some((_, port)) if port.parse::<u16>().is_ok_and(|port| port > 0) => Ok(()),
         _ => Err("it must end with a port from 1 to 65535, as in 127.0.0.1:7101"),

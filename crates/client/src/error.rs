@@ -76,15 +76,15 @@ impl ClientError {
     pub fn from_status(status: &Status) -> Self {
         let Some(view) = ErrorView::of(status) else {
             let message = transport_message(status);
-            if let Some(why) = refused_certificate(&message) {
+            if let Some(why) = cert_refusal_reason(&message) {
                 return Self::local(Code::Unavailable, why, Outcome::NotApplied);
             }
-            let outcome = if never_sent(status) {
+            let outcome = if was_never_handled(status) {
                 Outcome::NotApplied
             } else {
                 Outcome::Unknown
             };
-            if timed_out(status) {
+            if is_transport_timeout(status) {
                 let message = "the deadline passed before there was a response";
                 return Self::local(Code::DeadlineExceeded, message, outcome);
             }
@@ -159,7 +159,7 @@ const UNKNOWN_CA_MESSAGE: &str = "its certificate is not from an authority that 
 const BAD_CERT_MESSAGE: &str = "its certificate cannot be used; the node's log says why";
 
 /// Why the node has refused the certificate, if the transport's message has such an alert.
-fn refused_certificate(message: &str) -> Option<String> {
+fn cert_refusal_reason(message: &str) -> Option<String> {
     let (_, alert) = message.split_once("received fatal alert: ")?;
     let (_, why) = TLS_ALERTS.iter().find(|(name, _)| alert.starts_with(name))?;
     Some(format!("{CERT_REFUSED_PREFIX}: {why}"))
@@ -167,13 +167,13 @@ fn refused_certificate(message: &str) -> Option<String> {
 
 /// Whether a timeout of the transport expired, in the client or on the server. tonic reports that
 /// as CANCELLED, as if the caller had cancelled the call.
-fn timed_out(status: &Status) -> bool {
+fn is_transport_timeout(status: &Status) -> bool {
     status.code() == Code::Cancelled && status.message() == "Timeout expired"
 }
 
 /// Whether no service handled the request: the connection could not be opened, or the server
 /// rejected the method or the caller.
-fn never_sent(status: &Status) -> bool {
+fn was_never_handled(status: &Status) -> bool {
     could_not_connect(status)
         || matches!(
             status.code(),
@@ -181,9 +181,9 @@ fn never_sent(status: &Status) -> bool {
         )
 }
 
-/// The transport's message and its innermost cause, which is the most useful part, such as
-/// `Connection refused`. If there is neither, the meaning of the code. If the port needs TLS, only
-/// that cause is given.
+/// The message for a transport error: tonic's message and its innermost cause, such as
+/// `Connection refused`. If both are missing, the description of the gRPC code. If the port needs
+/// TLS, the message says only that.
 fn transport_message(status: &Status) -> String {
     let mut message = status.message().to_owned();
     let mut cause = std::error::Error::source(status);
@@ -213,7 +213,8 @@ fn transport_message(status: &Status) -> String {
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;
-        // The message of the service already contains the first violation.
+        // Append only the field violations that the message lacks. The service's message already
+        // contains the first one.
         for violation in self
             .violations
             .iter()

@@ -9,7 +9,7 @@ use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
 
 /// The error reasons that mean "not found". Reading the items of a merged account fails with
-/// STATE_FORBIDS.
+/// `STATE_FORBIDS`.
 const NOT_FOUND_REASONS: [&str; 4] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
@@ -72,7 +72,8 @@ impl Gather {
             ..Default::default()
         };
         let answer = self.client.get_account(request, &self.options).await;
-        // Callers get the name that they asked for, although a UUID may be stored in another case.
+        // Return the account name as the caller spelled it. An ID that is a UUID may be stored in a
+        // different letter case.
         Ok(none_if_not_found(answer.map(|response| response.account))?
             .map(|account| v1::Account { name, ..account }))
     }

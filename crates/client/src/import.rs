@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Streaming};
 
 use crate::backoff;
-use crate::call::{DISK_FULL, LEADER_HINT, metadata_text, record_failure, status_to_error};
+use crate::call::{DISK_FULL, LEADER_HINT_KEY, metadata_text, record_failure, status_to_error};
 use crate::client::Client;
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
@@ -43,7 +43,7 @@ use window::{BATCH_ITEMS_MAX, Window};
 /// The options of an import.
 #[derive(Debug, Clone)]
 pub struct ImportOptions {
-    /// `realms/{realm}`.
+    /// The realm's resource name: `realms/{realm}`.
     pub parent: String,
     /// Id of the import. Use the same id to resume it.
     pub import_id: RequestId,
@@ -107,8 +107,8 @@ pub struct Import {
     passed_over: Option<u64>,
     /// Index up to which the service has completed all items, according to the latest header.
     settled_through: u64,
-    /// When the oldest item, or the first connection attempt, began to wait. `None` if nothing is
-    /// waiting.
+    /// When the wait began for the oldest item's result, or for the first connection. `None` if the
+    /// import is not waiting.
     waiting_since: Option<Instant>,
     failures: u32,
     /// Number of nodes that refused since the last result because their disk is nearly full.
@@ -214,10 +214,10 @@ impl Import {
         self
     }
 
-    /// Tells the import which results of an earlier run the caller has recorded. The record must be
-    /// complete up to each of these indexes, which are in ascending order. The import skips items
-    /// up to the highest of them that the service has completed too. Results that the earlier run
-    /// never received are returned again.
+    /// Tells the import which results of an earlier run the caller has stored. Each index is a
+    /// checkpoint: the caller has all results up to it. The indexes are in ascending order. The
+    /// import skips the items up to the highest checkpoint that the service has completed too.
+    /// Results that the earlier run never received are returned again.
     #[must_use]
     pub fn recorded_through(mut self, indexes: impl IntoIterator<Item = u64>) -> Self {
         self.recorded = Some(indexes.into_iter().collect());
@@ -306,7 +306,7 @@ impl Import {
     /// Returns a result to the caller. Results arrive in the order of the items, so this must be
     /// the result of the oldest item without one.
     fn accept_result(&mut self, result: v1::ImportItemResult) -> Result<Option<ImportEvent>, ClientError> {
-        let due = self.window.oldest();
+        let due = self.window.oldest_index();
         if due != Some(result.index) {
             return Err(ClientError::local(
                 Code::DataLoss,
@@ -351,7 +351,7 @@ impl Import {
             let response = service.import_accounts(request).await;
             identity.learn_cluster_id(&response);
             let response = response?;
-            let leader = metadata_text(response.metadata(), LEADER_HINT).map(str::to_owned);
+            let leader = metadata_text(response.metadata(), LEADER_HINT_KEY).map(str::to_owned);
             let mut results = response.into_inner();
             // A node that cannot start the import may still name the leader.
             let header = results.message().await;
@@ -417,9 +417,9 @@ impl Import {
         }
     }
 
-    /// Handles the header of a stream, which says up to which index the service has completed all
-    /// items. The header of the first stream decides which items are skipped, and this is reported
-    /// to the caller.
+    /// Handles the header of a stream. The service has completed all items up to the index
+    /// `completed`. The first stream's header decides which items are skipped, and returns
+    /// [`ImportEvent::Resumed`].
     fn handle_resume_index(&mut self, completed: u64) -> Option<ImportEvent> {
         self.settled_through = self.settled_through.max(completed);
         if self.passed_over.is_some() {
@@ -447,7 +447,7 @@ impl Import {
         if error.reason == "REQUEST_ID_EXPIRED" {
             let settled = self
                 .window
-                .oldest()
+                .oldest_index()
                 .is_some_and(|index| index <= self.settled_through);
             return settled && self.window.mark_expired_through(self.settled_through);
         }
@@ -492,7 +492,7 @@ impl Import {
             };
         // Do not start a wait beyond the time limit. Return the error now instead.
         if !error.is_retryable()
-            || is_permanent(&error)
+            || is_permanent_error(&error)
             || waiting_since.elapsed() + wait > self.options.patience
         {
             return Err(error);
@@ -525,7 +525,7 @@ impl Import {
 /// failed endpoints.
 fn handle_open_failure(accounts: &Endpoints, status: &tonic::Status, address: &str) -> ClientError {
     let error = status_to_error(accounts, status, address);
-    let hint = metadata_text(status.metadata(), LEADER_HINT);
+    let hint = metadata_text(status.metadata(), LEADER_HINT_KEY);
     let news = record_failure(accounts, &error, hint, address);
     if error.reason == DISK_FULL && !news {
         accounts.mark_failed(address);
@@ -535,7 +535,7 @@ fn handle_open_failure(accounts: &Endpoints, status: &tonic::Status, address: &s
 
 /// Whether a new import stream would fail with the same error. The import is then not retried, even
 /// if the outcome of the failed stream is unknown.
-fn is_permanent(error: &ClientError) -> bool {
+fn is_permanent_error(error: &ClientError) -> bool {
     let refuses = matches!(
         error.code,
         Code::DataLoss

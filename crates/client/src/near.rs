@@ -26,20 +26,21 @@ const NODE_LIST_TTL: Duration = Duration::from_secs(30);
 const UNHEALTHY_NODE_LIST_TTL: Duration = Duration::from_secs(2);
 /// How long a node that has failed or is slow gets no reads.
 const EXCLUSION_PERIOD: Duration = Duration::from_secs(5);
-/// A node is slow if it takes this many times as long as the fastest one, and [`SLOW_NODE_MARGIN`]
-/// more.
+/// A node counts as slow if its latency exceeds the fastest node's latency times this factor, plus
+/// [`SLOW_NODE_MARGIN`].
 const SLOW_NODE_FACTOR: u32 = 3;
 const SLOW_NODE_MARGIN: Duration = Duration::from_millis(10);
-/// If reads are spread, a slow node may take this much longer still. A busy follower waits for
-/// commits, and excluding it would send its reads to the leader, which is busier.
-const SPREAD_MARGIN: Duration = Duration::from_millis(50);
+/// The extra latency that a node is allowed before it is excluded, if the client balances its reads
+/// over all nodes. A busy follower waits for commits, and excluding it would send its reads to the
+/// leader, which is busier.
+const BALANCED_READS_SLOW_MARGIN: Duration = Duration::from_millis(50);
 /// A node counts as unresponsive once calls have waited this much longer than the slow threshold.
 const UNRESPONSIVE_MARGIN: Duration = Duration::from_millis(500);
 
 /// The extra load that one write puts on the leader compared with a follower, measured in reads.
-const READS_PER_CHANGE: usize = 5;
-/// The cap on a node's excess load over the least busy node, in reads, so that a burst is soon
-/// forgotten.
+const LEADER_WRITE_COST_IN_READS: usize = 5;
+/// The cap on how far a node's load can exceed that of the least busy node, counted in reads. The
+/// cap keeps a burst from affecting the routing for long.
 const EXCESS_LOAD_MAX: usize = 1_000;
 /// A node is chosen after being skipped this many times, to keep its latency measurement current.
 const CONSECUTIVE_SKIPS_MAX: usize = 32;
@@ -92,8 +93,8 @@ struct Load {
 
 #[derive(Default)]
 struct Health {
-    /// The node's last latencies, newest first. Concurrent calls count as one sample, or a single
-    /// slow batch would fill the array.
+    /// The node's recent latencies, newest first. Concurrent calls count as one sample, because a
+    /// single slow batch would otherwise fill the array.
     took: [Option<Duration>; 4],
     /// When the newest sample was taken.
     timed: Option<Instant>,
@@ -247,7 +248,7 @@ impl NearbyNodes {
         let slow = state.exclude_slow_nodes(now, self.spreads);
         let changes = self.changes.swap(0, Ordering::Relaxed);
         if let Some(Node { load, .. }) = leader.and_then(|leader| state.node(leader)) {
-            load.lead = load.lead.saturating_add(changes.saturating_mul(READS_PER_CHANGE));
+            load.lead = load.lead.saturating_add(changes.saturating_mul(LEADER_WRITE_COST_IN_READS));
         }
         let shunned = leader.filter(|_| avoids_leader);
         let rank = |node: &Node| {
@@ -310,7 +311,7 @@ impl BalancerState {
     fn exclude_slow_nodes(&mut self, now: Instant, spreads: bool) -> Duration {
         let fastest = self.nodes.iter().filter_map(|node| node.health.latency()).min();
         let slow = fastest.unwrap_or_default() * SLOW_NODE_FACTOR + SLOW_NODE_MARGIN;
-        let latency_max = if spreads { slow + SPREAD_MARGIN } else { slow };
+        let latency_max = if spreads { slow + BALANCED_READS_SLOW_MARGIN } else { slow };
         for health in self.nodes.iter_mut().map(|node| &mut node.health) {
             health.rests_until.take_if(|until| *until <= now);
             let is_silent = health.unanswered_time(now) > slow + UNRESPONSIVE_MARGIN;
@@ -453,7 +454,7 @@ mod tests {
     async fn changes_count_as_work_of_the_leader_if_reads_are_spread() {
         for changes in [0, 1, 2] {
             let [leader, second, third] = reads_per_node(&nearby_in("a", true), 1_000, changes);
-            let work = [leader + 1_000 * changes * READS_PER_CHANGE, second, third];
+            let work = [leader + 1_000 * changes * LEADER_WRITE_COST_IN_READS, second, third];
             assert!(work.iter().all(|one| one.abs_diff(third) <= 60), "{work:?}");
         }
         let [leader, second, third] = reads_per_node(&nearby_in("a", false), 1_000, 2);

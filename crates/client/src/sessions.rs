@@ -17,8 +17,8 @@ use crate::error::{ClientError, Outcome};
 
 /// How long a check waits for the write that slides the session's expiry.
 const SLIDE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// A node of release 0.6.0 has no sliding expiry, so the client extends a session in use this many
-/// times per lifetime.
+/// How many times per session lifetime the client itself extends an active session. This is the
+/// fallback for nodes of release 0.6.0, which have no sliding expiry.
 const EXTENSIONS_PER_LIFETIME: u32 = 10;
 
 /// The sessions in one collection that is declared with `sessions`. Cheap to clone.
@@ -137,10 +137,10 @@ impl Sessions {
             return Ok(None);
         };
         if !checked.is_session {
-            return Err(self.not_declared_error());
+            return Err(self.not_session_collection_error());
         }
         if let Some(item) = checked.item.as_mut().filter(|_| self.slides) {
-            match Box::pin(self.slide(item, checked.check_time)).await {
+            match Box::pin(self.slide_expiry(item, checked.check_time)).await {
                 Ok(end) => item.expire_time = end.or(item.expire_time),
                 // Another request has changed or ended the session since the check.
                 Err(error) if ["ETAG_MISMATCH", "ITEM_NOT_FOUND"].contains(&error.reason.as_str()) => {}
@@ -150,8 +150,9 @@ impl Sessions {
         Ok(Some(checked))
     }
 
-    /// Extends a session's idle timeout if that is due, and then returns the new expiry.
-    async fn slide(
+    /// Restarts a session's idle timeout if that is due. Returns the new expiry time, if there is
+    /// one.
+    async fn slide_expiry(
         &self,
         item: &mut v1::Item,
         check_time: Option<Timestamp>,
@@ -210,7 +211,7 @@ impl Sessions {
     ) -> Result<Option<SessionToken>, ClientError> {
         let new = new_token()?;
         let request = v1::RotateSessionRequest {
-            name: self.item_name(token),
+            name: self.session_resource_name(token),
             new_key: session_key(&new),
             value,
             ..Default::default()
@@ -236,7 +237,7 @@ impl Sessions {
             ));
         }
         let mut request = v1::ListItemsRequest {
-            parent: self.collection_of(account_id),
+            parent: self.collection_resource_name(account_id),
             page_size: 1_000,
             ..Default::default()
         };
@@ -270,7 +271,7 @@ impl Sessions {
     /// The errors of EndSession.
     pub async fn end_by_id(&self, account_id: &str, session_id: &str) -> Result<bool, ClientError> {
         let request = v1::EndSessionRequest {
-            parent: self.collection_of(account_id),
+            parent: self.collection_resource_name(account_id),
             session_id: session_id.to_owned(),
             ..Default::default()
         };
@@ -304,7 +305,7 @@ impl Sessions {
     /// The errors of UpdateItem.
     pub async fn extend(&self, token: &str, ttl: Duration) -> Result<bool, ClientError> {
         let request = v1::UpdateItemRequest {
-            name: self.item_name(token),
+            name: self.session_resource_name(token),
             ttl: Some(
                 ttl.try_into()
                     .map_err(|error| precondition_error(format!("ttl: {error}")))?,
@@ -320,7 +321,7 @@ impl Sessions {
     /// The errors of DeleteItem.
     pub async fn end(&self, token: &str) -> Result<(), ClientError> {
         let request = v1::DeleteItemRequest {
-            name: self.item_name(token),
+            name: self.session_resource_name(token),
             ..Default::default()
         };
         none_if_not_found(self.client.delete_item(request, &self.options).await).map(drop)
@@ -377,18 +378,18 @@ impl Sessions {
         }
     }
 
-    fn collection_of(&self, account_id: &str) -> String {
+    fn collection_resource_name(&self, account_id: &str) -> String {
         format!(
             "{}/accounts/{account_id}/collections/{}",
             self.parent, self.collection
         )
     }
 
-    fn item_name(&self, token: &str) -> String {
-        format!("{}/items/{}", self.collection_of("-"), session_key(token))
+    fn session_resource_name(&self, token: &str) -> String {
+        format!("{}/items/{}", self.collection_resource_name("-"), session_key(token))
     }
 
-    fn not_declared_error(&self) -> ClientError {
+    fn not_session_collection_error(&self) -> ClientError {
         precondition_error(format!(
             "the collection {:?} is not declared with --sessions",
             self.collection

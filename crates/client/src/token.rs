@@ -16,14 +16,14 @@ pub(crate) const TOKEN_EXPIRED: &str = "TOKEN_EXPIRED";
 /// How long a token is cached before its source is asked again.
 const TOKEN_CACHE_TTL: Duration = Duration::from_secs(1);
 
-type Header = MetadataValue<Ascii>;
+type BearerHeader = MetadataValue<Ascii>;
 
 /// The source of a bearer token. It is asked once a second while there are calls, and whenever a
 /// node finds the token expired.
 #[derive(Clone)]
 pub struct TokenSource {
-    supply: Arc<dyn Fn() -> Result<Header, String> + Send + Sync>,
-    last: Arc<Mutex<Option<(Instant, Header)>>>,
+    supply: Arc<dyn Fn() -> Result<BearerHeader, String> + Send + Sync>,
+    last: Arc<Mutex<Option<(Instant, BearerHeader)>>>,
 }
 
 impl TokenSource {
@@ -32,8 +32,8 @@ impl TokenSource {
     pub fn file(path: impl Into<PathBuf>) -> Self {
         let path: PathBuf = path.into();
         let name = match path.to_string_lossy() {
-            // Every JWT begins with `eyJ`. Keep a token that was passed as the path out of error
-            // messages.
+            // The caller may have passed the token itself as the path, so keep it out of error
+            // messages. Every JWT begins with `eyJ`.
             name if name.contains("eyJ") => "the file's name looks like a token".to_owned(),
             name => name.into_owned(),
         };
@@ -50,7 +50,7 @@ impl TokenSource {
         Self::new(move || bearer_header(&supply()?))
     }
 
-    fn new(supply: impl Fn() -> Result<Header, String> + Send + Sync + 'static) -> Self {
+    fn new(supply: impl Fn() -> Result<BearerHeader, String> + Send + Sync + 'static) -> Self {
         TokenSource {
             supply: Arc::new(supply),
             last: Arc::default(),
@@ -58,7 +58,7 @@ impl TokenSource {
     }
 
     /// The value of the header [`holdfast_api::TOKEN_KEY`].
-    pub(crate) fn header(&self) -> Result<Header, String> {
+    pub(crate) fn header(&self) -> Result<BearerHeader, String> {
         let mut last = self.last.lock();
         match &*last {
             Some((read, header)) if read.elapsed() < TOKEN_CACHE_TTL => Ok(header.clone()),
@@ -83,17 +83,17 @@ fn read_token_file(path: &Path) -> std::io::Result<String> {
     std::io::read_to_string(std::fs::File::open(path)?.take(2 * TOKEN_BYTES_MAX as u64))
 }
 
-fn bearer_header(text: &str) -> Result<Header, String> {
+fn bearer_header(text: &str) -> Result<BearerHeader, String> {
     let token = text.trim_start_matches('\u{feff}').trim();
     let is_token = (1..=TOKEN_BYTES_MAX).contains(&token.len())
         && token
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    let header = Header::try_from(format!("Bearer {token}"))
+    let header = BearerHeader::try_from(format!("Bearer {token}"))
         .ok()
         .filter(|_| is_token);
-    // The header is not marked as sensitive, because HTTP/2 would then send it in full with every
-    // call.
+    // Do not mark the header as sensitive. HTTP/2 would then skip header compression, and send the
+    // whole token with every call.
     header
         .ok_or_else(|| format!("it must be 1 to {TOKEN_BYTES_MAX} letters, digits and `-_.`, without quotes"))
 }

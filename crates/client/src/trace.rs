@@ -2,8 +2,8 @@
 
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
-/// The `tracestate` that says that this client exports no spans. The node then decides whether it
-/// exports the trace, instead of following the "sampled" flag.
+/// The `tracestate` value that says that this client exports no spans. The node then makes its own
+/// sampling decision, and ignores the `sampled` flag.
 const TRACESTATE_UNDECIDED: &str = "holdfast=undecided";
 
 /// The trace of a call.

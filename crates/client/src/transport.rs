@@ -116,8 +116,8 @@ fn is_connect_timeout(error: &(dyn std::error::Error + 'static)) -> bool {
     inner.is_some_and(<dyn std::error::Error + Send + Sync>::is::<tokio::time::error::Elapsed>)
 }
 
-/// The simulator's errors have no cause. It uses this message only if a connection cannot be
-/// opened.
+/// Whether a call failed because its connection could not be opened. The simulator's errors have no
+/// cause, so this checks for the message that it uses only in that case.
 #[cfg(madsim)]
 pub(crate) fn could_not_connect(status: &Status) -> bool {
     status.message().contains("connection refused")

@@ -126,7 +126,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
         Collection::Empty(empty) => return empty.run(global).await,
         Collection::Set(set) => {
             let declare = |config: &mut v1::RealmConfig| {
-                set.apply(config.collections.entry(set.name.clone()).or_default());
+                set.apply_to(config.collections.entry(set.name.clone()).or_default());
                 Ok(())
             };
             change_rules(global, "collections", &set.why, declare).await?
@@ -167,7 +167,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
 }
 
 impl Set {
-    fn apply(&self, collection: &mut v1::Collection) {
+    fn apply_to(&self, collection: &mut v1::Collection) {
         for (roles, new) in [
             (&mut collection.read_roles, &self.read_roles),
             (&mut collection.write_roles, &self.write_roles),

@@ -35,8 +35,8 @@ use crate::terminal::progress::{Progress, is_visible, thousands};
 /// Maximum number of attempts to export to a file.
 const EXPORT_ATTEMPTS_MAX: u32 = 5;
 
-/// If the output's reader stalled for longer than this, the stall may be why the cluster ended the
-/// export.
+/// If the program that reads the export pauses for longer than this, the pause may be why the
+/// cluster ended the export.
 const READER_STALL_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Export all accounts as JSON Lines, CSV or Parquet.
@@ -127,7 +127,7 @@ struct ExportSummary {
 
 /// Runs the command.
 pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure> {
-    export.check()?;
+    export.check_options()?;
     let states = if export.restorable {
         use v1::AccountState::{Active, Deleted, Merged, PendingDeletion, Suspended};
         vec![Active, Suspended, PendingDeletion, Deleted, Merged]
@@ -173,7 +173,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         let draft = StagedFile::new(&target).map_err(failed)?;
         // Opening the export is already retried until `--timeout`, so its failure is final. Only an
         // interrupted export is restarted.
-        let running = work.open().await?;
+        let running = work.open_export_stream().await?;
         match work.export_to_file(running, draft, path).await {
             Err(failure) if failure.exit == Exit::Unavailable && attempt < EXPORT_ATTEMPTS_MAX => {
                 note!("the export was interrupted ({}); starting again", failure.message);
@@ -197,7 +197,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         )
     })
     .map_err(|failure| failure.after_success("the export is complete"))?;
-    exported.check()
+    exported.require_no_omitted_values()
 }
 
 /// Opens standard output. If the export contains secrets and the output is redirected to a file,
@@ -213,11 +213,11 @@ fn open_stdout(is_secret: bool) -> std::io::Result<File> {
 
 impl Export {
     /// Refuses options that do not apply to the format, and a column that is named twice.
-    fn check(&self) -> Result<(), Failure> {
+    fn check_options(&self) -> Result<(), Failure> {
         if self.format == FileFormat::Json && !self.columns.is_empty() {
             return Err(Failure::usage("--columns needs --format csv or --format parquet"));
         }
-        if self.fields.mask().is_some() && (self.format != FileFormat::Json || self.restorable) {
+        if self.fields.read_mask().is_some() && (self.format != FileFormat::Json || self.restorable) {
             return Err(Failure::usage(
                 "--fields is only for JSON, and not for --restorable; a table has --columns",
             ));
@@ -227,7 +227,7 @@ impl Export {
                 "--restorable needs the JSON format: a table does not have everything that can be restored",
             ));
         }
-        if self.credentials && (self.format != FileFormat::Json || self.fields.mask().is_some()) {
+        if self.credentials && (self.format != FileFormat::Json || self.fields.read_mask().is_some()) {
             return Err(Failure::usage(
                 "--credentials needs whole accounts in JSON, so it cannot be combined with a table or --fields",
             ));
@@ -262,15 +262,15 @@ impl Export {
     /// The fields to read. A CSV or Parquet export needs only the fields in its columns.
     fn read_mask(&self) -> Option<FieldMask> {
         match self.format {
-            FileFormat::Json => self.fields.mask(),
+            FileFormat::Json => self.fields.read_mask(),
             FileFormat::Csv | FileFormat::Parquet => Columns::new(self.columns.clone()).read_mask(),
         }
     }
 }
 
 impl ExportSummary {
-    /// Fails if values were omitted because they do not have their column's type.
-    fn check(&self) -> Result<(), Failure> {
+    /// Fails if the export omitted values because they did not match their column's type.
+    fn require_no_omitted_values(&self) -> Result<(), Failure> {
         if self.left_out.is_empty() {
             return Ok(());
         }
@@ -288,7 +288,7 @@ impl ExportSummary {
 }
 
 impl ExportJob<'_> {
-    async fn open(&self) -> Result<holdfast_client::Export, Failure> {
+    async fn open_export_stream(&self) -> Result<holdfast_client::Export, Failure> {
         let options = self.global.call();
         let export = self
             .client
@@ -307,9 +307,9 @@ impl ExportJob<'_> {
 
     /// Writes to a stream, such as a pipe. The export's change log position goes to standard error.
     async fn export_to_stream(&self, writer: ThreadedWriter, name: &Path) -> Result<(), Failure> {
-        let exported = self.write_accounts(self.open().await?, writer, name).await?;
+        let exported = self.write_accounts(self.open_export_stream().await?, writer, name).await?;
         note!("{}", json!({ "position": exported.position }));
-        exported.check()
+        exported.require_no_omitted_values()
     }
 
     /// Writes the export to a staged file, which replaces the target once all accounts are synced

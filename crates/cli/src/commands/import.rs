@@ -113,7 +113,7 @@ impl Import {
         }
     }
 
-    fn rules(&self, input: &Input, global: &Global) -> Result<ItemValidator, Failure> {
+    fn item_validator(&self, input: &Input, global: &Global) -> Result<ItemValidator, Failure> {
         let (parent, realm) = (global.realm_name(), input.realm.as_ref());
         Ok(ItemValidator::of(
             parent,
@@ -124,7 +124,7 @@ impl Import {
         )?)
     }
 
-    fn options(&self, global: &Global, import_id: RequestId) -> ImportOptions {
+    fn import_options(&self, global: &Global, import_id: RequestId) -> ImportOptions {
         let mut options = ImportOptions::new(global.realm_name(), import_id, self.mode.into());
         options.context = self.why.context();
         options.window = self.window;
@@ -136,20 +136,20 @@ impl Import {
 
     /// The settings for converting records into import items.
     fn conversion_settings(&self, input: &mut Input, global: &Global) -> Result<ConversionSettings, Failure> {
-        let rules = (self.mode == Mode::Mirror).then(|| self.rules(input, global));
+        let rules = (self.mode == Mode::Mirror).then(|| self.item_validator(input, global));
         Ok(input.conversion_settings(rules.transpose()?))
     }
 
-    fn progress(&self, input: &Input, global: &Global) -> Box<Progress> {
+    fn progress_bar(&self, input: &Input, global: &Global) -> Box<Progress> {
         let visible = is_visible(global.output, self.no_progress);
         Box::new(Progress::new(input.source.bytes(), visible))
     }
 
     /// The final result of a completed import. Fails if lines were rejected.
     fn check_outcome(&self, rejected: u64, origin: &Origin) -> Result<(), Failure> {
-        // A stream cannot be scanned in advance, so a mapped field that no record has is noticed
-        // only now. With a mapping file, only warn, because the stream may hold just a few changed
-        // users.
+        // A pipe cannot be scanned in advance, so a mapped field that appears in no record is
+        // detected only now. With a mapping file, only warn, because the input may hold just a few
+        // changed users.
         if let Some(mapping) = origin.mapping().filter(|_| is_special_file(&self.file))
             && let Err(mut failure) = survey::require_mapped_fields_seen(mapping).map_err(Failure::from)
         {
@@ -190,7 +190,8 @@ pub(super) fn hint_for_rejects(reading: &InputOptions) -> Option<String> {
     (!hints.is_empty()).then(|| hints.join("; "))
 }
 
-/// Prints the summary, and returns [`holdfast_import::Summary::rejected`].
+/// Prints the summary, and returns the number of rejected lines
+/// ([`holdfast_import::Summary::rejected`]).
 fn print_summary(report: &mut Report, format: Format, again: bool) -> Result<u64, Failure> {
     report
         .finish(again, |summary, done| {
@@ -233,8 +234,8 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     }
     let generation = realm::mirror_generation(import.mode, input.realm.as_ref())?;
     let is_file = matches!(input.source, Source::File { .. });
-    // Keep the import ID in `FILE.import-id`, together with a digest that detects a changed input.
-    // Skip that file if `--import-id` names another import.
+    // Store the import ID in `FILE.import-id`, with a digest that detects a changed input. Do not
+    // use that file if `--import-id` is given and is not the stored ID.
     let id_file = (is_file && !compares)
         .then(|| beside(&import.file, ".import-id"))
         .filter(|id_file| import.import_id.is_none_or(|id| is_saved(id_file, id)));
@@ -286,7 +287,7 @@ async fn send_accounts(
         .collect();
     let saved = SavedProgress::open(import_id, &places);
     let recorded = saved.indexes();
-    let progress = import.progress(&input, global);
+    let progress = import.progress_bar(&input, global);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
     let report = Arc::new(Mutex::new(report.with_mode(import.mode)));
     let resume_after = Arc::new(AtomicU64::new(0));
@@ -294,7 +295,7 @@ async fn send_accounts(
     let wanted = import.conversion_settings(&mut input, global)?;
     let open = move || input.records(|meanings| shown.lock().set_column_meanings(meanings, is_human));
     let items = lines::items(open, wanted, report.clone(), resume_after.clone());
-    let options = import.options(global, import_id);
+    let options = import.import_options(global, import_id);
     let barring = AccountBlocker::new(client.clone(), options.clone(), generation);
     let items = items.inspect(barring.item_tracker());
     let is_recorded = recorded.is_some();

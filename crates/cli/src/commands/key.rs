@@ -83,7 +83,7 @@ pub(crate) async fn run(command: &Key, global: &Global) -> Result<(), Failure> {
         Key::Rotate(rotate) => rotate.run(global).await,
         Key::GiveUpSecrets(give_up) => give_up.run(global).await,
         Key::Status => {
-            let status = privacy::fetch_status(&global.client()?, global).await?;
+            let status = privacy::fetch_privacy_status(&global.client()?, global).await?;
             output::result(global.output, &status_json(&status), || status_text(&status))
         }
     }
@@ -121,7 +121,7 @@ impl Rotate {
             context: self.why.context(),
         };
         if self.receipt_key {
-            require_receipt_rotation_support(&privacy::fetch_status(&client, global).await?)?;
+            require_receipt_rotation_support(&privacy::fetch_privacy_status(&client, global).await?)?;
         }
         let generation = client
             .rotate_keys(request, &with_kms_timeout(global).call())

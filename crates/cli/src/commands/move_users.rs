@@ -125,7 +125,7 @@ impl MoveUsers {
 
 /// Runs the command.
 pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Failure> {
-    let notify = |message: &str| note!("{}", show::replace_controls(message));
+    let notify = |message: &str| note!("{}", show::replace_control_chars(message));
     let moving = Move::new(
         &command.settings,
         global.client()?,
@@ -137,7 +137,7 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
     match &command.step {
         MoveStep::Check => {
             let checked = with_progress(global, async |progress| moving.check(progress).await).await?;
-            output::result(format, &json!(checked), || show::check_report(&checked))?;
+            output::result(format, &json!(checked), || show::check_report_text(&checked))?;
             require_no_problems(checked.findings.is_empty() && checked.obstacles.is_empty())
         }
         MoveStep::Setup => {
@@ -164,12 +164,12 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
         }
         MoveStep::Status { metrics: false } => {
             let status = moving.status().await?;
-            output::result(format, &json!(status), || show::status_report(&status))
+            output::result(format, &json!(status), || show::status_report_text(&status))
         }
         MoveStep::Verify { repair } => {
             let verified =
                 with_progress(global, async |progress| moving.verify(*repair, progress).await).await?;
-            output::result(format, &json!(verified), || show::verify_report(&verified))?;
+            output::result(format, &json!(verified), || show::verification_report_text(&verified))?;
             require_no_problems(verified.open_problems == 0)
         }
         MoveStep::Switch { accept } => show::print_cutover(format, "Holdfast", moving.switch(accept).await?),

@@ -5,10 +5,10 @@ use holdfast_client::v1;
 use holdfast_types::SessionStampScope;
 use serde_json::{Value, json};
 
-/// Printed for applications that keep their sessions outside Holdfast.
+/// The note that explains what happens to sessions that are stored outside Holdfast.
 pub(crate) const SESSION_STAMP_NOTE: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
      access tokens and mailed links of Keycloak work until they expire";
-/// Printed by commands that leave one-time codes valid.
+/// The note that commands print if they leave one-time codes valid.
 pub(crate) const CODES_STILL_VALID_NOTE: &str =
     "not reached: one-time codes that were already sent; a new password ends those of its account";
 /// The note about what a restriction does not block, printed when one is added.
@@ -39,7 +39,7 @@ impl SessionOwner<'_> {
     }
 
     /// The collections in which sessions were and were not ended, as JSON.
-    pub(crate) fn document(self, reach: &SessionStampScope) -> Value {
+    pub(crate) fn collections_json(self, reach: &SessionStampScope) -> Value {
         let unreached = reach.unreached.iter();
         let unreached =
             unreached.map(|name| json!({ "collection": name, "command": self.delete_command(name) }));
@@ -59,8 +59,8 @@ impl SessionOwner<'_> {
         reach.unreached.iter().map(line).collect()
     }
 
-    /// A line for the collections in which sessions have ended, then the lines of
-    /// [`Self::unended_session_lines`].
+    /// The report as text: one line for the collections in which sessions have ended, then the
+    /// lines of [`Self::unended_session_lines`].
     pub(crate) fn lines(self, reach: &SessionStampScope) -> Vec<String> {
         let (SessionOwner::Account(name) | SessionOwner::Realm(name)) = self;
         let first = match reach.reached.join(", ").as_str() {
@@ -95,7 +95,7 @@ impl SessionOwner<'_> {
         };
         lines.push(CODES_STILL_VALID_NOTE.to_owned());
         lines.push(SESSION_STAMP_NOTE.to_owned());
-        (json!(reach.map(|reach| self.document(&reach))), lines.join("\n"))
+        (json!(reach.map(|reach| self.collections_json(&reach))), lines.join("\n"))
     }
 }
 

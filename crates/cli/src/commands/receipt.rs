@@ -92,7 +92,7 @@ impl Get {
 }
 
 async fn print_verifier_keys(all: bool, global: &Global) -> Result<(), Failure> {
-    let status = privacy::fetch_status(&global.client()?, global).await?;
+    let status = privacy::fetch_privacy_status(&global.client()?, global).await?;
     let v1::KeyStatus {
         verifier_key: key,
         earlier_verifier_keys: earlier,
@@ -138,8 +138,9 @@ fn warn_if_cluster_mismatch(text: &str, key: &str) {
 
 impl Verify {
     fn run(&self, global: &Global) -> Result<(), Failure> {
-        // `--key` is a key or a file name. Recognize a key by its plus signs, and do not try to
-        // open it: a key may contain slashes, and be too long for a file name.
+        // `--key` is either a public key or a file name. If it is no existing file and contains
+        // `+`, it is a key. Do not open a key as a file: it may contain slashes, and be too long
+        // for a file name.
         let key = match Path::new(&self.key) {
             path if !path.is_file() && self.key.contains('+') => self.key.clone(),
             path => String::from_utf8_lossy(&read_bounded(path)?).replace('\u{feff}', ""),

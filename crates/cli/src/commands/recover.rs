@@ -63,7 +63,7 @@ pub(crate) struct Recover {
 
 /// Runs the command.
 pub(crate) async fn run(recover: &Recover, global: &Global) -> Result<(), Failure> {
-    let config = settings::configuration(&recover.config)?;
+    let config = settings::read_node_config(&recover.config)?;
     require_data_dir(&recover.from)?;
     let ended = Box::pin(create_cluster(recover, &config, global)).await;
     // Fix the file owner in the old data directory too, because opening it creates files there.
@@ -140,7 +140,7 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
     document["data_dir"] = json!(directory);
     document["cluster_id"] = json!(order.new.cluster_id.to_string());
     document["node_id"] = json!(order.new.node_id);
-    told.add_to(&mut document);
+    told.add_json_fields_to(&mut document);
     output::result(global.output, &document, || {
         format!(
             "{report}\n{}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",

@@ -76,7 +76,7 @@ fn parse_attribute_rule(text: &str) -> Result<(String, Option<Duration>), String
 }
 
 impl RuleArgs {
-    fn apply(&self, retention: &mut v1::Retention) -> Result<(), Failure> {
+    fn apply_to(&self, retention: &mut v1::Retention) -> Result<(), Failure> {
         if let Some(length) = self.inactive_accounts {
             retention.inactive_accounts = (!length.is_zero()).then(|| time::duration(length));
         }
@@ -131,7 +131,7 @@ impl Set {
         }
         let change = |config: &mut v1::RealmConfig| {
             let retention = config.retention.get_or_insert_default();
-            self.rules.apply(retention)?;
+            self.rules.apply_to(retention)?;
             if has_rules(retention) && retention.accounts_per_day_max == 0 {
                 return Err(Failure::usage(
                     "the rules need a daily limit, which bounds the harm of a mistake",
@@ -148,7 +148,7 @@ impl Check {
     async fn run(&self, global: &Global) -> Result<(), Failure> {
         let config = fetch_realm(global).await?.config.unwrap_or_default();
         let mut retention = config.retention.unwrap_or_default();
-        self.rules.apply(&mut retention)?;
+        self.rules.apply_to(&mut retention)?;
         if !has_rules(&retention) {
             return Err(
                 Failure::usage("there is no rule to try").hint("add --inactive-accounts or --attribute")
@@ -174,7 +174,7 @@ impl Check {
                 .await?;
             counts.examined += page.examined_accounts;
             for effect in &page.effects {
-                if self.limit == 0 || counts.changed() < self.limit {
+                if self.limit == 0 || counts.changed_total() < self.limit {
                     output::line(&retention_effect_line(effect, global.output))?;
                 }
                 match effect.inactive_since_time {
@@ -187,7 +187,7 @@ impl Check {
             }
             request.page_token = page.next_page_token;
         }
-        if self.limit > 0 && counts.changed() > self.limit {
+        if self.limit > 0 && counts.changed_total() > self.limit {
             note!("there are more accounts; --limit 0 shows all");
         }
         counts.print(daily, removals, global)
@@ -220,7 +220,7 @@ struct AccountCounts {
 }
 
 impl AccountCounts {
-    fn changed(&self) -> u64 {
+    fn changed_total(&self) -> u64 {
         self.deleted + self.trimmed
     }
 
@@ -228,7 +228,7 @@ impl AccountCounts {
     /// removals, or 0 if unset.
     fn print(&self, daily: u64, removals: u64, global: &Global) -> Result<(), Failure> {
         let days = (daily > 0).then(|| match removals {
-            0 => self.changed().div_ceil(daily),
+            0 => self.changed_total().div_ceil(daily),
             _ => self.deleted.div_ceil(daily).max(self.trimmed.div_ceil(removals)),
         });
         let document = json!({

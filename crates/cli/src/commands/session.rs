@@ -68,7 +68,7 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
     let no_session = || Failure::new(Exit::NotFound, "this token has no session");
     match command {
         Session::List(of) => print_sessions(global, sessions(&of.collection).list(&of.account).await?),
-        Session::End(one) => one.end(global, &client, &call).await,
+        Session::End(one) => one.end_by_id(global, &client, &call).await,
         Session::EndOthers(one) => {
             one.end_others(global, &client, &sessions(&one.of.collection))
                 .await
@@ -151,7 +151,7 @@ fn render_session(mut item: v1::Item) -> (Value, Vec<String>) {
 }
 
 impl SessionArgs {
-    async fn end(&self, global: &Global, client: &Client, call: &CallOptions) -> Result<(), Failure> {
+    async fn end_by_id(&self, global: &Global, client: &Client, call: &CallOptions) -> Result<(), Failure> {
         let request = v1::EndSessionRequest {
             parent: format!(
                 "{}/collections/{}",

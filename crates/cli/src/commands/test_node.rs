@@ -1,10 +1,10 @@
 //! `holdfast test-node`: one node for the tests of an application, without any configuration.
 //!
-//! The node runs in this process, exactly as with `holdfast serve`. A second thread announces it
-//! once it answers, and stops it when the tests have ended.
+//! The node runs in this process, exactly as with `holdfast serve`. A second thread prints the
+//! node's addresses once it is ready, and stops the node when the tests have ended.
 //!
-//! The end of the tests is detected by a pipe on standard input, which the kernel closes however
-//! the test process dies. The parent death signal is only the fallback: it fires as soon as the
+//! The tests have ended when the pipe on standard input closes, which the kernel does however the
+//! test process dies. Linux's parent death signal is only the fallback: it fires as soon as the
 //! parent's *thread* ends, and test runners start processes from short-lived threads.
 
 use std::fs::Permissions;
@@ -91,7 +91,8 @@ fn run_in_directory(home: &Path) -> Result<(), Failure> {
         match wait_until_ready(client) {
             Err(failure) => drop(failures.send(failure)),
             Ok(()) => {
-                // If the reader is gone, the node is about to be stopped anyway.
+                // Ignore a write error. If the test process has closed the pipe, the node is about
+                // to be stopped anyway.
                 let _ = writeln!(io::stdout(), "{line}");
                 if !has_pipe {
                     return;

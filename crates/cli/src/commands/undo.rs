@@ -78,7 +78,7 @@ pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
         memory_bytes: (undo.memory_mib as usize) << 20,
         now: SystemClock.now(),
     };
-    let (writer, backups) = (undo.writing.writer(global, "undo")?, undo.sources.open(global)?);
+    let (writer, backups) = (undo.writing.build_writer(global, "undo")?, undo.sources.open(global)?);
     let waiting = undo
         .writing
         .progress_bar(global, None, "{spinner} reading the backups  {elapsed} elapsed");
@@ -88,7 +88,7 @@ pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
     unseen.retain(|name| !undo.accept_no_feed.contains(name));
     let (total, reach) = (Some(run.accounts()), run.reach());
     undo.writing
-        .run_rounds(global, total, &unseen, Some(&reach), async || {
+        .apply_edit_batches(global, total, &unseen, Some(&reach), async || {
             Box::pin(run.next_round()).await
         })
         .await

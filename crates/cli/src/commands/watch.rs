@@ -18,7 +18,7 @@ use prost_types::Timestamp;
 use tokio::signal::unix::SignalKind;
 
 use crate::commands::export::position_file_path;
-use crate::terminal::args::{AuditArgs, Global, field_name, not_empty, parse_time_or_age};
+use crate::terminal::args::{AuditArgs, Global, parse_field_name, not_empty, parse_time_or_age};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals;
 
@@ -91,7 +91,7 @@ pub(crate) struct Watch {
     kind: Vec<v1::ChangeKind>,
     /// Only changes of this field, such as display_name, identifiers or attributes.plan. May be
     /// repeated.
-    #[arg(long, value_name = "FIELD", value_delimiter = ',', value_parser = field_name)]
+    #[arg(long, value_name = "FIELD", value_delimiter = ',', value_parser = parse_field_name)]
     field: Vec<String>,
     /// Only accounts in this state (active, suspended, pending-deletion, deleted, merged), and
     /// changes that may have altered the state. May be repeated.
@@ -353,7 +353,8 @@ impl Watch {
     }
 
     /// Warns if the output file of `--snapshot` was deleted, but its cursor file remains. The
-    /// command then resumes at the cursor, so the new file lacks all accounts that do not change.
+    /// command then resumes at the cursor without a new snapshot, so the new file has only the
+    /// accounts that change later.
     fn warn_if_output_deleted(&self) {
         let (Some(file), Some(cursor)) = (&self.file, &self.cursor_file) else {
             return;

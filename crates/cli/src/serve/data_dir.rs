@@ -36,8 +36,8 @@ pub(crate) fn create(path: &Path) -> Result<(), Failure> {
 }
 
 /// Removes other users' access to the data directory. An earlier release, or systemd, may have made
-/// it readable for everyone. If only a group has access, that was given on purpose and is kept. A
-/// directory with files that are not a node's is left unchanged.
+/// it world-readable. A directory that only its owner and group can access is left unchanged,
+/// because group access is deliberate. So is a non-empty directory without a node's data.
 fn remove_world_access(path: &Path) -> std::io::Result<()> {
     let open_to_all = std::fs::metadata(path)?.permissions().mode() & 0o007 != 0;
     let ours = path.join("FORMAT").exists() || std::fs::read_dir(path)?.next().is_none();
@@ -47,9 +47,9 @@ fn remove_world_access(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Changes the owner of everything in `directory` to the directory's owner. root may have written
-/// the files for a node's user, who could not open them otherwise. Does nothing for other users,
-/// whose files already have the right owner.
+/// If this process runs as root, gives everything in `directory` to the directory's owner.
+/// Otherwise the node's user could not open the files that root has written. Does nothing for other
+/// users, whose files already have the right owner.
 pub(crate) fn chown_to_dir_owner(directory: &Path) -> Result<(), Failure> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! Finds invisible and look-alike characters. They get into a configuration when it is copied from
-//! a web page or a chat, and the parser's message then seems wrong.
+//! Finds invisible and look-alike characters. They get into a configuration that is copied from a
+//! web page or a chat, and cause parse errors in text that looks correct.
 
 use serde_json::Value;
 

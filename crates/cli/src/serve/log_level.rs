@@ -1,18 +1,18 @@
 //! Reads `log.level`.
 //!
-//! [`EnvFilter`] takes an unknown level for the name of a target, so `verbose` would hide the whole
-//! log. Here such a word is refused, unless it looks like a target, or the setting also has a level
-//! for all other targets.
+//! [`EnvFilter`] treats an unknown level as the name of a log target, so `verbose` would hide the
+//! whole log. This module rejects such a word, unless it looks like a target, or the setting also
+//! has a default level.
 //!
-//! An operator must not be able to silence the audit log. So its target has at least the level
-//! `info`, and a running node keeps at least the level of its configuration.
+//! An operator must not be able to silence the audit log. So the target `audit` always has at least
+//! the level `info`, and a change at run time cannot make it less verbose than configured.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{Directive, LevelFilter};
 
-/// openraft logs internal details at `info`, and each attempt to reach a silent member at `warn`:
-/// half a gigabyte per day. Holdfast raises one alarm for that instead. `openraft=info` shows these
-/// lines.
+/// The default filter for openraft, which shows only its errors. openraft logs internal details at
+/// `info`, and each attempt to reach an unresponsive member at `warn`: half a gigabyte per day.
+/// Holdfast raises one alarm for such a member instead. `openraft=info` shows the hidden lines.
 const OPENRAFT_DIRECTIVE: &str = "openraft=error";
 
 /// The target of the audit log's lines.
@@ -26,7 +26,7 @@ const NODE_CRATE_PREFIX: &str = "holdfast_node_";
 
 /// The filter for log lines.
 pub(super) fn build_filter(setting: &str) -> Result<EnvFilter, String> {
-    filter_with_audit(setting, LevelFilter::INFO)
+    filter_with_min_audit_level(setting, LevelFilter::INFO)
 }
 
 /// The filter for a log level that an operator sets at run time. `configured` is the node's
@@ -44,7 +44,7 @@ pub(super) fn runtime_filter(setting: &str, configured: &str) -> Result<EnvFilte
             "the target {AUDIT_TARGET} cannot have a lower level than {least}"
         ));
     }
-    filter_with_audit(setting, least)
+    filter_with_min_audit_level(setting, least)
 }
 
 /// A warning if the setting tries to hide the audit log.
@@ -53,7 +53,7 @@ pub(super) fn audit_level_warning(setting: &str) -> Option<String> {
     is_too_low.then(|| format!("log.level: the target {AUDIT_TARGET} always has at least the level info"))
 }
 
-fn filter_with_audit(setting: &str, least: LevelFilter) -> Result<EnvFilter, String> {
+fn filter_with_min_audit_level(setting: &str, least: LevelFilter) -> Result<EnvFilter, String> {
     let parts = Directives::parse(setting)?;
     let audit = format!("{AUDIT_TARGET}={}", parts.audit_level().max(least));
     let all = [vec![OPENRAFT_DIRECTIVE.to_owned()], parts.others, vec![audit]].concat();
@@ -142,8 +142,8 @@ fn normalize_level_name(part: &str) -> String {
     }
 }
 
-/// Replaces `openraft=warn` by `openraft=error`. It was the default of 0.1.0, so many configuration
-/// files contain it.
+/// Replaces `openraft=warn` by `openraft=error`. Release 0.1.0 had `openraft=warn` as its default,
+/// so many configuration files contain it.
 fn quiet_openraft_warnings(part: String) -> String {
     match part.eq_ignore_ascii_case("openraft=warn") {
         true => "openraft=error".to_owned(),

@@ -71,9 +71,10 @@ impl<S: tracing::Subscriber> Layer<S> for ShutdownLogFilter {
     }
 }
 
-/// A panic is a bug in Holdfast. The log gets one line with its location, instead of a backtrace on
-/// a terminal. `RUST_BACKTRACE=1` adds the backtrace. The hook does not decide what happens to the
-/// node: an essential task reports its own end as fatal, and any other panic ends only one call.
+/// Installs a panic hook that logs one line with the panic's location, instead of printing to the
+/// terminal. `RUST_BACKTRACE=1` adds the backtrace. A panic is a bug in Holdfast, but the hook does
+/// not stop the node. An essential task reports its own panic as fatal, and any other panic ends
+/// only one call.
 pub(super) fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();

@@ -11,13 +11,13 @@ const BUDGET_MIB_MIN: u64 = 256;
 
 /// The default budget on this machine, in MiB. 0 if the machine's memory size is unknown.
 pub(super) fn default_budget_mib() -> u64 {
-    let bytes = memory_bytes(|path| fs::read_to_string(path).ok());
+    let bytes = usable_memory_bytes(|path| fs::read_to_string(path).ok());
     (bytes.unwrap_or(0) / 4) >> 20
 }
 
 /// A warning if this budget is too small for a node, or exceeds the available memory.
 pub(super) fn budget_warning(budget_mib: u64) -> Option<String> {
-    budget_warning_for(budget_mib, memory_bytes(|path| fs::read_to_string(path).ok()))
+    budget_warning_for(budget_mib, usable_memory_bytes(|path| fs::read_to_string(path).ok()))
 }
 
 fn budget_warning_for(budget_mib: u64, memory_bytes: Option<u64>) -> Option<String> {
@@ -34,7 +34,7 @@ fn budget_warning_for(budget_mib: u64, memory_bytes: Option<u64>) -> Option<Stri
 }
 
 /// The machine's memory, or the lowest limit of a control group that contains this process.
-fn memory_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+fn usable_memory_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let info = read(Path::new("/proc/meminfo"))?;
     let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let total_kib: u64 = total.trim().strip_suffix(" kB")?.parse().ok()?;
@@ -67,7 +67,7 @@ mod tests {
                 .find(|(name, _)| Path::new(name) == path)
                 .map(|(_, text)| (*text).to_owned())
         };
-        memory_bytes(read).map(|bytes| bytes >> 30)
+        usable_memory_bytes(read).map(|bytes| bytes >> 30)
     }
 
     #[test]

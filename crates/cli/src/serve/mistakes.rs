@@ -5,9 +5,9 @@ use std::path::Path;
 use holdfast_node::{Config, ConfigProblem};
 use serde_json::{Value, json};
 
-/// The first whole number that was given with a fraction, as in `node.id = 2.9`. The `config` crate
-/// rounds such numbers. `given` has the settings below `path` as they were written, and `read` has
-/// the same settings after conversion.
+/// Finds the first integer setting that was given a fraction, as in `node.id = 2.9`. The `config`
+/// crate silently rounds such numbers. `given` has the settings below `path` as they were written,
+/// and `read` has the same settings after conversion.
 pub(super) fn find_rounded_number(path: &str, given: &Value, read: &Value) -> Option<ConfigProblem> {
     match (given, read) {
         (Value::Object(given), Value::Object(read)) => given.iter().find_map(|(name, given)| {
@@ -45,9 +45,9 @@ pub(super) fn check_unexpanded_path(data_dir: &Path) -> Option<ConfigProblem> {
     })
 }
 
-/// Warnings about environment variables that are ignored because they have only one underscore
-/// after the section. Such a variable is not an error: a script may use it to choose the settings.
-/// If the setting has the variable's value, there is no warning.
+/// Warnings about environment variables that are ignored because they have `_` instead of `__`
+/// after the section name. Such a variable is not an error, because a script may use it to choose
+/// the settings. There is no warning if the setting already has the variable's value.
 pub(super) fn ignored_env_var_warnings(
     settings: &config::Config,
     environment: impl Iterator<Item = (String, String)>,
@@ -70,9 +70,9 @@ pub(super) fn ignored_env_var_warnings(
     environment.filter_map(warning).collect()
 }
 
-/// The section and the name of each setting. Three settings of `[tls]` are missing, because
-/// HOLDFAST_TLS_CA, HOLDFAST_TLS_CERT and HOLDFAST_TLS_KEY are for the commands that talk to a
-/// cluster.
+/// The section and the name of each setting. Three settings of `[tls]` are omitted, because
+/// `HOLDFAST_TLS_CA`, `HOLDFAST_TLS_CERT` and `HOLDFAST_TLS_KEY` configure the client commands, not
+/// a node.
 fn setting_names() -> Vec<(String, String)> {
     let of_tls = [
         "client_ca",

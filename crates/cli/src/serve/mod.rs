@@ -27,8 +27,9 @@ use self::rebuild::RebuildPolicy;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals::{self, Signals};
 
-/// Maximum number of threads for calls that wait for the disk. They start only when needed.
-const CALL_THREADS_MAX: usize = 16_384;
+/// Maximum number of blocking threads for client calls that wait for the disk. The threads start
+/// only when needed.
+const BLOCKING_CALL_THREADS_MAX: usize = 16_384;
 /// Number of blocking threads for the engine's flushes and other work.
 const ENGINE_THREADS: usize = 512;
 
@@ -57,7 +58,7 @@ pub(crate) fn run(config: Config, warnings: Vec<String>, parent: Option<u32>) ->
         .max_in_flight_reads
         .saturating_add(config.limits.max_in_flight_writes);
     let runtime = builder
-        .max_blocking_threads(calls.min(CALL_THREADS_MAX) + ENGINE_THREADS)
+        .max_blocking_threads(calls.min(BLOCKING_CALL_THREADS_MAX) + ENGINE_THREADS)
         .enable_all()
         .thread_name("holdfast")
         .build()
@@ -95,14 +96,14 @@ fn exit_with_parent(parent: u32) -> Result<(), Failure> {
     }
 }
 
-/// The failure of a node that stopped by itself.
+/// The failure of a node that stopped because of an error, not because of a signal.
 fn fatal_failure(node_id: u64, reason: &str) -> Failure {
     cannot_continue_failure(format!("node {node_id} stopped: {reason}"))
 }
 
 /// The failure of a node that has an empty data directory and could not reach any member at
 /// startup. With `automation.rebuild_empty`, its next start contacts the members again.
-fn no_data_error(node_id: u64, reason: &str) -> Failure {
+fn empty_data_dir_failure(node_id: u64, reason: &str) -> Failure {
     Failure::new(
         Exit::Unavailable,
         format!("node {node_id} has no data, and stopped: {reason}"),
@@ -190,7 +191,7 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
         let started =
             holdfast_node::start(opened.config, Arc::new(opened.engine), Arc::new(SystemClock)).await;
         let node = started.map_err(|error| match error {
-            StartError::IdUsed { node } if returns_empty => no_data_error(node, "the others remember its id"),
+            StartError::IdUsed { node } if returns_empty => empty_data_dir_failure(node, "the others remember its id"),
             error => rebuild.add_restart_hint(start_failure(&error)),
         })?;
         Ok::<_, Failure>((Arc::new(node), opened.former_ids))
@@ -216,7 +217,7 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
     });
     let node_id = node.group().status().node_id;
     let failed = |reason: String| match returns_empty && !node.has_data() {
-        true => Err(no_data_error(node_id, &reason)),
+        true => Err(empty_data_dir_failure(node_id, &reason)),
         false => Err(rebuild.add_restart_hint(fatal_failure(node_id, &reason))),
     };
     tokio::select! {
@@ -256,8 +257,8 @@ fn start_failure(error: &StartError) -> Failure {
     Failure::new(exit, error.to_string())
 }
 
-/// Waits for a signal that stops the node. At each `hang_up`, the node reads its certificates
-/// again.
+/// Waits for a signal that stops the node. On each SIGHUP from `hang_up`, the node reloads its
+/// certificates.
 async fn wait_for_stop_signal(
     signals: &mut Signals,
     hang_up: Option<Signal>,

@@ -117,9 +117,9 @@ impl RebuildPolicy {
         )
     }
 
-    /// Reports the size of the damaged data to the node, as long as it runs. Deletes the damaged
-    /// rows if less than `free_bytes_min` is free on the disk, but only once the node is a
-    /// committed member again: until then, they may be needed to restore the cluster.
+    /// Periodically reports the size of the damaged data to the running node. Deletes the damaged
+    /// rows if the disk has less than `free_bytes_min` free, but only after the node's new
+    /// membership is committed. Until then, the rows may be needed to restore the cluster.
     pub(super) async fn monitor_damaged_data(self, node: Weak<NodeHandle>, free_bytes_min: u64) {
         while let Some(running) = node.upgrade() {
             let status = running.group().status();

@@ -26,7 +26,7 @@ pub(crate) struct SettingSources {
 
 /// Reads the configuration of a node, for a command that does not start it. Settings come from the
 /// same sources as for `serve`, but not from options of the command line.
-pub(crate) fn configuration(file: &Path) -> Result<Config, Failure> {
+pub(crate) fn read_node_config(file: &Path) -> Result<Config, Failure> {
     let sources = SettingSources {
         file: Some(file.to_owned()),
         // This command opens no ports, so turn off the check that refuses ports without TLS.
@@ -47,7 +47,7 @@ pub(crate) fn validate(
     settings: config::Config,
 ) -> Result<(Config, Vec<String>), Failure> {
     let given = settings.clone().try_deserialize().unwrap_or_default();
-    read_and_check(sources, settings)
+    deserialize_and_validate(sources, settings)
         .map_err(|failure| with_invisible_char_note(failure, invisible::find_in_settings("", &given)))
 }
 
@@ -59,7 +59,7 @@ fn with_invisible_char_note(mut failure: Failure, invisible: Option<String>) -> 
     failure
 }
 
-fn read_and_check(
+fn deserialize_and_validate(
     sources: &SettingSources,
     settings: config::Config,
 ) -> Result<(Config, Vec<String>), Failure> {

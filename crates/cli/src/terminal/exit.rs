@@ -12,7 +12,7 @@ use holdfast_wire::status::code_name;
 use serde_json::json;
 use tonic::Code;
 
-use self::call_error::retry_text;
+use self::call_error::retry_advice;
 use crate::terminal::output::Format;
 use crate::terminal::sent;
 
@@ -173,7 +173,7 @@ impl Failure {
                 if let Some(hint) = &self.hint {
                     note!("  hint: {hint}");
                 }
-                if let Some(retry) = self.cause.as_ref().and_then(retry_text) {
+                if let Some(retry) = self.cause.as_ref().and_then(retry_advice) {
                     note!("  retry: {retry}");
                 }
             }

@@ -3,7 +3,7 @@
 use clap::Args;
 use prost_types::FieldMask;
 
-use crate::terminal::args::{Global, field_name};
+use crate::terminal::args::{Global, parse_field_name};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
 
@@ -11,13 +11,13 @@ use crate::terminal::output::Format;
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Fields {
     /// Read only these fields, such as state,display_name,attributes.plan. Default: all.
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = field_name)]
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_field_name)]
     fields: Vec<String>,
 }
 
 impl Fields {
     /// The read mask for the API. `None` means all fields.
-    pub(crate) fn mask(&self) -> Option<FieldMask> {
+    pub(crate) fn read_mask(&self) -> Option<FieldMask> {
         (!self.fields.is_empty()).then(|| FieldMask {
             paths: self.fields.clone(),
         })
@@ -30,7 +30,7 @@ impl Fields {
         global: &Global,
         columns: &[&str],
     ) -> Result<Option<FieldMask>, Failure> {
-        match (global.output, self.mask()) {
+        match (global.output, self.read_mask()) {
             (Format::Json, mask) => Ok(mask),
             (Format::Human, None) => Ok(Some(FieldMask {
                 paths: columns.iter().map(|path| (*path).to_owned()).collect(),

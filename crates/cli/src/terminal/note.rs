@@ -3,9 +3,8 @@
 use std::fmt::Arguments;
 use std::io::Write;
 
-/// Writes a line to standard error, like `eprintln!`, but without a panic if that fails. The reader
-/// of a pipe may have gone, or the disk may be full. Neither the work of a command nor its exit
-/// code may depend on that.
+/// Writes a line to standard error, like `eprintln!`, but ignores write errors instead of
+/// panicking. A closed pipe or a full disk must not affect a command's work or its exit code.
 macro_rules! note {
     ($($text:tt)*) => {
         crate::terminal::note::write(format_args!($($text)*))

@@ -19,7 +19,7 @@ pub(crate) enum Format {
 /// Writes a line of a list to standard output. If the reader has closed the pipe, as `| head` does,
 /// the process exits with success.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
-    match write(text)? {
+    match write_line_if_pipe_open(text)? {
         PipeState::There => Ok(()),
         PipeState::Gone => std::process::exit(0),
     }
@@ -31,7 +31,7 @@ enum PipeState {
     Gone,
 }
 
-fn write(text: &str) -> Result<PipeState, Failure> {
+fn write_line_if_pipe_open(text: &str) -> Result<PipeState, Failure> {
     match write_line(text) {
         Ok(()) => Ok(PipeState::There),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(PipeState::Gone),
@@ -50,8 +50,8 @@ pub(crate) fn write_line(text: &str) -> std::io::Result<()> {
 /// code may matter.
 pub(crate) fn result(format: Format, json: &Value, human: impl FnOnce() -> String) -> Result<(), Failure> {
     let written = match format {
-        Format::Json => write(&json.to_string()),
-        Format::Human => write(human().trim_end()),
+        Format::Json => write_line_if_pipe_open(&json.to_string()),
+        Format::Human => write_line_if_pipe_open(human().trim_end()),
     };
     written.map(drop)
 }

@@ -9,7 +9,8 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::terminal::output::{self, Format};
 
-/// Whether to show progress: only to people, on a terminal, and not with `--no-progress`.
+/// Whether to show progress: only with human-readable output, on a terminal, and without
+/// `--no-progress`.
 pub(crate) fn is_visible(format: Format, no_progress: bool) -> bool {
     format == Format::Human && !no_progress && std::io::stderr().is_terminal()
 }
@@ -63,19 +64,20 @@ impl Progress {
         self.bar.reset_eta();
     }
 
-    /// Counts an account that has its result. `bytes` is the position in the input after it.
+    /// Counts an account that was accepted or rejected. `bytes` is the input offset after that
+    /// account.
     pub(crate) fn add_result(&mut self, accepted: bool, bytes: u64) {
         self.accounts += 1;
         self.rejected += u64::from(!accepted);
         self.bar.set_position(bytes);
         // Formatting a message for every account would cost more than sending the account.
         if self.accounts.is_multiple_of(64) {
-            self.show();
+            self.update_message();
         }
     }
 
     /// Accounts per second since the start.
-    pub(crate) fn rate(&self) -> f64 {
+    pub(crate) fn accounts_per_second(&self) -> f64 {
         self.accounts as f64 / self.started.elapsed().as_secs_f64().max(0.001)
     }
 
@@ -93,9 +95,9 @@ impl Progress {
         self.bar.finish_and_clear();
     }
 
-    fn show(&self) {
+    fn update_message(&self) {
         let accounts = one_or_many(self.accounts, "account", "accounts");
-        let mut message = format!("{} {accounts}, {:.0}/s", thousands(self.accounts), self.rate());
+        let mut message = format!("{} {accounts}, {:.0}/s", thousands(self.accounts), self.accounts_per_second());
         if self.rejected > 0 {
             message.push_str(&format!(", {} rejected", thousands(self.rejected)));
         }
@@ -135,6 +137,6 @@ mod tests {
         progress.add_result(true, 10);
         progress.add_result(false, 20);
         assert_eq!((progress.accounts, progress.rejected), (2, 1));
-        assert!(progress.rate() > 0.0);
+        assert!(progress.accounts_per_second() > 0.0);
     }
 }

@@ -29,7 +29,8 @@ impl Signals {
     }
 }
 
-/// From now on, the process handles signals of this kind. Must be called inside a runtime.
+/// Installs a handler for this kind of signal, which replaces its default action. Must be called
+/// inside a Tokio runtime.
 pub(crate) fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| Failure::io("signals", &error))
 }

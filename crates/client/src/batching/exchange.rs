@@ -14,18 +14,18 @@ use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Request, Status};
 
-use crate::call::LEADER_HINT;
+use crate::call::LEADER_HINT_KEY;
 use crate::client::RESPONSE_BYTES_MAX;
 use crate::endpoints::{Endpoints, Target};
 use crate::near::{self, Attempt, NearbyNodes};
 use crate::trace::Trace;
 
-/// How long a node without the batch method gets only single calls. It may have been upgraded by
-/// then.
+/// How long a node that lacks the batch method gets only unbatched calls. After that, batching is
+/// tried again, because the node may have been upgraded.
 const NO_BATCH_SUPPORT_TTL: Duration = Duration::from_secs(60);
-/// A batch is abandoned this long after its last deadline, when all its calls have timed out by
-/// themselves.
-const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+/// A batch is abandoned this long after the latest deadline of its calls. By then, each call has
+/// timed out on its own.
+const BATCH_DEADLINE_GRACE: Duration = Duration::from_secs(1);
 
 /// The result of a batched call. `None`: it was not executed, and must be sent unbatched.
 type Reply = Option<Result<Bytes, Status>>;
@@ -84,7 +84,7 @@ impl BatchRouter {
             near,
             unanswered,
         };
-        let limit = deadline.saturating_duration_since(now) + DEADLINE_GRACE;
+        let limit = deadline.saturating_duration_since(now) + BATCH_DEADLINE_GRACE;
         if let Ok(Err(rest)) = tokio::time::timeout(limit, exchange.run(target, calls)).await {
             for reply in exchange.replies.into_iter().flatten() {
                 // The caller may have been cancelled, so send errors are ignored here and below.
@@ -99,7 +99,8 @@ impl BatchRouter {
         unsupported.contains_key(address)
     }
 
-    /// The error for every call of a refused batch. `None`: the calls must be sent unbatched.
+    /// Handles a node's refusal of a whole batch. Returns the error for each of its calls, or
+    /// `None` if the calls must be resent unbatched.
     fn handle_refusal(&self, address: String, status: Status) -> Option<Status> {
         if status.code() == Code::Unimplemented {
             self.unsupported
@@ -132,7 +133,8 @@ impl BatchExchange<'_> {
             return Err(None);
         }
         let mut request = Request::new(v1::BatchRequest { calls });
-        // Without a token, resend the calls unbatched, so that each reports the reason.
+        // If no bearer token is available, resend the calls unbatched, so that each reports the
+        // token error.
         identity.add_to(request.metadata_mut()).map_err(|_| None)?;
         Trace::fresh().add_to(request.metadata_mut());
         let mut stub = BatchServiceClient::new(target.channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
@@ -141,18 +143,19 @@ impl BatchExchange<'_> {
         let mut answers = opened
             .map_err(|status| route.handle_refusal(target.address, status))?
             .into_inner();
-        // The calls may have been executed, so drop any error details that say they had no effect.
+        // If the response stream breaks, the calls may have been executed. So drop any error
+        // details that say they had no effect.
         let broken =
             |status: Status| Status::unavailable(format!("the batch broke off: {}", status.message()));
         while let Some(response) = answers.message().await.map_err(broken)? {
-            self.deliver(response.answers);
+            self.deliver_answers(response.answers);
         }
         Ok(())
     }
 
-    fn deliver(&mut self, answers: Vec<v1::BatchedAnswer>) {
-        // The node answered, so record the batch as a success. A call that failed updates the
-        // node's health and handles its leader hint itself.
+    fn deliver_answers(&mut self, answers: Vec<v1::BatchedAnswer>) {
+        // The node answered, so record the batch as a success in the node's health. If a single
+        // call failed, its retry loop records that failure and handles the leader hint.
         if let Some(near) = self.near.take() {
             near.record_result(false);
         }
@@ -178,7 +181,7 @@ fn to_unary_result(answer: v1::BatchedAnswer) -> Result<Bytes, Status> {
     if !answer.leader.is_empty()
         && let Ok(leader) = MetadataValue::try_from(answer.leader)
     {
-        metadata.insert(LEADER_HINT, leader);
+        metadata.insert(LEADER_HINT_KEY, leader);
     }
     Err(Status::with_details_and_metadata(
         code,

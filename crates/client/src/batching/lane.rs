@@ -1,8 +1,8 @@
 //! A queue of calls that limits its batches in flight.
 //!
-//! A batch costs a node about as much as 30 cached reads. So under load, the backlog should form
-//! here, where it makes the next batch larger. A batch needs a slot to be sent, and keeps the slot
-//! until its first answer. Waiting for the last answer would let one slow call hold up all others.
+//! A batch costs a node about as much as 30 cached reads. So under load, calls should queue in the
+//! client, where they make the next batch larger. Each batch in flight occupies a slot until its
+//! first answer arrives. Waiting for the last answer would let one slow call hold up all others.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,7 @@ use super::exchange::{BatchRouter, QueuedCall};
 const BATCHES_IN_FLIGHT_MAX: usize = 2;
 /// The maximum time that an unanswered batch counts against the limit of batches in flight, because
 /// its node may be frozen. This also bounds how long a call waits in the queue.
-pub(super) const SLOT_HOLD_MAX: Duration = Duration::from_millis(10);
+pub(super) const IN_FLIGHT_SLOT_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(super) struct Lane {
     route: BatchRouter,
@@ -75,7 +75,7 @@ impl Lane {
 
     /// Adds a call to the next batch. Returns the cell that will hold the address of the batch's
     /// node.
-    pub(super) fn add(self: &Arc<Self>, call: QueuedCall) -> Arc<OnceLock<String>> {
+    pub(super) fn enqueue(self: &Arc<Self>, call: QueuedCall) -> Arc<OnceLock<String>> {
         let mut queue = self.queue.lock();
         let node = queue.next.node.clone();
         queue.next.calls.push(call);
@@ -117,7 +117,7 @@ impl BatchSender {
         self.has_taken = true;
         let (unanswered, answered) = oneshot::channel();
         let keep_slot = async {
-            drop(tokio::time::timeout(SLOT_HOLD_MAX, answered).await);
+            drop(tokio::time::timeout(IN_FLIGHT_SLOT_TIMEOUT, answered).await);
             drop(slot);
         };
         let send = self.lane.route.send(batch.calls, &batch.node, Some(unanswered));

@@ -52,7 +52,7 @@ impl Window {
     }
 
     /// The index of the oldest item.
-    pub(super) fn oldest(&self) -> Option<u64> {
+    pub(super) fn oldest_index(&self) -> Option<u64> {
         self.items.front().map(|waiting| waiting.item.index)
     }
 
@@ -146,8 +146,8 @@ impl Window {
         })
     }
 
-    /// Records that the service refused a message as too large, and its limit if it named one.
-    /// Returns whether this changes what will be sent.
+    /// Records that the service refused a message as too large. `said` is the size limit, if the
+    /// error included it. Returns whether the known limit became lower.
     pub(super) fn learn_message_limit(&mut self, said: Option<usize>) -> bool {
         // If the limit is unknown, assume that the largest item cannot be sent.
         let largest = self.items.iter().map(|waiting| waiting.bytes).max().unwrap_or(0);
@@ -240,7 +240,7 @@ mod tests {
         window.pop();
         let refused = window.take_local_result().unwrap();
         assert_eq!((refused.index, refused.reason()), (2, v1::Reason::LimitExceeded));
-        assert_eq!(window.oldest(), Some(3));
+        assert_eq!(window.oldest_index(), Some(3));
     }
 
     #[test]

@@ -11,8 +11,8 @@ use super::client;
 use super::voters::{FakeVoter, UNANSWERED_MARKER};
 
 /// The longest time that a call waits for a batch in flight.
-const SLOT_HOLD_MAX: Duration = Duration::from_millis(10);
-const READS_PER_CHANGE: usize = 5;
+const IN_FLIGHT_SLOT_TIMEOUT: Duration = Duration::from_millis(10);
+const LEADER_WRITE_COST_IN_READS: usize = 5;
 
 async fn read_account(client: Client, name: &str) {
     let request = v1::GetAccountRequest {
@@ -68,8 +68,8 @@ async fn only_two_batches_are_in_flight_until_their_time_is_up() {
         tokio::spawn(read_account(client.clone(), ""));
         sleep(Duration::from_millis(1)).await;
     }
-    let waits = began.elapsed().div_duration_f64(SLOT_HOLD_MAX) as usize + 1;
-    sleep(2 * SLOT_HOLD_MAX).await;
+    let waits = began.elapsed().div_duration_f64(IN_FLIGHT_SLOT_TIMEOUT) as usize + 1;
+    sleep(2 * IN_FLIGHT_SLOT_TIMEOUT).await;
     let batches = voters[0].take_batches();
     assert!(batches.len() <= 2 * (waits + 1), "{batches:?}");
     assert_eq!(batches.iter().map(|(reads, _)| reads).sum::<usize>(), 100);
@@ -124,7 +124,7 @@ async fn spread_reads_have_large_batches_and_make_the_voters_equally_busy() {
         );
         let of_reads = batches.iter().flatten().filter(|(reads, _)| *reads > 0).count();
         assert!(128 * (100 - changes) / of_reads >= 30, "{batches:?}");
-        let work = |(reads, changes): &(usize, usize)| reads + changes * READS_PER_CHANGE;
+        let work = |(reads, changes): &(usize, usize)| reads + changes * LEADER_WRITE_COST_IN_READS;
         let work = batches.map(|batches| batches.iter().map(work).sum::<usize>());
         assert!(
             work.iter().all(|one| one.abs_diff(work[0]) < work[0] / 10),

@@ -85,8 +85,8 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
     let current = found.access.unwrap_or_default();
     require_initial_default_rule(&current.rules, &set.rules)?;
     for v1::AccessRule { caller, roles } in &set.rules {
-        // A pattern cannot grant the operator role, so a `*` in an operator's name is meant
-        // literally.
+        // Do not suggest a pattern for an operator. Patterns cannot grant that role, so a `*` in an
+        // operator's name must be a literal character.
         let suits_pattern = !roles.is_empty() && !roles.contains(&v1::Role::Operator.into());
         if caller != DEFAULT_CALLER
             && caller.contains('*')

@@ -10,7 +10,7 @@ use holdfast_formats::json::{
 };
 use holdfast_formats::read::one_account;
 
-use super::reference::{parse_value, split_issuer_and_subject};
+use super::reference::{parse_identifier_value, split_issuer_and_subject};
 use super::show;
 use crate::terminal::args::{ChangeArgs, Global, collect_unique_pairs, not_empty, pair};
 use crate::terminal::exit::Failure;
@@ -31,13 +31,13 @@ pub(crate) struct Create {
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     /// Email address. The first one becomes the primary address. May be repeated.
-    #[arg(long, value_name = "ADDRESS", value_parser = |text: &str| parse_value(v1::IdentifierKind::Email, text))]
+    #[arg(long, value_name = "ADDRESS", value_parser = |text: &str| parse_identifier_value(v1::IdentifierKind::Email, text))]
     email: Vec<String>,
     /// Phone number. May be repeated.
-    #[arg(long, value_name = "NUMBER", value_parser = |text: &str| parse_value(v1::IdentifierKind::Phone, text))]
+    #[arg(long, value_name = "NUMBER", value_parser = |text: &str| parse_identifier_value(v1::IdentifierKind::Phone, text))]
     phone: Vec<String>,
     /// User name. May be repeated.
-    #[arg(long, value_name = "NAME", value_parser = |text: &str| parse_value(v1::IdentifierKind::Username, text))]
+    #[arg(long, value_name = "NAME", value_parser = |text: &str| parse_identifier_value(v1::IdentifierKind::Username, text))]
     username: Vec<String>,
     /// Subject at an external issuer. May be repeated.
     #[arg(long, value_name = "ISSUER=SUBJECT", value_parser = split_issuer_and_subject)]
@@ -106,7 +106,7 @@ pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         read_mask: None,
     };
     let response = global.client()?.create_account(request, &global.call()).await?;
-    show::print_changed(global, "created", response.account, &response.consistency_token)
+    show::print_changed_account(global, "created", response.account, &response.consistency_token)
 }
 
 fn given_identifiers(create: &Create) -> Vec<IdentifierJson> {

@@ -32,5 +32,5 @@ pub(crate) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure>
         read_mask: None,
     };
     let response = global.client()?.delete_account(request, &global.call()).await?;
-    show::print_changed(global, "deleted", response.account, &response.consistency_token)
+    show::print_changed_account(global, "deleted", response.account, &response.consistency_token)
 }

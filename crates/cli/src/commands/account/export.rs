@@ -78,7 +78,8 @@ struct ExportHeader {
 trait DocumentFormat {
     fn write_header(&self, out: &mut dyn Write, head: &ExportHeader) -> io::Result<()>;
     fn begin_section(&self, out: &mut dyn Write, section: Section) -> io::Result<()>;
-    /// Writes one entry. `before` is the number of earlier entries in the section.
+    /// Writes one entry of a section. `before` is the number of entries already written to that
+    /// section.
     fn write_entry(&self, out: &mut dyn Write, section: Section, before: u64, entry: Value)
     -> io::Result<()>;
     fn end_section(&self, out: &mut dyn Write, section: Section, entries: u64) -> io::Result<()>;
@@ -102,14 +103,14 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         .export_personal_data(request, &global.call())
         .await?;
     let counts = match target {
-        Target::Stdout => return export.write(stream, io::stdout()).await.map(drop),
+        Target::Stdout => return export.write_document(stream, io::stdout()).await.map(drop),
         Target::Stream => {
             let pipe = File::options().write(true).open(&export.file).map_err(failed)?;
-            export.write(stream, pipe).await?
+            export.write_document(stream, pipe).await?
         }
         Target::File(path) => {
             let draft = StagedFile::new(&path).map_err(failed)?;
-            let counts = export.write(stream, &draft.file).await?;
+            let counts = export.write_document(stream, &draft.file).await?;
             draft.publish().map_err(failed)?;
             counts
         }
@@ -123,7 +124,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
 
 impl Export {
     /// Writes the export stream to `out`. Returns the number of entries in each section.
-    async fn write(&self, mut stream: PersonalExport, out: impl Write) -> Result<[u64; 3], Failure> {
+    async fn write_document(&self, mut stream: PersonalExport, out: impl Write) -> Result<[u64; 3], Failure> {
         let failed = |error: io::Error| Failure::io(self.file.display(), &error);
         let ending = self.file.extension().unwrap_or_default();
         let is_page = ending.eq_ignore_ascii_case("html") || ending.eq_ignore_ascii_case("htm");

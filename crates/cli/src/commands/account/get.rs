@@ -25,7 +25,7 @@ pub(crate) async fn run(get: &Get, global: &Global) -> Result<(), Failure> {
     let request = v1::GetAccountRequest {
         name: global.account_name(&get.account),
         consistency: get.freshness.consistency()?,
-        read_mask: get.fields.mask(),
+        read_mask: get.fields.read_mask(),
     };
     let response = global.client()?.get_account(request, &global.call()).await?;
     show::print_account(global, response.account, &response.consistency_token)

@@ -59,7 +59,7 @@ pub(crate) async fn place_hold(hold: &Hold, global: &Global) -> Result<(), Failu
         read_mask: None,
     };
     let response = global.client()?.place_legal_hold(request, &global.call()).await?;
-    show::print_changed(global, "held", response.account, &response.consistency_token)
+    show::print_changed_account(global, "held", response.account, &response.consistency_token)
 }
 
 /// Runs `account held`.
@@ -83,7 +83,7 @@ pub(crate) async fn show_held_account(held: &Held, global: &Global) -> Result<()
 }
 
 /// Whether the account was updated after the legal hold was placed. If so, `account` is not the
-/// copy that the hold preserves: in that copy, placing the hold is the last update.
+/// snapshot that the hold preserves, because that snapshot's last update is the hold itself.
 fn changed_since_hold(account: &v1::Account, case: &str) -> bool {
     let order = |time: Option<prost_types::Timestamp>| time.map(|time| (time.seconds, time.nanos));
     let mut holds = account.legal_holds.iter();
@@ -100,5 +100,5 @@ pub(crate) async fn lift_hold(lift: &LiftHold, global: &Global) -> Result<(), Fa
         read_mask: None,
     };
     let response = global.client()?.lift_legal_hold(request, &global.call()).await?;
-    show::print_changed(global, "changed", response.account, &response.consistency_token)
+    show::print_changed_account(global, "changed", response.account, &response.consistency_token)
 }

@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use holdfast_types::RealmConfig;
 use v1::identifier_change::Change as OneChange;
 
-use super::reference::{parse_new_value, parse_reference};
+use super::reference::{parse_replacement_value, parse_reference};
 use super::spelling::{fetch_spelling_rules, find_identifier, has_exact_spelling};
 use super::{identifier_conflict, show};
 use crate::terminal::args::{ChangeArgs, Global, not_empty};
@@ -88,14 +88,14 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
         read_mask: None,
     };
     match client.change_identifiers(request.clone(), &global.call()).await {
-        Ok(response) => show::print_changed(global, "changed", response.account, &response.consistency_token),
+        Ok(response) => show::print_changed_account(global, "changed", response.account, &response.consistency_token),
         Err(error) => Err(identifier_conflict::explain_conflict(error, &client, global, &request).await),
     }
 }
 
-/// Whether the realm's rules are needed to find the identifiers that `--primary` and `--verify`
-/// refer to. They are not needed if both options name the same identifier, spelled exactly as the
-/// account has it or as `--add` adds it.
+/// Whether the realm's normalization rules are needed to resolve `--primary` and `--verify`. The
+/// rules are not needed if both options name one identifier, spelled exactly as in the account or
+/// in `--add`.
 fn needs_spelling_rules(identifiers: &Identifiers, known: &[v1::Identifier]) -> bool {
     let mut marks = identifiers.primary.iter().chain(&identifiers.verify);
     let Some(typed) = marks.next() else {
@@ -122,7 +122,7 @@ fn build_changes(
         let [old, new] = pair else { continue };
         let old = parse_reference(old).map_err(Failure::usage)?;
         let new = v1::Identifier {
-            value: parse_new_value(&old, new).map_err(Failure::usage)?,
+            value: parse_replacement_value(&old, new).map_err(Failure::usage)?,
             ..to_identifier(&old)
         };
         replaced.push((old, new));
@@ -167,9 +167,9 @@ fn identifier_moves(identifiers: &Identifiers, global: &Global) -> Result<Vec<On
     moved.collect()
 }
 
-/// Finds the identifier to mark as primary or verified. It may be added by the same command, as a
-/// new identifier or as a replacement. Otherwise it is an existing identifier of the account, which
-/// then replaces itself in its stored form, so that neither its spelling nor its meaning changes.
+/// Finds the identifier to mark as primary or verified. The identifiers that this command adds or
+/// substitutes are searched first. An existing identifier is marked by replacing it with its own
+/// stored value, which keeps its spelling and its meaning.
 fn find_identifier_to_mark<'c>(
     typed: &v1::IdentifierReference,
     known: &[v1::Identifier],

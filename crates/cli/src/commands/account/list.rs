@@ -55,8 +55,8 @@ pub(crate) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     .await
 }
 
-/// Prints up to `limit` accounts (0: all). `read` gets the size and the token of a page, and
-/// returns its accounts and the token of the next one.
+/// Prints up to `limit` accounts (`0`: all). The callback `read` takes a page size and a page
+/// token, and returns that page's accounts and the next page token.
 pub(super) async fn print_pages(
     format: Format,
     limit: u64,

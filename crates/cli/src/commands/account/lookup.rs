@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use holdfast_formats::json::kind;
 
-use super::reference::{parse_value, split_issuer_and_subject};
+use super::reference::{parse_identifier_value, split_issuer_and_subject};
 use super::{lookup_many, show};
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
@@ -48,7 +48,7 @@ pub(crate) async fn run(lookup: &Lookup, global: &Global) -> Result<(), Failure>
         parent: global.realm_name(),
         identifier: Some(first),
         consistency: lookup.freshness.consistency()?,
-        read_mask: lookup.fields.mask(),
+        read_mask: lookup.fields.read_mask(),
     };
     let response = global.client()?.lookup_account(request, &global.call()).await?;
     show::print_lookup(global, response)
@@ -63,7 +63,7 @@ fn parse_identifier(lookup: &Lookup, text: &str) -> Result<v1::IdentifierReferen
         })?,
         false if lookup.kind == v1::IdentifierKind::External => (lookup.issuer.clone(), text.to_owned()),
         false => {
-            let value = parse_value(lookup.kind, text).map_err(Failure::usage)?;
+            let value = parse_identifier_value(lookup.kind, text).map_err(Failure::usage)?;
             (lookup.issuer.clone(), value)
         }
     };

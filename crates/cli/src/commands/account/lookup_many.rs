@@ -38,8 +38,8 @@ pub(super) async fn run(
             let why = "the response does not have a result for each identifier";
             return Err(Failure::new(Exit::Internal, why));
         }
-        // Accounts that do not fit into the response are looked up again. The first account always
-        // fits.
+        // The response has a size limit. Accounts that exceeded it are looked up in the next
+        // request. The first account always fits.
         let fitting = results.iter().position(exceeds_size_limit).unwrap_or(batch.len());
         left = &left[fitting.max(1)..];
         for (identifier, result) in batch.iter().zip(results).take(fitting.max(1)) {

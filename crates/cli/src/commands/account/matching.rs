@@ -54,14 +54,14 @@ pub(crate) async fn run(command: &Where, global: &Global) -> Result<(), Failure>
     }
     let limit = command.limit.map_or(u64::MAX, NonZeroU64::get);
     let mut matching = BulkUpdate::new(
-        command.writing.writer(global, "where")?,
+        command.writing.build_writer(global, "where")?,
         conditions,
         &values,
         limit,
     )?;
     command
         .writing
-        .run_rounds(global, None, &[], None, async || {
+        .apply_edit_batches(global, None, &[], None, async || {
             Box::pin(matching.next_round()).await
         })
         .await

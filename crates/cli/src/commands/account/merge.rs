@@ -45,7 +45,7 @@ pub(crate) async fn merge(merge: &Merge, global: &Global) -> Result<(), Failure>
     };
     let response = global.client()?.merge_accounts(request, &global.call()).await?;
     let change = format!("merged with {}", merge.other);
-    show::print_changed(global, &change, response.account, &response.consistency_token)
+    show::print_changed_account(global, &change, response.account, &response.consistency_token)
 }
 
 /// Runs `account unmerge`.
@@ -57,5 +57,5 @@ pub(crate) async fn undo_merge(unmerge: &Unmerge, global: &Global) -> Result<(),
         read_mask: None,
     };
     let response = global.client()?.undo_merge(request, &global.call()).await?;
-    show::print_changed(global, "separated", response.account, &response.consistency_token)
+    show::print_changed_account(global, "separated", response.account, &response.consistency_token)
 }

@@ -37,5 +37,5 @@ pub(crate) async fn run(purge: &Purge, global: &Global) -> Result<(), Failure> {
         read_mask: None,
     };
     let response = global.client()?.purge_account(request, &global.call()).await?;
-    show::print_changed(global, "purged", response.account, &response.consistency_token)
+    show::print_changed_account(global, "purged", response.account, &response.consistency_token)
 }

@@ -33,7 +33,7 @@ pub(crate) fn parse_reference(text: &str) -> Result<v1::IdentifierReference, Str
 /// Parses the value of an identifier whose kind is already known. Other options need the form
 /// `email=ada@example.com`, so users may type it here too. The `email=` prefix is then stripped, so
 /// that it does not become part of the value.
-pub(super) fn parse_value(kind: v1::IdentifierKind, text: &str) -> Result<String, String> {
+pub(super) fn parse_identifier_value(kind: v1::IdentifierKind, text: &str) -> Result<String, String> {
     let Some((prefix, rest)) = text.split_once('=') else {
         return Ok(text.to_owned());
     };
@@ -47,9 +47,9 @@ pub(super) fn parse_value(kind: v1::IdentifierKind, text: &str) -> Result<String
 
 /// Parses the value that replaces an identifier: the value alone, or the whole identifier with the
 /// same kind and issuer.
-pub(super) fn parse_new_value(old: &v1::IdentifierReference, text: &str) -> Result<String, String> {
+pub(super) fn parse_replacement_value(old: &v1::IdentifierReference, text: &str) -> Result<String, String> {
     if old.kind() != v1::IdentifierKind::External {
-        return parse_value(old.kind(), text);
+        return parse_identifier_value(old.kind(), text);
     }
     // A subject may contain any characters, so only the complete prefix is removed.
     let same = text.strip_prefix(&format!("external:{}=", old.issuer));
@@ -155,7 +155,7 @@ mod tests {
             ),
             ("external:https://id.example=1", "uid=2", Some("uid=2")),
         ] {
-            let found = parse_new_value(&parse_reference(old).unwrap(), new).ok();
+            let found = parse_replacement_value(&parse_reference(old).unwrap(), new).ok();
             assert_eq!(found.as_deref(), expected, "{old} {new}");
         }
     }

@@ -70,7 +70,7 @@ pub(crate) async fn add_restriction(restrict: &Restrict, global: &Global) -> Res
         etag: restrict.etag.clone().unwrap_or_default(),
     };
     let response = global.client()?.add_restriction(request, &global.call()).await?;
-    show::print_changed(
+    show::print_changed_account(
         global,
         "restricted",
         response.account,
@@ -96,5 +96,5 @@ pub(crate) async fn remove_restriction(unrestrict: &Unrestrict, global: &Global)
         .client()?
         .remove_restriction(request, &global.call())
         .await?;
-    show::print_changed(global, "changed", response.account, &response.consistency_token)
+    show::print_changed_account(global, "changed", response.account, &response.consistency_token)
 }

@@ -22,7 +22,7 @@ pub(crate) fn print_account(
 
 /// Prints the account after a change, such as `created`. If that fails, the error says that the
 /// change was made.
-pub(crate) fn print_changed(
+pub(crate) fn print_changed_account(
     global: &Global,
     change: &str,
     changed: Option<v1::Account>,

@@ -12,11 +12,12 @@ use crate::terminal::args::Global;
 /// How long to wait for the realm's rules. After that, [`fetch_spelling_rules`] returns a guess.
 const REALM_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reads the realm's rules for normalizing identifiers. They are read from the admin port, which
-/// not every caller can reach. If that fails, the account's own identifiers show whether case
-/// matters in email addresses: it does if a canonical value has a capital letter.
+/// Reads the realm's rules for normalizing identifiers from the admin port, which not every caller
+/// can reach. If the read fails, the rules are guessed from the account's identifiers: email
+/// addresses are case-sensitive if a stored canonical address has a capital letter.
 ///
-/// `seen` is the consistency token of the account read. A node of another cluster refuses it.
+/// `seen` is the consistency token from reading the account. A node of another cluster rejects that
+/// token.
 pub(super) async fn fetch_spelling_rules(
     client: &Client,
     global: &Global,
@@ -83,8 +84,8 @@ fn is_equivalent(typed: &v1::IdentifierReference, identifier: &v1::Identifier, r
         "" => identifier.value.as_str(),
         canonical => canonical,
     };
-    // Without the realm's region, a phone number without a country code cannot be normalised, but
-    // its digits can be compared.
+    // Without the realm's default phone region, a number that lacks a country code cannot be
+    // normalized. Compare only its letters and digits then.
     let plain = |text: &str| -> String { text.chars().filter(|c| c.is_alphanumeric()).collect() };
     match form(&typed.value) {
         Some(wanted) => form(meant) == Some(wanted),

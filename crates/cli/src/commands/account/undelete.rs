@@ -30,5 +30,5 @@ pub(crate) async fn run(undelete: &Undelete, global: &Global) -> Result<(), Fail
         read_mask: None,
     };
     let response = global.client()?.undelete_account(request, &global.call()).await?;
-    show::print_changed(global, "restored", response.account, &response.consistency_token)
+    show::print_changed_account(global, "restored", response.account, &response.consistency_token)
 }

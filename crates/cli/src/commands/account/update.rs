@@ -65,7 +65,7 @@ pub(crate) struct Update {
 }
 
 impl Update {
-    /// Whether single restrictions are added or removed.
+    /// Whether `--add-restriction` or `--remove-restriction` was given.
     fn edits_restriction_list(&self) -> bool {
         !self.add_restriction.is_empty() || !self.remove_restriction.is_empty()
     }
@@ -94,7 +94,7 @@ pub(crate) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         }
     }
     match client.update_account(request, &global.call()).await {
-        Ok(response) => show::print_changed(global, "changed", response.account, &response.consistency_token),
+        Ok(response) => show::print_changed_account(global, "changed", response.account, &response.consistency_token),
         Err(error) if one_by_one => Err(with_retry_hint(error, update)),
         Err(error) => Err(error.into()),
     }
@@ -123,7 +123,7 @@ fn change_restrictions(update: &Update, account: &v1::Account, request: &mut v1:
     if codes == had {
         return;
     }
-    let restrictions = codes.into_iter().map(restriction).collect();
+    let restrictions = codes.into_iter().map(restriction_with_code).collect();
     request.account.get_or_insert_default().restrictions = restrictions;
     let mask = request.update_mask.get_or_insert_default();
     mask.paths.push("restrictions".to_owned());
@@ -132,15 +132,15 @@ fn change_restrictions(update: &Update, account: &v1::Account, request: &mut v1:
     }
 }
 
-fn restriction(code: &str) -> v1::Restriction {
+fn restriction_with_code(code: &str) -> v1::Restriction {
     v1::Restriction {
         code: code.to_owned(),
         ..v1::Restriction::default()
     }
 }
 
-/// Converts the error of a request that adds or removes single restrictions. The command is
-/// idempotent, so the hint suggests a retry if that can help.
+/// Converts the error of a request with `--add-restriction` or `--remove-restriction`. Such a
+/// command is idempotent, so the hint suggests a retry if one can help.
 fn with_retry_hint(error: ClientError, update: &Update) -> Failure {
     let has_changed = error.reason == "ETAG_MISMATCH" && update.etag.is_none();
     let helps = has_changed || error.outcome == Outcome::Unknown;
@@ -173,7 +173,7 @@ fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRe
     }
     if !update.restriction.is_empty() || update.clear_restrictions {
         paths.push("restrictions".to_owned());
-        account.restrictions = update.restriction.iter().map(|code| restriction(code)).collect();
+        account.restrictions = update.restriction.iter().map(|code| restriction_with_code(code)).collect();
     }
     let mut set_attributes = std::collections::BTreeMap::new();
     for (name, form) in parse_attributes("set", &update.set)? {

@@ -56,9 +56,9 @@ async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Fail
     // copying them.
     let scratch =
         ScratchDir::new(&archive.from).map_err(|error| Failure::io(archive.from.display(), &error))?;
-    let copied = engine.checkpoint(&scratch.data()).await;
+    let copied = engine.checkpoint(&scratch.data_dir()).await;
     copied.map_err(|error| with_disk_full_hint(Failure::new(Exit::Conflict, error.to_string())))?;
-    let copy = open_engine(&scratch.data()).await?;
+    let copy = open_engine(&scratch.data_dir()).await?;
     let restore = archive.new_cluster.map(|id| id.to_string()).unwrap_or_default();
     let archived = Box::pin(archive_log_of_stopped_node(
         &place, &survivor, copy, &keys, &restore,

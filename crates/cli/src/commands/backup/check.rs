@@ -43,8 +43,8 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         check.selected.backup_query(),
     );
     let newest = Box::pin(find_newest_cluster(generations, &place, &wanted)).await;
-    // Report a conflict as a usage error. Exit code 4 must mean only that writes may be missing,
-    // because scripts then wait for the log archive.
+    // Report a conflict as a usage error, not with its usual exit code 4. Here that code must mean
+    // only "writes may be missing", because scripts respond by waiting for the log archive.
     let newest = newest.map_err(|error| {
         let mut failure = backup_failure(error);
         if failure.exit == Exit::Conflict {
@@ -81,7 +81,7 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
 }
 
 /// Finds the newest cluster that has ever run, among the backup's cluster and those restored from
-/// it. Also returns the reasons why the search may have missed a newer one.
+/// it. Also returns the reasons why the search may have missed a newer cluster.
 async fn find_newest_cluster(
     mut generations: Generations,
     place: &Place,

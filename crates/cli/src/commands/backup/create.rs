@@ -12,16 +12,16 @@ use prost_types::Timestamp;
 
 use super::copy_progress::{self, CopyProgress};
 use super::source::{SourceNodes, StateStream};
-use super::{backup_failure, document, read_key, retry_policy};
+use super::{backup_failure, backup_json, read_key, retry_policy};
 use crate::serve::data_dir;
 use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, bytes};
 use crate::terminal::progress::{is_visible, thousands};
 
-/// Maximum number of attempts if the node fails during the copy. An attempt that resumes the
+/// Maximum number of attempts to copy a snapshot from a failing node. An attempt that resumes the
 /// previous one and makes progress does not count.
-const ATTEMPTS_MAX: u32 = 5;
+const COPY_ATTEMPTS_MAX: u32 = 5;
 
 /// Back up the whole state of the cluster.
 ///
@@ -97,7 +97,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         Ok(reserved) => reserved,
         Err(error) => {
             if earlier.is_none() {
-                nodes.release_state(&opened).await;
+                nodes.release_snapshot(&opened).await;
             }
             return Err(backup_failure(error));
         }
@@ -112,12 +112,12 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     };
     let manifest = copy_with_retries(create, &nodes, &mut opened, &reserved, writer, key.as_ref()).await?;
     let name = &manifest.name;
-    nodes.release_state(&opened).await;
+    nodes.release_snapshot(&opened).await;
     record_backup(create, global, &client, &manifest, opened.export.header.log_time).await;
     if key.is_none() {
         warn_if_others_are_encrypted(&place).await;
     }
-    output::result(global.output, &document(&place, &manifest), || {
+    output::result(global.output, &backup_json(&place, &manifest), || {
         let shard = &manifest.shards[0];
         format!(
             "{} rows ({}) as of {}, from node {}, are in {}/{name}",
@@ -141,8 +141,8 @@ async fn find_interrupted_backup(
         return Ok(None);
     }
     let mut found = Vec::new();
-    // The list has incomplete backups first, then complete ones by creation time. So each complete
-    // backup can rule out the interrupted ones that are older.
+    // The list has incomplete backups first, then complete ones by creation time. So this loop can
+    // discard each interrupted backup that is older than a complete one.
     for backup in place.list().await? {
         if let (Some(complete), None) = (&backup.manifest, &create.name)
             && !backup.name.starts_with(SCHEDULED_BACKUP_PREFIX)
@@ -162,7 +162,8 @@ async fn find_interrupted_backup(
         .max_by(|one, other| one.create_time().cmp(other.create_time())))
 }
 
-/// Reserves the name of the backup, or takes it over from an interrupted command.
+/// Reserves the backup's name in the backup location, or takes over the reservation of an
+/// interrupted backup.
 async fn reserve_name<'p>(
     create: &Create,
     place: &'p Place,
@@ -220,11 +221,11 @@ async fn copy_with_retries<'r>(
             }
             Err(CopyError::Node(error)) => Failure::from(error),
         };
-        if failure.exit != Exit::Unavailable || attempt == ATTEMPTS_MAX {
+        if failure.exit != Exit::Unavailable || attempt == COPY_ATTEMPTS_MAX {
             break (failure, true);
         }
-        // Do not ask the node to retain a new snapshot. If it has dropped the earlier snapshot, it
-        // is short of disk space and would drop the new one too.
+        // Do not ask the node to retain a new snapshot for resuming. A node that has dropped the
+        // earlier snapshot is short of disk space, and would drop the new one too.
         let earlier = match nodes.open(Some(writer.progress()), false).await {
             Ok(again) => std::mem::replace(opened, again),
             Err(failure) => break (failure, true),
@@ -235,7 +236,7 @@ async fn copy_with_retries<'r>(
         } else {
             note!("the backup was interrupted ({}); starting again", failure.message);
             attempt += 1;
-            nodes.release_state(&earlier).await;
+            nodes.release_snapshot(&earlier).await;
             reserved.clear().await;
             writer = Writer::begin(reserved, opened.source.clone(), key);
         }
@@ -245,7 +246,7 @@ async fn copy_with_retries<'r>(
         note!("to continue this backup within a day, run the command again with --name {name} --resume");
     } else {
         reserved.discard().await;
-        nodes.release_state(opened).await;
+        nodes.release_snapshot(opened).await;
     }
     Err(failure)
 }

@@ -107,7 +107,7 @@ impl LeftOutChangesFile {
         let mut also_by: Vec<_> = finding.authors.iter().map(author_json).collect();
         let mut last = also_by.pop().unwrap_or_default();
         last.time = last.time.or(finding.use_time.map(time_text));
-        self.write(&Line {
+        self.write_json_line(&Line {
             change: finding.change,
             outcome: finding.outcome,
             realm: finding.realm.value.id.as_str(),
@@ -125,12 +125,12 @@ impl LeftOutChangesFile {
     /// Appends the reasons why this list of changes may be incomplete, and syncs the file.
     pub(super) fn finish(&mut self, changes: &Changes) -> Result<(), BackupError> {
         for why in changes.unknown.iter().chain([&changes.end()]) {
-            self.write(&json!({ "change": "unknown", "why": why }))?;
+            self.write_json_line(&json!({ "change": "unknown", "why": why }))?;
         }
         self.with_file(|file| file.flush().and_then(|()| file.get_ref().sync_all()))
     }
 
-    fn write(&mut self, line: &impl Serialize) -> Result<(), BackupError> {
+    fn write_json_line(&mut self, line: &impl Serialize) -> Result<(), BackupError> {
         self.with_file(|file| {
             serde_json::to_writer(&mut *file, line)?;
             writeln!(file)

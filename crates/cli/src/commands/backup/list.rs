@@ -185,8 +185,8 @@ fn cluster_json(one: &Summary) -> Value {
     })
 }
 
-/// Prints a table of the clusters that have backups here, and which was restored from which. Prints
-/// nothing for a single cluster that was never restored.
+/// Prints a table of the clusters in this backup location, with the cluster that each was restored
+/// from. Prints nothing for a single cluster that was never restored.
 fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
     if clusters.len() < 2
         && clusters

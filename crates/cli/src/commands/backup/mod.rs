@@ -232,11 +232,11 @@ pub(super) fn with_disk_full_hint(failure: Failure) -> Failure {
 
 /// Opens a data directory that no node uses.
 pub(super) async fn open_engine(directory: &Path) -> Result<Arc<dyn Engine>, Failure> {
-    open_engine_with(directory, RESTORE_MEMORY_BYTES).await
+    open_engine_with_budget(directory, RESTORE_MEMORY_BYTES).await
 }
 
 /// Like [`open_engine`], with this memory budget.
-pub(super) async fn open_engine_with(
+pub(super) async fn open_engine_with_budget(
     directory: &Path,
     memory_budget_bytes: u64,
 ) -> Result<Arc<dyn Engine>, Failure> {
@@ -258,13 +258,13 @@ fn engine_options(directory: &Path, memory_budget_bytes: u64) -> OpenOptions {
     }
 }
 
-/// A backup as a JSON document.
-fn document(place: &Place, manifest: &Manifest) -> Value {
+/// A backup's location, size and manifest as JSON.
+fn backup_json(place: &Place, manifest: &Manifest) -> Value {
     json!({ "place": place.shown(), "bytes": manifest.bytes(), "backup": manifest })
 }
 
 /// Describes the restored cluster, from the configuration of its first node.
-pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCluster, Failure> {
+pub(super) fn describe_new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCluster, Failure> {
     let cluster_id = config.cluster_id();
     if cluster_id.to_string() == old_cluster_id {
         return Err(Failure::usage(format!(
@@ -317,7 +317,7 @@ mod tests {
         let mut config = Config::default();
         config.node.id = 2;
         config.cluster.id = old.parse().unwrap();
-        let refused = new_cluster(&config, old).unwrap_err();
+        let refused = describe_new_cluster(&config, old).unwrap_err();
         assert!(
             refused.message.contains("an id of its own"),
             "{}",
@@ -326,11 +326,11 @@ mod tests {
 
         config.cluster.id = "0198f0c2-0000-7000-8000-000000000002".parse().unwrap();
         assert_eq!(
-            new_cluster(&config, old).unwrap().addresses.peer,
+            describe_new_cluster(&config, old).unwrap().addresses.peer,
             "127.0.0.1:7302"
         );
         config.listen.peer = "0.0.0.0:7300".parse().ok();
-        let refused = new_cluster(&config, old).unwrap_err();
+        let refused = describe_new_cluster(&config, old).unwrap_err();
         assert!(
             refused.message.contains("node.host: must be set"),
             "{}",
@@ -338,14 +338,14 @@ mod tests {
         );
 
         config.node.host = Some("hf2".into());
-        assert_eq!(new_cluster(&config, old).unwrap().addresses.peer, "hf2:7300");
+        assert_eq!(describe_new_cluster(&config, old).unwrap().addresses.peer, "hf2:7300");
         config.cluster.initial_members.push(InitialMember {
             id: 2,
             peer: "a:1".into(),
             client: "a:2".into(),
             admin: "a:3".into(),
         });
-        let cluster = new_cluster(&config, old).unwrap();
+        let cluster = describe_new_cluster(&config, old).unwrap();
         assert_eq!((cluster.node_id, cluster.addresses.peer.as_str()), (2, "a:1"));
     }
 }

@@ -33,12 +33,12 @@ fn parse_past_time(text: &str) -> Result<Millis, String> {
     parse_time_relative_to(text, &ZonedDateTime::now())
 }
 
-/// Reads a time, or a time of day before `now`.
+/// Parses a full timestamp, or a time of day, which means its last occurrence up to `now`.
 fn parse_time_relative_to(text: &str, now: &ZonedDateTime) -> Result<Millis, String> {
     let text = text.trim();
     let time = match parse_time_of_day(text, now) {
         Some(time) => time?,
-        // `json::time` would read `90s` as a time in 1970.
+        // Reject a duration such as `90s`, which `json::time` would parse as a timestamp in 1970.
         None if text.ends_with('s') => {
             return Err(format!("`{text}` is not a time such as 2026-01-31T14:32:10Z"));
         }

@@ -42,7 +42,7 @@ impl RenderedReport {
         }
     }
 
-    pub(crate) fn add_to(&self, document: &mut Value) {
+    pub(crate) fn add_json_fields_to(&self, document: &mut Value) {
         for (name, value) in &self.fields {
             document[name] = value.clone();
         }
@@ -108,7 +108,7 @@ fn render_sessions(ended: Option<&EndedSessions>) -> (Value, String) {
             true => whose.unended_session_lines(reach),
             false => whose.lines(reach),
         });
-        document[&name] = whose.document(reach);
+        document[&name] = whose.collections_json(reach);
     }
     lines.push(SESSION_STAMP_NOTE.to_owned());
     lines.push(

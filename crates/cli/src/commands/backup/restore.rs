@@ -13,7 +13,7 @@ use serde_json::json;
 use super::report::render_archive_completeness;
 use super::{
     RenderedReport, RestoreArgs, StateArgs, TerminalRestoreHost, backup_failure, open_backup_location,
-    open_engine_with, warn_if_no_digest,
+    open_engine_with_budget, warn_if_no_digest,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
@@ -59,13 +59,13 @@ async fn open_directory(config: &Config) -> Result<Arc<dyn Engine>, Failure> {
     data_dir::create(&config.node.data_dir)?;
     // Use the node's own memory budget, because it decides the size of the engine's tables and the
     // speed of a long log replay.
-    open_engine_with(&config.node.data_dir, (config.limits.memory_budget_mib << 20) / 2).await
+    open_engine_with_budget(&config.node.data_dir, (config.limits.memory_budget_mib << 20) / 2).await
 }
 
 /// Runs the command.
 pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let (keys, restoring) = (restore.selected.keys()?, &restore.restoring);
-    let config = settings::configuration(&restore.config)?;
+    let config = settings::read_node_config(&restore.config)?;
     let place = open_backup_location(&restore.selected.place)?;
     let mut generations = restoring
         .read_cluster_lineage(Some(&place), keys, &config)
@@ -121,7 +121,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         "state_digest": digest_text(report.state_digest),
         "proven": report.is_proven,
     });
-    told.add_to(&mut document);
+    told.add_json_fields_to(&mut document);
     output::result(global.output, &document, || {
         format!(
             "{first_line}\nrestored the state of {log_time} (log entry {}, from backup {backup}) to {}\n{}\nstart the node: holdfast serve --config {}",

@@ -25,7 +25,7 @@ use super::ledgers::LedgerArgs;
 use super::left_out::LeftOutChangesFile;
 use super::scratch::ScratchDir;
 use super::{
-    backup_failure, engine_options, new_cluster, open_backup_location, read_key, require_unused_cluster_id,
+    backup_failure, engine_options, describe_new_cluster, open_backup_location, read_key, require_unused_cluster_id,
 };
 use crate::serve::data_dir;
 use crate::terminal::args::{Global, duration_with_unit, not_empty};
@@ -118,8 +118,8 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
 }
 
 /// The backup encryption keys from the command line, or else the key in the new node's
-/// configuration. That key may be meant only for future backups, so its file need not exist yet,
-/// and the old backup need not be encrypted.
+/// configuration. The configured key may be meant only for future backups. So its file may be
+/// missing, and an unencrypted backup is accepted with it.
 fn given_or_configured_keys(given: Keys, config: &Config) -> Result<Keys, Failure> {
     let key_file = config.ledger_key_file();
     match key_file.filter(|file| given.keys.is_empty() && file.exists()) {
@@ -134,7 +134,7 @@ fn given_or_configured_keys(given: Keys, config: &Config) -> Result<Keys, Failur
 /// The key with which the new node encrypts its backups; see [`RestoreOptions::archives_with`].
 /// `Some(None)`: backups are unencrypted. `None`: there are no backup settings, or the key file
 /// does not exist yet, in which case personal data must not be stored unencrypted.
-fn archive_key(config: &Config) -> Result<Option<Option<Key>>, Failure> {
+fn new_backup_encryption_key(config: &Config) -> Result<Option<Option<Key>>, Failure> {
     Ok(
         match config.backup.as_ref().map(|backup| backup.key_file.as_deref()) {
             Some(Some(file)) if file.exists() => Some(Some(read_key(file)?)),
@@ -185,13 +185,13 @@ impl RestoreArgs {
         config: &Config,
         old_cluster_id: &str,
     ) -> Result<RestoreOptions, Failure> {
-        let new = new_cluster(config, old_cluster_id)?;
+        let new = describe_new_cluster(config, old_cluster_id)?;
         require_unused_cluster_id(config).await?;
         let PurposeArgs { replace, copy, .. } = self.purpose;
         Ok(RestoreOptions {
             new,
             new_place: config.ledger_place().map(str::to_owned),
-            archives_with: archive_key(config)?,
+            archives_with: new_backup_encryption_key(config)?,
             purpose: replace
                 .then_some(Purpose::Replace)
                 .or(copy.then_some(Purpose::Copy)),
@@ -231,8 +231,9 @@ impl RestoreArgs {
         match config.ledger_place().map(open_backup_location) {
             Some(Ok(place)) => places.push(place),
             Some(Err(failure)) if places.is_empty() => return Err(failure),
-            // Only warn, because the configured backup location may be meant only for the new
-            // cluster. If it does hold a needed erasure ledger, the ledger check reports a gap.
+            // Only warn that the configured backup location cannot be opened, because it may be
+            // meant only for the new cluster. If it holds a required erasure ledger, the ledger
+            // check reports a gap later.
             Some(Err(failure)) => {
                 note!(
                     "warning: no ledger was read from the backup location in the configuration: {}",
@@ -242,7 +243,7 @@ impl RestoreArgs {
             None => {}
         }
         places.extend(self.ledgers.ledger_locations()?);
-        // Also try the configured ledger key, because the backup may be encrypted with a different
+        // Also try the configured key of the erasure ledger, which may differ from the backup's
         // key.
         if let Some(file) = config.ledger_key_file().filter(|file| file.exists()) {
             let key = read_key(file)?;
@@ -304,8 +305,8 @@ impl RestoreArgs {
     }
 }
 
-/// Provides a restore with a progress bar, a temporary store, and the file that lists the changes
-/// it leaves out.
+/// The command line's services for a restore: a progress bar, a temporary store, and the file that
+/// lists the changes that are not restored.
 pub(crate) struct TerminalRestoreHost {
     directory: PathBuf,
     /// The size of the backup in bytes, and whether a progress bar may be shown.
@@ -336,7 +337,7 @@ impl RestoreHost for TerminalRestoreHost {
             |why: String| BackupError::Local(format!("{} cannot be used: {why}", self.directory.display()));
         data_dir::create(&self.directory).map_err(|failure| BackupError::Invalid(failure.message))?;
         let scratch = ScratchDir::new(&self.directory).map_err(|error| unusable(error.to_string()))?;
-        let engine = RocksEngine::open(engine_options(&scratch.data(), SCRATCH_MEMORY_BYTES));
+        let engine = RocksEngine::open(engine_options(&scratch.data_dir(), SCRATCH_MEMORY_BYTES));
         Ok(holdfast_restore::ScratchStore {
             engine: Arc::new(engine.map_err(|error| unusable(error.to_string()))?),
             guard: Box::new(scratch),

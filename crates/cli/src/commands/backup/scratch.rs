@@ -1,15 +1,15 @@
-//! The temporary directory for the copy that `backup verify` restores, or for the rows that a
-//! restore reads from after its point in time. It has readable data of people who may have been
-//! purged since, so it must be removed. If a command is killed, the next command removes the
-//! directory, unless a process holds its lock.
+//! A temporary directory. `backup verify` puts its test restore there, and a restore puts the rows
+//! that changed after its target time there. The directory holds readable data of people who may
+//! have been purged since, so it must be removed. If a command is killed, the next command removes
+//! the directory, unless a process holds its lock.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 const DIR_PREFIX: &str = "holdfast-verify-";
-/// The name of the lock file in a temporary directory. Its owner writes to it only after locking
-/// it.
+/// The name of the lock file in a temporary directory. The process that owns the directory writes
+/// to the file only after locking it.
 const LOCK_FILE: &str = "in-use";
 const DATA_DIR: &str = "data";
 /// Maximum number of attempts to remove the directory. After a signal, other threads may still be
@@ -41,7 +41,7 @@ impl ScratchDir {
         };
         scratch.lock.lock()?;
         writeln!(scratch.lock, "{}", std::process::id())?;
-        fs::create_dir(scratch.data())?;
+        fs::create_dir(scratch.data_dir())?;
         Ok(scratch)
     }
 
@@ -56,7 +56,7 @@ impl ScratchDir {
     }
 
     /// The subdirectory that holds the temporary data. It starts empty.
-    pub(super) fn data(&self) -> PathBuf {
+    pub(super) fn data_dir(&self) -> PathBuf {
         self.path.join(DATA_DIR)
     }
 }
@@ -68,7 +68,7 @@ impl Drop for ScratchDir {
             other => other,
         };
         // The lock file is removed last, so that the next command finishes an interrupted removal.
-        let attempt = || remove(&self.data()).and_then(|()| remove(&self.path));
+        let attempt = || remove(&self.data_dir()).and_then(|()| remove(&self.path));
         if (1..REMOVE_ATTEMPTS).all(|_| attempt().is_err())
             && let Err(error) = attempt()
         {

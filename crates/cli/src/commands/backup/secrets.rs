@@ -31,7 +31,7 @@ impl RootKeyArgs {
     pub(crate) fn root_keys(&self) -> Result<Option<RootKeys>, Failure> {
         if let Some(path) = &self.root_key_of {
             let none = || Failure::usage(format!("--root-key-of: {} has no [root_key]", path.display()));
-            return settings::configuration(path)?
+            return settings::read_node_config(path)?
                 .root_keys()
                 .ok_or_else(none)
                 .map(Some);
@@ -46,14 +46,15 @@ impl RootKeyArgs {
 
 /// Reports which root key the restored state needs, as JSON and as a line of text. Fails if `root`
 /// lacks that key.
-pub(super) async fn verify(view: &dyn View, root: Option<&RootKeys>) -> Result<(Value, String), Failure> {
+pub(super) async fn verify_root_key(view: &dyn View, root: Option<&RootKeys>) -> Result<(Value, String), Failure> {
     let stored = keys::read(view).map_err(engine_failure)?.value;
     let name = stored.root_key();
     let result = match root {
         _ if stored.keys.is_empty() => return Ok((Value::Null, String::new())),
         Some(root) => {
             open_keys(root, &stored).await.map_err(|error| {
-                // The exit code says whether another attempt may help.
+                // Choose the exit code by whether the error may be transient, so that scripts know
+                // whether to retry.
                 let exit = if error.may_be_transient() {
                     Exit::Unavailable
                 } else {

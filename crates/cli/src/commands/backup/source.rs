@@ -37,9 +37,9 @@ pub(super) struct StateStream {
 }
 
 impl SourceNodes<'_> {
-    /// Resumes the snapshot stream of an interrupted backup, if its node comes back in time.
-    /// Otherwise streams a new snapshot from any node. `keep_again`: whether the node should retain
-    /// the new snapshot for resuming, even if it has dropped the earlier one.
+    /// Resumes the snapshot stream of an interrupted backup, if its source node comes back in time.
+    /// Otherwise streams a new snapshot from any node. If the source node has dropped the earlier
+    /// snapshot, `keep_again` says whether the new one is retained for resuming.
     pub(super) async fn open(
         &self,
         earlier: Option<&Progress>,
@@ -68,9 +68,9 @@ impl SourceNodes<'_> {
         let keep = loop {
             let failure = match self.open_node(&node, &rest).await {
                 Ok(opened) if earlier.is_of(&opened.source) => return Ok(opened),
-                // The node sent a different snapshot, so the backup cannot be resumed. Do not start
-                // a new backup from this stream either: if the snapshot has the same name (as in a
-                // copied data directory), the node has skipped its first rows.
+                // The node sent a different snapshot, so the backup cannot be resumed. This stream
+                // cannot start a new backup either, because it may lack its first rows. The node
+                // skips them if both snapshots have the same name, as in a copied data directory.
                 Ok(_) => break keep_again,
                 Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::NotFound) => failure,
                 Err(failure) => return Err(failure),
@@ -94,7 +94,7 @@ impl SourceNodes<'_> {
             .export_state(request.clone(), &self.global.add_node_call_options())
             .await
         {
-            Ok(export) => self.wrap_stream(export, address),
+            Ok(export) => self.to_state_stream(export, address),
             Err(error) => Err(nodes::node_call_error(error, &address)),
         }
     }
@@ -105,7 +105,7 @@ impl SourceNodes<'_> {
         let (client, global) = (self.client, self.global);
         let addresses = match self.chosen {
             Some(node) => vec![nodes::resolve_address(client, global, node).await?],
-            None => rank_source_addresses(&nodes::query_all(client, global).await?),
+            None => rank_source_addresses(&nodes::query_all_statuses(client, global).await?),
         };
         let mut failed: Option<Failure> = None;
         for address in addresses {
@@ -116,7 +116,7 @@ impl SourceNodes<'_> {
                 .export_state(request.clone(), &global.add_node_call_options())
                 .await
             {
-                Ok(export) => return self.wrap_stream(export, address),
+                Ok(export) => return self.to_state_stream(export, address),
                 Err(error) => error,
             };
             let is_old = error.code == tonic::Code::Unimplemented;
@@ -139,16 +139,16 @@ impl SourceNodes<'_> {
         }))
     }
 
-    fn wrap_stream(&self, export: StateExport, address: String) -> Result<StateStream, Failure> {
+    fn to_state_stream(&self, export: StateExport, address: String) -> Result<StateStream, Failure> {
         Ok(StateStream {
-            source: parse_header(&export.header, self.now)?,
+            source: parse_state_header(&export.header, self.now)?,
             export,
             address,
         })
     }
 
     /// Tells the node to release the snapshot that it kept for this backup.
-    pub(super) async fn release_state(&self, opened: &StateStream) {
+    pub(super) async fn release_snapshot(&self, opened: &StateStream) {
         let (Some(kept_state), Ok(node)) = (
             opened.source.kept_state.clone(),
             self.client.node(&opened.address),
@@ -166,8 +166,8 @@ impl SourceNodes<'_> {
     }
 }
 
-/// The addresses of the nodes that serve: the followers, then the leader. Of the followers, the
-/// most up-to-date one comes first.
+/// The addresses of the serving nodes, best backup source first: the followers from most to least
+/// up to date, then the leader.
 fn rank_source_addresses(found: &[NodeReport]) -> Vec<String> {
     let serving = found.iter().filter_map(|found| {
         let status = found.status.as_ref().ok()?;
@@ -181,7 +181,7 @@ fn rank_source_addresses(found: &[NodeReport]) -> Vec<String> {
     serving.into_iter().map(|(.., address)| address.clone()).collect()
 }
 
-fn parse_header(header: &v1::StateHeader, now: jiff::Timestamp) -> Result<Source, Failure> {
+fn parse_state_header(header: &v1::StateHeader, now: jiff::Timestamp) -> Result<Source, Failure> {
     let state_digest = <[u8; 16]>::try_from(&header.state_digest[..])
         .map_err(|_| Failure::new(Exit::Internal, "the node sent no digest of its state"))?;
     Ok(Source {

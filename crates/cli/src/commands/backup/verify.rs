@@ -17,7 +17,7 @@ use super::ledgers::{LedgerArgs, problem_failure, problem_hint};
 use super::scratch::ScratchDir;
 use super::secrets::{self, RootKeyArgs};
 use super::{
-    StateArgs, backup_failure, document, engine_failure, open_backup_location, open_engine, warn_if_no_digest,
+    StateArgs, backup_failure, backup_json, engine_failure, open_backup_location, open_engine, warn_if_no_digest,
 };
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
@@ -96,7 +96,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
         ScratchDir::new(&verify.temp_dir).map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
     let visible = is_visible(global.output, verify.no_progress);
     let mut progress = CopyProgress::new(manifest.bytes(), visible);
-    let engine = open_engine(&temporary.data()).await?;
+    let engine = open_engine(&temporary.data_dir()).await?;
     let copied = |step| progress.show_step(step);
     let restored = restore(place, manifest, chosen.until, &keys, engine, copied)
         .await
@@ -107,11 +107,11 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let log_time = time_text(state.stamp.millis());
     let state_digest = digest_text(state.digest);
     let later = check_ledgers(verify, &kin, &restored.restored.view()).await?;
-    let (root_key, root_key_line) = secrets::verify(&*restored.restored.view(), root.as_ref()).await?;
+    let (root_key, root_key_line) = secrets::verify_root_key(&*restored.restored.view(), root.as_ref()).await?;
     // Close the restored engine's files before their directory is deleted.
     drop(restored);
     drop(progress);
-    let mut document = document(place, manifest);
+    let mut document = backup_json(place, manifest);
     document["log_index"] = json!(position.index);
     document["log_time"] = json!(log_time);
     document["state_digest"] = json!(state_digest);
@@ -151,8 +151,8 @@ async fn check_ledgers(
         .await
         .map_err(backup_failure)?;
     match later.distrust_reason(verify.accept_missing_erasures) {
-        // It is undecided whether a restore should re-apply another cluster's erasures. That does
-        // not make the backup invalid, so only warn, unless `--list-erased` needs the answer.
+        // The operator has not said whether a restore should re-apply another cluster's erasures.
+        // The backup is still valid, so only warn, unless `--list-erased` needs that decision.
         Some(problem @ LedgerProblem::Undecided(_)) if verify.list_erased.is_none() => {
             note!(
                 "warning: a restore needs a decision: {problem}; {}",
@@ -184,12 +184,12 @@ async fn check_ledgers(
         );
     }
     if let Some(file) = &verify.list_erased {
-        list_erased(file, view, &later)?;
+        write_erased_list(file, view, &later)?;
     }
     Ok(later)
 }
 
-fn list_erased(file: &Path, view: &Arc<dyn View>, later: &LaterErasures) -> Result<(), Failure> {
+fn write_erased_list(file: &Path, view: &Arc<dyn View>, later: &LaterErasures) -> Result<(), Failure> {
     let lines = losses(view, later)
         .map_err(engine_failure)?
         .into_iter()

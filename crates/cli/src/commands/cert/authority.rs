@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{creation_error, format_date};
+use super::{cert_creation_failure, format_date};
 use crate::terminal::exit::Failure;
 
 /// A CA's certificate and private key, read from their files.
@@ -46,7 +46,7 @@ impl CertificateAuthority {
                 .hint("create a CA with `holdfast cert create-ca`"));
         }
         let expires_s = parsed.validity().not_after.timestamp();
-        let issuer = Issuer::from_ca_cert_der(&own, key).map_err(|error| creation_error(&error))?;
+        let issuer = Issuer::from_ca_cert_der(&own, key).map_err(|error| cert_creation_failure(&error))?;
         Ok(CertificateAuthority {
             issuer,
             path: certificate.to_owned(),
@@ -70,7 +70,7 @@ impl CertificateAuthority {
         }
         params
             .signed_by(key, &self.issuer)
-            .map_err(|error| creation_error(&error))
+            .map_err(|error| cert_creation_failure(&error))
     }
 }
 

@@ -8,7 +8,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, KeyUsagePurpose}
 use serde_json::json;
 
 use super::files::CertFiles;
-use super::{creation_error, expiry_date, parse_validity, set_common_params, toml_quote};
+use super::{cert_creation_failure, expiry_date, parse_validity, set_common_params, toml_quote};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -37,8 +37,8 @@ pub(super) fn run(create: &CreateCa, format: Format) -> Result<(), Failure> {
     // The CA can sign certificates of nodes and clients, but not intermediate CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate().map_err(|error| creation_error(&error))?;
-    let certificate = params.self_signed(&key).map_err(|error| creation_error(&error))?;
+    let key = KeyPair::generate().map_err(|error| cert_creation_failure(&error))?;
+    let certificate = params.self_signed(&key).map_err(|error| cert_creation_failure(&error))?;
     files.write(&certificate.pem(), &key.serialize_pem())?;
     let expires = expiry_date(&params);
     let document = json!({ "ca": files.certificate, "ca_key": files.key, "expire_date": expires });

@@ -27,11 +27,12 @@ use crate::terminal::args;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::Format;
 
-/// The default subject name that a certificate needs for the peer port.
+/// The default name that a node's certificate must have for connections between nodes.
 const PEER_NAME: &str = "node.holdfast.internal";
 /// Certificates are backdated by this much, to tolerate clock skew.
 const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3_600);
-/// Certificates are valid for at most a hundred years, because dates end with the year 9999.
+/// The longest validity of a certificate: 100 years. A limit is needed because dates end with the
+/// year 9999.
 const VALIDITY_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// Create and revoke certificates of nodes and clients.
@@ -97,7 +98,7 @@ impl SigningArgs {
         let ca = self.ca.clone().unwrap_or_else(|| beside("ca.pem"));
         let ca_key = self.ca_key.clone().unwrap_or_else(|| beside("ca.key"));
         let authority = CertificateAuthority::open(&ca, &ca_key)?;
-        let key = KeyPair::generate().map_err(|error| creation_error(&error))?;
+        let key = KeyPair::generate().map_err(|error| cert_creation_failure(&error))?;
         let certificate = authority.sign(params, &key)?;
         let (_, parsed) = X509Certificate::from_der(certificate.der()).map_err(|error| {
             Failure::new(
@@ -130,7 +131,7 @@ impl IssuedCert {
 
 /// The parameters of a leaf certificate with these host names and IP addresses.
 fn leaf_params(names: Vec<String>, common_name: &str, valid: Duration) -> Result<CertificateParams, Failure> {
-    let mut params = CertificateParams::new(names).map_err(|error| creation_error(&error))?;
+    let mut params = CertificateParams::new(names).map_err(|error| cert_creation_failure(&error))?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     set_common_params(&mut params, common_name, valid);
@@ -159,7 +160,7 @@ fn format_date(unix_s: i64) -> String {
     time.strftime("%Y-%m-%d").to_string()
 }
 
-fn creation_error(error: &rcgen::Error) -> Failure {
+fn cert_creation_failure(error: &rcgen::Error) -> Failure {
     Failure::new(
         Exit::Internal,
         format!("the certificate cannot be created: {error}"),

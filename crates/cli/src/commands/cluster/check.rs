@@ -28,7 +28,7 @@ pub(crate) struct Check {
 
 /// Runs the command.
 pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
-    let found = nodes::query_all(&global.client()?, global).await?;
+    let found = nodes::query_all_statuses(&global.client()?, global).await?;
     let statuses: Vec<_> = found
         .iter()
         .filter_map(|found| found.status.as_ref().ok())
@@ -39,8 +39,8 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         let why = format!("the running cluster is {}, not {id}", other.cluster_id);
         return Err(Failure::new(Exit::Conflict, why));
     }
-    // If Helm rolls back to a revision without a rollout job, only this check protects against an
-    // image that is too old for the data.
+    // Refuse a container image that is too old for the cluster's data. No other check does so if
+    // Helm rolls back to a revision without a rollout job.
     super::upgrade::next::check_feature_level(&found)?;
     // Require a leader. Otherwise all responding nodes may have a stale membership that lacks a new
     // member.

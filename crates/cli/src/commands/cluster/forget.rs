@@ -71,8 +71,8 @@ pub(super) async fn run(forget: &Forget, global: &Global) -> Result<(), Failure>
     })
 }
 
-/// Each member's progress in erasure compaction. `None`: no member's files still contain data of
-/// the erasures up to entry `number` of the erasure ledger.
+/// One line for each member's progress in erasure compaction. `None` once all members have removed
+/// the data of every erasure up to ledger entry `number` from their files.
 fn compaction_progress(status: &PrivacyStatus, number: u64) -> Option<Vec<String>> {
     if status.erasures.unwrap_or_default().clean_number >= number {
         return None;

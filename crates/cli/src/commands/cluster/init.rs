@@ -98,7 +98,7 @@ fn is_transient(error: &ClientError) -> bool {
 
 async fn wait_for_leader(client: &Client, global: &Global) -> Result<(), Failure> {
     let began = Instant::now();
-    while !status::has_leader(&nodes::query_all(client, global).await?) {
+    while !status::has_leader(&nodes::query_all_statuses(client, global).await?) {
         if began.elapsed() >= FIRST_ELECTION_TIMEOUT {
             let failure = Failure::new(
                 Exit::Unavailable,

@@ -25,13 +25,13 @@ pub(in crate::commands) struct NodeReport {
 /// # Errors
 /// If no node has returned its status, and one has refused the call: the caller has no role, or
 /// this is not an admin port. A retry would be refused too, so this must not look like an outage.
-pub(in crate::commands) async fn query_all(
+pub(in crate::commands) async fn query_all_statuses(
     client: &Client,
     global: &Global,
 ) -> Result<Vec<NodeReport>, Failure> {
     let mut found = query_statuses(client, global, &global.admin_endpoints).await?;
     if found.iter().all(|found| found.status.is_err())
-        && let Some(at) = found.iter().position(is_refusal)
+        && let Some(at) = found.iter().position(is_status_call_refused)
         && let Err(refusal) = found.swap_remove(at).status
     {
         return Err(refusal.into());
@@ -83,8 +83,8 @@ pub(in crate::commands) async fn query_all(
     Ok(found)
 }
 
-/// The report for a member whose address now belongs to another node, for example because it was
-/// rebuilt under a new ID.
+/// The report for a member whose address now belongs to another node, for example because the
+/// member was rebuilt under a new ID.
 fn reused_address_report(node_id: u64, address: String) -> NodeReport {
     let why = "another node has its address";
     NodeReport {
@@ -94,7 +94,7 @@ fn reused_address_report(node_id: u64, address: String) -> NodeReport {
     }
 }
 
-fn is_refusal(found: &NodeReport) -> bool {
+fn is_status_call_refused(found: &NodeReport) -> bool {
     let refusals = [Code::PermissionDenied, Code::Unauthenticated, Code::Unimplemented];
     matches!(&found.status, Err(error) if refusals.contains(&error.code))
 }
@@ -108,7 +108,7 @@ pub(in crate::commands) async fn resolve_address(
     let Ok(node_id) = node.parse::<u64>() else {
         return validate_address(node).map(str::to_owned);
     };
-    let found = query_all(client, global).await?;
+    let found = query_all_statuses(client, global).await?;
     found
         .iter()
         .find(|found| found.node_id == Some(node_id))

@@ -18,7 +18,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) type PrivacyStatus = v1::GetPrivacyStatusResponse;
 
 /// Gets the privacy status from one node, which collects it from the other members.
-pub(crate) async fn fetch_status(client: &Client, global: &Global) -> Result<PrivacyStatus, ClientError> {
+pub(crate) async fn fetch_privacy_status(client: &Client, global: &Global) -> Result<PrivacyStatus, ClientError> {
     let request = v1::GetPrivacyStatusRequest {};
     client.get_privacy_status(request, &global.call()).await
 }
@@ -39,7 +39,7 @@ pub(crate) async fn poll_until_done(
     };
     let mut shown = Vec::new();
     loop {
-        let lines = match fetch_status(client, &asking).await {
+        let lines = match fetch_privacy_status(client, &asking).await {
             Ok(status) => match progress(&status) {
                 Some(lines) => lines,
                 None => return Ok(status),
@@ -59,7 +59,8 @@ pub(crate) async fn poll_until_done(
     }
 }
 
-/// A line for each member. `describe` says what follows the member's name if it has reported.
+/// One status line for each member. `describe` formats a member's privacy status. A member that did
+/// not report gets its error instead.
 pub(crate) fn member_lines(
     status: &PrivacyStatus,
     describe: impl Fn(&v1::NodePrivacy) -> String,

@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a drain or a change of the members may take.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const ADMIN_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many times the plan is checked again after a drain, before the job gives up on the eviction.
 /// The other nodes may have to elect a leader first.
 const POLLS_AFTER_DRAIN_MAX: usize = 5;
@@ -94,8 +94,8 @@ pub(super) async fn run(command: &RollOut, global: &Global) -> Result<(), Failur
     })
 }
 
-/// Whether the next round may succeed. For example, the cluster refuses an action if its membership
-/// has changed since the last poll, and the next round makes a new plan.
+/// Whether the rollout's next poll may get past this failure. For example, the cluster refuses an
+/// action if its membership has changed since the last poll, and the next poll leads to a new plan.
 fn is_transient(failure: &Failure) -> bool {
     match failure.cause {
         Some(_) => !matches!(failure.exit, Exit::Denied | Exit::Usage),
@@ -112,7 +112,7 @@ struct RolloutJob<'c> {
 impl RolloutJob<'_> {
     async fn plan_action(&mut self) -> Result<Action, Failure> {
         // Create a new client for each poll, because a replaced pod has a new IP address.
-        let found = nodes::query_all(&self.global.client()?, &self.global).await?;
+        let found = nodes::query_all_statuses(&self.global.client()?, &self.global).await?;
         let view = ClusterView {
             found,
             pods: self.api.pods().await?,
@@ -125,8 +125,8 @@ impl RolloutJob<'_> {
 
     /// Runs the next action, and returns its description. `None`: the rollout is complete.
     async fn run_next_action(&mut self) -> Result<Option<String>, Failure> {
-        let (client, options) = (self.global.client()?, CallOptions::deadline(CHANGE_TIMEOUT));
-        let context = self.context();
+        let (client, options) = (self.global.client()?, CallOptions::deadline(ADMIN_CHANGE_TIMEOUT));
+        let context = self.request_context();
         Ok(Some(match self.plan_action().await? {
             Action::Done => return Ok(None),
             Action::ReplaceBroken(pod) => {
@@ -208,17 +208,17 @@ impl RolloutJob<'_> {
     async fn drain(&self, admin: &str, undo: bool) -> Result<(), Failure> {
         let request = v1::DrainRequest {
             undo,
-            context: self.context(),
+            context: self.request_context(),
         };
         let client = self.global.client()?;
         client
             .node(admin)?
-            .drain(request, &CallOptions::deadline(CHANGE_TIMEOUT))
+            .drain(request, &CallOptions::deadline(ADMIN_CHANGE_TIMEOUT))
             .await?;
         Ok(())
     }
 
-    fn context(&self) -> Option<v1::RequestContext> {
+    fn request_context(&self) -> Option<v1::RequestContext> {
         Some(v1::RequestContext {
             reason: format!("rollout of the Helm release {}", self.command.release),
             ..Default::default()

@@ -30,7 +30,7 @@ pub(super) async fn run(snapshot: &Snapshot, global: &Global) -> Result<(), Fail
     if let Some(node) = &snapshot.node {
         addresses.push(nodes::resolve_address(&client, global, node).await?);
     } else {
-        for found in nodes::query_all(&client, global).await? {
+        for found in nodes::query_all_statuses(&client, global).await? {
             match found.status {
                 Ok(_) => addresses.push(found.address),
                 Err(error) => note!("{} does not respond and is skipped: {error}", found.address),

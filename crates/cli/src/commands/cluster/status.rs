@@ -25,11 +25,11 @@ pub(crate) struct Status {}
 /// Runs the command.
 pub(super) async fn run(_: &Status, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let found = nodes::query_all(&client, global).await?;
+    let found = nodes::query_all_statuses(&client, global).await?;
     if let Some(why) = found
         .iter()
         .all(|found| found.status.is_err())
-        .then(|| join_errors(&found))
+        .then(|| node_errors_text(&found))
     {
         return Err(
             Failure::new(Exit::Unavailable, format!("no node responds: {why}"))
@@ -57,7 +57,7 @@ pub(super) async fn run(_: &Status, global: &Global) -> Result<(), Failure> {
     Ok(())
 }
 
-fn join_errors(found: &[NodeReport]) -> String {
+fn node_errors_text(found: &[NodeReport]) -> String {
     let mut reasons: Vec<String> = found
         .iter()
         .filter_map(|found| {

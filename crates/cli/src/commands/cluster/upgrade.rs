@@ -70,7 +70,7 @@ pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failur
     let give_up = Instant::now() + global.timeout.unwrap_or(DEFAULT_TIMEOUT);
     let mut told = String::new();
     loop {
-        let found = nodes::query_all(&client, &asking).await?;
+        let found = nodes::query_all_statuses(&client, &asking).await?;
         let due = match upgrade.started_before {
             Some(time) => RestartFilter::StartedBefore(time),
             None => RestartFilter::OlderThan(next::newest_release(&found).max(Release::current_binary())),
@@ -133,7 +133,7 @@ fn print_completion(global: &Global, leader: Option<&v1::ShardStatus>) -> Result
 /// Makes the upgrade final.
 async fn finalize(upgrade: &Upgrade, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let found = nodes::query_all(&client, global).await?;
+    let found = nodes::query_all_statuses(&client, global).await?;
     // Compare the nodes' releases in this command, because a leader with the old release would not
     // know that there is a newer one.
     if let Some(node_id) = next::find_outdated_node(&found, &next::newest_release(&found)) {

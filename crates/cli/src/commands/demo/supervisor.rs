@@ -14,7 +14,7 @@ use crate::terminal::exit::{Exit, Failure};
 /// the cluster works without the node.
 pub(super) const RESTART_DELAY_S: u64 = 10;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const PROCESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The nodes, and the program that they run.
 pub(super) struct Supervisor<'a> {
@@ -55,7 +55,7 @@ impl<'a> Supervisor<'a> {
             if self.nodes.iter().all(|one| matches!(one.state, RunState::Ended)) {
                 return Err(Failure::new(Exit::Internal, "all nodes have stopped"));
             }
-            std::thread::sleep(CHECK_INTERVAL);
+            std::thread::sleep(PROCESS_POLL_INTERVAL);
         }
         Ok(())
     }

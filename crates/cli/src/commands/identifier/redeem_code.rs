@@ -60,5 +60,5 @@ pub(super) async fn run(redeem: &RedeemCode, global: &Global) -> Result<(), Fail
         .client()?
         .redeem_verification_code(request, &global.call())
         .await?;
-    show::print_changed(global, "changed", done.account, &done.consistency_token)
+    show::print_changed_account(global, "changed", done.account, &done.consistency_token)
 }

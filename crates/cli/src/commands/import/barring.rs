@@ -1,5 +1,5 @@
-//! Restricts the account of a line that a mirror import rejects. The line may contain a ban
-//! or a new password, so the account must not keep its old access.
+//! Restricts an account if a mirror import rejects that account's input line. The line may contain
+//! a ban or a new password, so the account must not keep its old access.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(super) struct AccountBlocker {
     client: Client,
     options: ImportOptions,
     generation: u64,
-    /// The index and the account of each item that has no result yet.
+    /// The item index and the account ID of each import item that has no result yet.
     sent: Arc<Mutex<VecDeque<(u64, String)>>>,
 }
 

@@ -15,7 +15,7 @@ use crate::terminal::exit::{Exit, Failure};
 
 /// Runs `import --dry-run`. Returns how many lines would be rejected.
 pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> Result<u64, Failure> {
-    let rules = import.rules(&input, global)?;
+    let rules = import.item_validator(&input, global)?;
     let import_id = new_request_id();
     let existing = AccountReader {
         client: global.client()?,
@@ -31,7 +31,7 @@ pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> R
     // In mirror mode, do not compare with the existing accounts: a mirror import also replaces
     // secrets, which a dry run cannot read. `--mode compare` compares them.
     let existing = (!import.mode.mirrors()).then_some(existing);
-    let progress = import.progress(&input, global);
+    let progress = import.progress_bar(&input, global);
     let saved = SavedProgress::open(import_id, &[]);
     let report = Report::new(import_id, input.unit(), import.rejects.clone(), saved, progress);
     let mut report = report.for_dry_run();

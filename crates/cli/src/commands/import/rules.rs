@@ -66,8 +66,8 @@ pub(super) async fn reconcile_rules(
         mode: None,
         at_least_token: found.consistency_token,
     };
-    // Call this even if no rule differs, because it also detects that the admin and client
-    // endpoints belong to different clusters.
+    // Check whether the realm is empty even if no rule differs. The check also detects admin and
+    // client endpoints that belong to different clusters.
     let is_empty = match is_realm_empty(client, global, seen, &options).await {
         Ok(is_empty) => is_empty,
         Err(_) if !restore => return Ok(()),
@@ -75,7 +75,8 @@ pub(super) async fn reconcile_rules(
     };
     let rules = realm.config.unwrap_or_default();
     let differences = diff_rules(&exported, &rules);
-    // Nodes of 0.1.0 refuse a restore. Do not change the rules for a restore that will fail.
+    // Nodes of release 0.1.0 refuse `import --restore`. Do not change the realm's rules for an
+    // import that will fail.
     if differences.is_empty() || restore && is_from_release_0_1(&rules) {
         return Ok(());
     }
@@ -141,11 +142,10 @@ fn read_exported_rules(path: &Path) -> Option<Value> {
 
 /// Whether the realm has never had an account.
 ///
-/// This also checks that accounts and rules are from the same cluster. They are on different ports
-/// (client and admin), so the user may have named two clusters by mistake. `seen` has the
-/// consistency token of the rules, which a node of another cluster refuses. If both clusters have
-/// the same ID, the node waits in vain for the token's position, and the call fails. The mistake is
-/// not noticed if the node's own log is longer.
+/// This also checks that the client port (accounts) and the admin port (rules) belong to the same
+/// cluster. `seen` has the consistency token from reading the rules, which a node of another
+/// cluster rejects. If both clusters have the same ID, the call fails because the node never
+/// reaches the token's log position. If that node's log is longer, the mix-up goes undetected.
 async fn is_realm_empty(
     client: &Client,
     global: &Global,

@@ -13,7 +13,7 @@ use holdfast_wire::convert::time;
 use prost_types::Timestamp;
 use serde_json::json;
 
-use super::{ItemRef, collection_name, open_input, print_item};
+use super::{ItemRef, collection_resource_name, open_input, print_item};
 use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -44,7 +44,7 @@ struct ValueSource {
 }
 
 impl ValueSource {
-    fn read(&self) -> Result<Option<Value>, Failure> {
+    fn read_value(&self) -> Result<Option<Value>, Failure> {
         Ok(match (&self.json_from, &self.data_from) {
             (Some(path), _) => Some(Value::Json(read_json_file(path)?)),
             (_, Some(path)) => Some(Value::Data(read_value_file(path)?.into())),
@@ -79,8 +79,8 @@ pub(crate) struct Put {
 impl Put {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::PutItemRequest {
-            name: self.item.name(global),
-            value: self.source.read()?,
+            name: self.item.resource_name(global),
+            value: self.source.read_value()?,
             ttl: self.expiry.ttl.map(time::duration),
             expire_time: self.expiry.expire_time,
             etag: self.etag.clone().unwrap_or_default(),
@@ -135,8 +135,8 @@ impl Update {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::UpdateItemRequest {
             remove_expiry: self.remove_expiry,
-            name: self.item.name(global),
-            value: self.source.read()?.map(|value| match value {
+            name: self.item.resource_name(global),
+            value: self.source.read_value()?.map(|value| match value {
                 Value::Data(data) => v1::update_item_request::Value::Data(data),
                 Value::Json(text) => v1::update_item_request::Value::Json(text),
             }),
@@ -222,7 +222,7 @@ pub(crate) struct Delete {
 impl Delete {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let (client, options) = (global.client()?, global.call());
-        let name = collection_name(global, &self.account, &self.collection);
+        let name = collection_resource_name(global, &self.account, &self.collection);
         let (request_id, context) = (self.change.request_id(), self.change.why.context());
         let token = match &self.key {
             Some(key) => {
@@ -265,7 +265,7 @@ pub(crate) struct Take {
 impl Take {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::TakeItemRequest {
-            name: self.item.name(global),
+            name: self.item.resource_name(global),
             request_id: self.change.request_id(),
             context: self.change.why.context(),
         };
@@ -316,7 +316,7 @@ impl Add {
             maximum,
         });
         let request = v1::IncrementItemRequest {
-            name: self.item.name(global),
+            name: self.item.resource_name(global),
             delta: increment.map_or(delta, |_| 0),
             increment,
             ttl: self.expiry.ttl.map(time::duration),

@@ -1,8 +1,9 @@
 //! The journal of `item import`, which records the lines that have been imported into a realm.
 //!
-//! The cluster keeps no trace of an item that was taken or deleted, so a second import would bring
-//! a used token back. The journal has a digest of each completed line. It stays valid if other
-//! lines are corrected or removed, and does not apply to another realm or cluster.
+//! The cluster does not remember an item that was taken or deleted. So without the journal, a
+//! second import would recreate such items, including used one-time tokens. The journal has a
+//! digest of each completed line. It stays valid if other lines are corrected or removed, and does
+//! not apply to another realm or cluster.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -90,7 +91,7 @@ impl Journal {
     }
 
     /// Records a completed line without buffering, because the command may be killed.
-    pub(super) fn add(&self, line: &str) -> io::Result<()> {
+    pub(super) fn record_line(&self, line: &str) -> io::Result<()> {
         (&self.file).write_all(&self.digest(line))
     }
 
@@ -108,9 +109,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
         let open = || Journal::open(&path, b"realm");
-        open().unwrap().add("a\n").unwrap();
+        open().unwrap().record_line("a\n").unwrap();
         open().unwrap().file.write_all(b"torn").unwrap();
-        open().unwrap().add("b").unwrap();
+        open().unwrap().record_line("b").unwrap();
         assert_eq!(
             ["a\r\n", "b", "c"].map(|line| open().unwrap().contains_line(line)),
             [true, true, false]

@@ -65,16 +65,16 @@ struct ItemRef {
 }
 
 impl ItemRef {
-    fn name(&self, global: &Global) -> String {
+    fn resource_name(&self, global: &Global) -> String {
         format!(
             "{}/items/{}",
-            collection_name(global, &self.account, &self.collection),
+            collection_resource_name(global, &self.account, &self.collection),
             self.key
         )
     }
 }
 
-fn collection_name(global: &Global, account: &str, collection: &str) -> String {
+fn collection_resource_name(global: &Global, account: &str, collection: &str) -> String {
     format!("{}/collections/{collection}", global.account_name(account))
 }
 
@@ -89,7 +89,7 @@ fn open_input(path: &Path) -> std::io::Result<Box<dyn Read>> {
 
 /// Escapes the control characters in a key or value, which applications control, for display in a
 /// terminal.
-fn escape_controls(text: &str) -> String {
+fn escape_control_chars(text: &str) -> String {
     let escaped = |c: char| {
         if c.is_control() {
             c.escape_default().to_string()
@@ -104,7 +104,7 @@ pub(super) fn value_text(item: &ItemJson) -> String {
     let data = item.data.as_ref().map(|data| format!("base64:{data}"));
     item.json
         .as_deref()
-        .map(escape_controls)
+        .map(escape_control_chars)
         .or(data)
         .unwrap_or_default()
 }
@@ -127,7 +127,7 @@ fn print_item(
         fields = vec![("account", item.account_id.clone()), ("state", state.to_owned())];
     }
     fields.extend([
-        ("key", escape_controls(&item.key)),
+        ("key", escape_control_chars(&item.key)),
         ("value", value_text(&item)),
         ("etag", item.etag.clone()),
         ("updated", item.update_time.clone().unwrap_or_default()),

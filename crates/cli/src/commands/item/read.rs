@@ -7,7 +7,7 @@ use holdfast_client::{Client, v1};
 use holdfast_formats::json::ItemJson;
 use serde_json::json;
 
-use super::{ItemRef, collection_name, escape_controls, print_item, value_text};
+use super::{ItemRef, collection_resource_name, escape_control_chars, print_item, value_text};
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
@@ -30,7 +30,7 @@ pub(crate) struct Get {
 impl Get {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::GetItemRequest {
-            name: self.item.name(global),
+            name: self.item.resource_name(global),
             consistency: self.freshness.consistency()?,
         };
         let response = global.client()?.get_item(request, &global.call()).await?;
@@ -107,7 +107,7 @@ pub(crate) struct List {
 impl List {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::ListItemsRequest {
-            parent: collection_name(global, &self.account, &self.collection),
+            parent: collection_resource_name(global, &self.account, &self.collection),
             prefix: self.prefix.clone().unwrap_or_default(),
             start_key: self.start_key.clone().unwrap_or_default(),
             end_key: self.end_key.clone().unwrap_or_default(),
@@ -149,7 +149,7 @@ fn item_row(item: ItemJson) -> Vec<String> {
     vec![
         item.account_id,
         item.collection,
-        escape_controls(&item.key),
+        escape_control_chars(&item.key),
         item.etag,
         item.expire_time.unwrap_or_default(),
         value,

@@ -9,7 +9,7 @@ use holdfast_wire::json::Method;
 use prost::Message;
 use serde_json::json;
 
-use super::{escape_controls, open_input, value_text};
+use super::{escape_control_chars, open_input, value_text};
 use crate::terminal::args::{ChangeArgs, Global, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -79,7 +79,7 @@ impl Transact {
             lines.extend(
                 taken
                     .iter()
-                    .map(|item| format!("took {}: {}", escape_controls(&item.key), value_text(item))),
+                    .map(|item| format!("took {}: {}", escape_control_chars(&item.key), value_text(item))),
             );
             document["taken"] = json!(taken);
         }

@@ -17,7 +17,7 @@ use tonic::Code;
 
 use super::journal::{Journal, realm_identity};
 use super::read::for_each_item;
-use super::{collection_name, open_input};
+use super::{collection_resource_name, open_input};
 use crate::commands::export::target::{StagedFile, Target};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
@@ -66,7 +66,7 @@ impl Export {
     async fn write_items(&self, global: &Global, out: impl Write) -> Result<u64, Failure> {
         let failed = |error: std::io::Error| Failure::io(self.file.display(), &error);
         let request = v1::ListItemsRequest {
-            parent: collection_name(global, "-", &self.collection),
+            parent: collection_resource_name(global, "-", &self.collection),
             include_realm_items: true,
             ..v1::ListItemsRequest::default()
         };
@@ -131,7 +131,7 @@ impl Import {
                     _ => self.import_line(client, global, &line).await?,
                 };
                 if let (Some(journal), LineOutcome::Imported | LineOutcome::Existing) = (&journal, &fate) {
-                    journal.add(&line).map_err(unnoted)?;
+                    journal.record_line(&line).map_err(unnoted)?;
                 }
                 Ok((fate, line))
             };
@@ -282,9 +282,9 @@ impl Import {
             }
         };
         request.context = self.why.context();
-        // The cluster's clock decides whether an item has expired, so send the item anyway. If the
-        // cluster refuses an expiry time that is less than an hour ahead by this machine's clock,
-        // treat the item as expired.
+        // Send even an item that seems expired, because only the cluster's clock decides that.
+        // Count the item as expired if the cluster rejects its `expire_time`, and that time is less
+        // than an hour ahead of the local clock.
         let is_near =
             (request.expire_time).is_some_and(|end| end.seconds < jiff::Timestamp::now().as_second() + 3_600);
         let Err(error) = client.put_item(request, &global.call()).await else {

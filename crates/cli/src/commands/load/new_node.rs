@@ -14,7 +14,7 @@ use serde_json::json;
 use super::progress::StageProgress;
 use super::rules;
 use crate::commands::backup::{
-    backup_failure, new_cluster, open_engine_with, require_unused_cluster_id, with_disk_full_hint,
+    backup_failure, describe_new_cluster, open_engine_with_budget, require_unused_cluster_id, with_disk_full_hint,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::{AuditArgs, Global};
@@ -43,7 +43,7 @@ pub(crate) struct NewNode {
 }
 
 impl NewNode {
-    /// The realm to create. `--rules` overrides the rules in the file `exported`.
+    /// The realm to create. Its rules come from the file `exported`, and `--rules` overrides them.
     pub(crate) fn realm(&self, global: &Global, exported: Option<&Path>) -> Result<Realm, Failure> {
         rules::new_realm(
             global.realm_name(),
@@ -58,8 +58,8 @@ impl NewNode {
         realm: Realm,
         load: impl FnOnce(LoadParams) -> Result<Summary, Error> + Send + 'static,
     ) -> Result<u64, Failure> {
-        let config = settings::configuration(&self.config)?;
-        let (cluster, directory) = (new_cluster(&config, "")?, &config.node.data_dir);
+        let config = settings::read_node_config(&self.config)?;
+        let (cluster, directory) = (describe_new_cluster(&config, "")?, &config.node.data_dir);
         if config.node.read_replica {
             return Err(Failure::usage(
                 "node.read_replica: the first node of a cluster must be a voter",
@@ -70,7 +70,7 @@ impl NewNode {
         data_dir::create(directory)?;
         let stages = Arc::new(StageProgress::new(global.output, self.no_progress));
         let order = LoadParams {
-            engine: open_engine_with(directory, ENGINE_MEMORY_BYTES).await?,
+            engine: open_engine_with_budget(directory, ENGINE_MEMORY_BYTES).await?,
             folder: directory.join("load"),
             cluster,
             root: config.root_keys(),

@@ -14,7 +14,8 @@ use serde_json::{Map, Value};
 use crate::commands::realm::rules::{build_update, diff_rules, to_json};
 use crate::terminal::exit::{Exit, Failure};
 
-/// A realm with the rules in these files, of which later ones win. `name` is `realms/{realm}`.
+/// Builds a realm with the rules in these files. Later files override earlier ones. `name` is
+/// `realms/{realm}`.
 pub(super) fn new_realm<'p>(name: String, files: impl Iterator<Item = &'p Path>) -> Result<Realm, Failure> {
     let mut realm = realm_with_new_keys(RealmId::default_realm())
         .map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
@@ -44,7 +45,8 @@ pub(super) fn new_realm<'p>(name: String, files: impl Iterator<Item = &'p Path>)
     }
 }
 
-/// Parses a realm's rules from JSON. `known` has all valid rules with their defaults.
+/// Parses a realm's rules from JSON. `known` is a JSON object with every valid rule and its
+/// default.
 fn parse_rules(text: &str, known: &Value) -> Result<Map<String, Value>, String> {
     let document: Value = serde_json::from_str(text).map_err(|why| format!("not valid JSON: {why}"))?;
     let rules = ["/realm/config", "/config", ""]

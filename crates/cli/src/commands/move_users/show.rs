@@ -11,20 +11,20 @@ use crate::terminal::output::{self, Format};
 use crate::terminal::progress::thousands;
 
 /// Replaces control characters, because an ID in the source database can be any text.
-pub(super) fn replace_controls(text: &str) -> String {
+pub(super) fn replace_control_chars(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 
 fn join_lines(all: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let all = all.into_iter().map(|line| replace_controls(line.as_ref()));
+    let all = all.into_iter().map(|line| replace_control_chars(line.as_ref()));
     all.collect::<Vec<_>>().join("\n")
 }
 
-fn estimate_text(seconds: u64) -> String {
+fn time_estimate_text(seconds: u64) -> String {
     format!("about {}", HumanDuration(Duration::from_secs(seconds)))
 }
 
-pub(super) fn check_report(checked: &MoveCheckReport) -> String {
+pub(super) fn check_report_text(checked: &MoveCheckReport) -> String {
     let written = checked.new_mapping.iter();
     let written = written.map(|path| format!("wrote {}; check its guesses", path.display()));
     let forms = checked
@@ -42,7 +42,7 @@ pub(super) fn check_report(checked: &MoveCheckReport) -> String {
         ("mapping", join_lines(written)),
         ("users", thousands(checked.users)),
         ("passwords", join_lines(forms)),
-        ("time of the copy", estimate_text(checked.copy_seconds)),
+        ("time of the copy", time_estimate_text(checked.copy_seconds)),
         (
             "space on each node",
             format!("about {}", output::bytes(checked.bytes_per_node)),
@@ -53,7 +53,7 @@ pub(super) fn check_report(checked: &MoveCheckReport) -> String {
     ])
 }
 
-pub(super) fn status_report(status: &Status) -> String {
+pub(super) fn status_report_text(status: &Status) -> String {
     let writer = match status.phase {
         _ if status.awaits_run => "the source refuses writes",
         Phase::Mirroring | Phase::Forced if status.has_wrong_fence => "neither side takes writes",
@@ -77,7 +77,7 @@ pub(super) fn status_report(status: &Status) -> String {
             if status.running { "running" } else { "not running" }.to_owned(),
         ),
         ("copy", copy),
-        ("time left", join_lines(status.seconds_left.map(estimate_text))),
+        ("time left", join_lines(status.seconds_left.map(time_estimate_text))),
         (
             "queue",
             format!(
@@ -95,7 +95,7 @@ pub(super) fn status_report(status: &Status) -> String {
     ]) + &problems_table(&status.problems, status.open_problems)
 }
 
-pub(super) fn verify_report(verified: &VerificationReport) -> String {
+pub(super) fn verification_report_text(verified: &VerificationReport) -> String {
     output::fields(&[
         ("users compared", thousands(verified.users)),
         ("read again", thousands(verified.doubted)),
@@ -114,7 +114,7 @@ fn problems_table(first: &[Problem], count: u64) -> String {
             Err(_) => format!("{:?}", one.user_id),
         };
         [&id, &one.kind, &one.detail, &one.advice]
-            .map(|text| replace_controls(text))
+            .map(|text| replace_control_chars(text))
             .into()
     });
     let table = output::table(&["USER", "PROBLEM", "DETAIL", "WHAT TO DO"], rows.collect());

@@ -74,7 +74,7 @@ impl Create {
             ..v1::CreateRealmRequest::default()
         };
         let response = global.client()?.create_realm(request, &global.call()).await?;
-        print_change(global, "created", response.realm, &response.consistency_token)
+        print_realm_state(global, "created", response.realm, &response.consistency_token)
     }
 }
 
@@ -106,7 +106,7 @@ impl Delete {
             validate_only: false,
         };
         let response = global.client()?.delete_realm(request, &global.call()).await?;
-        print_change(global, "deleted", response.realm, &response.consistency_token)
+        print_realm_state(global, "deleted", response.realm, &response.consistency_token)
     }
 }
 
@@ -127,7 +127,7 @@ impl Undelete {
             validate_only: false,
         };
         let response = global.client()?.undelete_realm(request, &global.call()).await?;
-        print_change(global, "in use", response.realm, &response.consistency_token)
+        print_realm_state(global, "in use", response.realm, &response.consistency_token)
     }
 }
 
@@ -171,7 +171,7 @@ fn realm_name(realm: &str) -> String {
     format!("realms/{}", realm.strip_prefix("realms/").unwrap_or(realm))
 }
 
-fn print_change(global: &Global, state: &str, realm: Option<v1::Realm>, token: &[u8]) -> Result<(), Failure> {
+fn print_realm_state(global: &Global, state: &str, realm: Option<v1::Realm>, token: &[u8]) -> Result<(), Failure> {
     let realm = realm.unwrap_or_default();
     let done = format!("{} is {state}", realm.name);
     let purge = realm

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use crate::terminal::args::duration;
 
-/// Whether the rules are from a node of 0.1.0. Such a node lacks some rules, and cannot restore
-/// accounts.
+/// Whether a node of release 0.1.0 sent these rules. Such a node lacks some rules, and cannot
+/// restore accounts.
 pub(crate) fn is_from_release_0_1(config: &v1::RealmConfig) -> bool {
     config.change_retention.is_none()
 }
@@ -147,8 +147,8 @@ pub(crate) struct RuleDifference {
 /// The rules that differ between the exported rules (`there`, as JSON) and this realm's (`here`).
 /// Rules that this release or the cluster does not know are ignored.
 ///
-/// Retention rules are ignored too. An export has no login times, so after a restore they would
-/// treat active users as inactive.
+/// Retention rules are ignored too. An export has no login times, so after a restore these rules
+/// would treat active users as inactive.
 pub(crate) fn diff_rules(there: &Value, here: &v1::RealmConfig) -> Vec<RuleDifference> {
     let Value::Object(mut here) = to_json(here) else {
         return Vec::new();

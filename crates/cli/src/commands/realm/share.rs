@@ -39,8 +39,8 @@ impl Share {
         let realm = change_rules(global, rule, &self.why, |config| {
             match &self.of {
                 Some(caller) if self.remove => drop(config.caller_shares.remove(caller)),
-                Some(caller) => self.apply(config.caller_shares.entry(caller.clone()).or_default()),
-                None => self.apply(config.share.get_or_insert_default()),
+                Some(caller) => self.apply_to(config.caller_shares.entry(caller.clone()).or_default()),
+                None => self.apply_to(config.share.get_or_insert_default()),
             }
             Ok(())
         });
@@ -53,7 +53,7 @@ impl Share {
         })
     }
 
-    fn apply(&self, share: &mut v1::Share) {
+    fn apply_to(&self, share: &mut v1::Share) {
         share.requests_per_second_max = self
             .requests_per_second_max
             .unwrap_or(share.requests_per_second_max);

@@ -35,13 +35,13 @@ pub(super) fn overview_text(overview: &v1::GetOverviewResponse) -> String {
     text.chars().filter(|c| *c == '\n' || !c.is_control()).collect()
 }
 
-fn leader(overview: &v1::GetOverviewResponse) -> Option<&v1::NodeOverview> {
+fn find_leader(overview: &v1::GetOverviewResponse) -> Option<&v1::NodeOverview> {
     let leads = |shard: &v1::ShardStatus| shard.role() == v1::ReplicaRole::Leader;
     overview.nodes.iter().find(|node| node.shards.iter().any(leads))
 }
 
 fn summary_line(overview: &v1::GetOverviewResponse) -> String {
-    let leads = match leader(overview) {
+    let leads = match find_leader(overview) {
         Some(leader) => format!("node {} leads", leader.node_id),
         None => "NO LEADER: nothing can be written".to_owned(),
     };
@@ -64,7 +64,7 @@ fn alarm_lines(overview: &v1::GetOverviewResponse) -> Option<String> {
 }
 
 fn nodes_table(overview: &v1::GetOverviewResponse) -> String {
-    let leader = leader(overview).and_then(|leader| leader.shards.first());
+    let leader = find_leader(overview).and_then(|leader| leader.shards.first());
     let progress = leader.map(|shard| shard.progress.as_slice());
     let progress = progress.unwrap_or_default();
     let row = |node: &v1::NodeOverview| {
@@ -202,7 +202,7 @@ fn queues_table(overview: &v1::GetOverviewResponse) -> Option<String> {
                 0 => String::new(),
                 limit => format!(" of {limit}"),
             };
-            // A node of an earlier release sends no description.
+            // Nodes of earlier releases send no description of a queue.
             let what = Some(&queue.description).filter(|text| !text.is_empty());
             format!("{}: {}{limit}", what.unwrap_or(&queue.queue), queue.length)
         });
@@ -213,12 +213,12 @@ fn queues_table(overview: &v1::GetOverviewResponse) -> Option<String> {
     (!rows.is_empty()).then(|| table(&["NODE", "IN PROGRESS OR WAITING"], rows))
 }
 
-/// The newest point in time that the log archive covers. This is the latest value that any node
-/// reports, which comes from the node that writes the archive.
+/// The newest point in time that the log archive covers. The node that writes the archive reports
+/// the newest value, so this takes the maximum over all nodes.
 fn log_archive_time(overview: &v1::GetOverviewResponse) -> Option<Timestamp> {
     let statuses = overview.nodes.iter().filter_map(|node| node.status.as_ref());
     let known = statuses.filter_map(|status| status.log_archive_time);
-    known.max_by_key(|time| millis(Some(*time)))
+    known.max_by_key(|time| unix_millis(Some(*time)))
 }
 
 fn slow_requests_table(overview: &v1::GetOverviewResponse) -> Option<String> {
@@ -228,7 +228,7 @@ fn slow_requests_table(overview: &v1::GetOverviewResponse) -> Option<String> {
         requests.map(move |request| (id, request)).collect::<Vec<_>>()
     };
     let mut all: Vec<(u64, v1::RequestTiming)> = overview.nodes.iter().flat_map(of_node).collect();
-    all.sort_by_key(|(_, request)| std::cmp::Reverse(millis(request.end_time)));
+    all.sort_by_key(|(_, request)| std::cmp::Reverse(unix_millis(request.end_time)));
     let row = |(node, request): &(u64, v1::RequestTiming)| {
         vec![
             request.end_time.map(time_text).unwrap_or_default(),
@@ -287,7 +287,7 @@ fn backup_line(overview: &v1::GetOverviewResponse) -> String {
     let Some(backup) = &overview.last_backup else {
         return "the cluster knows of no backup".to_owned();
     };
-    let age_ms = (millis(overview.create_time) - millis(backup.state_time)).max(0);
+    let age_ms = (unix_millis(overview.create_time) - unix_millis(backup.state_time)).max(0);
     format!(
         "newest backup: {}, {} old, {}",
         backup.name,
@@ -296,7 +296,7 @@ fn backup_line(overview: &v1::GetOverviewResponse) -> String {
     )
 }
 
-/// The document of `--output json`. `holdfast cluster status` has the status of the nodes.
+/// The overview for `--output json`. For the nodes' status, use `holdfast cluster status`.
 pub(super) fn overview_json(overview: &v1::GetOverviewResponse) -> Value {
     json!({
         "cluster_id": overview.cluster_id,
@@ -363,7 +363,7 @@ fn seconds(duration: Option<Duration>) -> f64 {
     })
 }
 
-fn millis(time: Option<Timestamp>) -> i64 {
+fn unix_millis(time: Option<Timestamp>) -> i64 {
     time.map_or(0, |time| time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000)
 }
 

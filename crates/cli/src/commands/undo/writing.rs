@@ -37,7 +37,7 @@ pub(crate) struct WriteArgs {
 impl WriteArgs {
     /// Creates the writer. Its changes always have an actor, so that `undo --by-actor` can revert
     /// them.
-    pub(crate) fn writer(&self, global: &Global, default_actor: &str) -> Result<Writer, Failure> {
+    pub(crate) fn build_writer(&self, global: &Global, default_actor: &str) -> Result<Writer, Failure> {
         let mut context = self.why.context().unwrap_or_default();
         if context.actor.is_empty() {
             default_actor.clone_into(&mut context.actor);
@@ -58,10 +58,10 @@ impl WriteArgs {
     }
 
     /// Applies the edits batch by batch, and prints each change and a summary. Fails if a field has
-    /// a conflict, or if `unseen` lists collections without a change feed, which may hide a
-    /// conflict. `reach` lists the collections in which sessions can be ended. Only an undo passes
-    /// it.
-    pub(crate) async fn run_rounds(
+    /// a conflict, or if `unseen` is not empty. `unseen` lists the collections without a change
+    /// feed, in which conflicts cannot be detected. `reach` lists the collections in which sessions
+    /// can be ended; only `holdfast undo` passes it.
+    pub(crate) async fn apply_edit_batches(
         &self,
         global: &Global,
         total: Option<u64>,
@@ -95,7 +95,7 @@ impl WriteArgs {
                 ended += u64::from(edit.ends_sessions);
                 open.extend(edit.may_leave_attacker_login().then(|| edit.account.clone()));
                 if edit.ends_sessions && !self.quiet {
-                    bar.suspend(|| self.print_sessions_end(global, &edit.account))?;
+                    bar.suspend(|| self.print_sessions_ended(global, &edit.account))?;
                 }
             }
             bar.inc(edits.len() as u64);
@@ -125,7 +125,7 @@ impl WriteArgs {
         require_no_conflicts(conflicts, unseen)
     }
 
-    fn print_sessions_end(&self, global: &Global, account: &str) -> Result<(), Failure> {
+    fn print_sessions_ended(&self, global: &Global, account: &str) -> Result<(), Failure> {
         let outcome = if self.apply { "changed" } else { "planned" };
         let line = json!({ "field": "sessions", "from": null, "to": null, "account_id": account, "outcome": outcome });
         output::result(global.output, &line, || {
@@ -174,7 +174,7 @@ impl WriteArgs {
         if global.output != Format::Json {
             output::line(&lines.join("\n"))?;
         }
-        let mut document = whose.document(reach);
+        let mut document = whose.collections_json(reach);
         document["accounts"] = ended.into();
         document["accounts_left_open"] = open.into();
         document["after_a_break_in"] = ending_all.into();
@@ -220,7 +220,8 @@ pub(crate) fn render_change(change: &Change) -> (Value, String) {
         true => field.to_string(),
         false => {
             let [short_from, short_to] = [&from, &to].map(identifier_values);
-            // Show whole identifiers if their values are equal and only other details have changed.
+            // Show only the identifiers' values, unless the values are equal and only other details
+            // have changed.
             match matches!(field, Field::Identifiers(_)) && short_from != short_to {
                 true => format!("{field}: {short_from} → {short_to}"),
                 false => format!("{field}: {from} → {to}"),

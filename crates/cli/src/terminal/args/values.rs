@@ -35,7 +35,8 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(millis as u64))
 }
 
-/// Like [`duration`], but a number needs a unit. For options where `30` may well mean 30 days.
+/// Like [`duration`], but rejects a number without a unit. Used for options where `30` could be
+/// meant as 30 days.
 pub(crate) fn duration_with_unit(text: &str) -> Result<Duration, String> {
     let duration = duration(text)?;
     match text.ends_with(|last: char| last.is_ascii_alphabetic()) {
@@ -84,8 +85,8 @@ pub(crate) fn parse_time_or_age(text: &str) -> Result<Timestamp, String> {
     })
 }
 
-/// Parses the name of a field, such as `attributes.tier`. Such names have no capitals.
-pub(crate) fn field_name(text: &str) -> Result<String, String> {
+/// Parses the name of an account field, such as `attributes.tier`, and converts it to lower case.
+pub(crate) fn parse_field_name(text: &str) -> Result<String, String> {
     not_empty(text.trim()).map(|name| name.to_lowercase())
 }
 
@@ -113,7 +114,7 @@ pub(crate) fn collect_unique_pairs(
     Ok(entries)
 }
 
-/// Consistency tokens are printed and read as Base64.
+/// Encodes a consistency token as Base64, the form in which commands print and read it.
 pub(crate) fn token_text(token: &[u8]) -> String {
     STANDARD.encode(token)
 }
@@ -154,8 +155,8 @@ mod tests {
 
     #[test]
     fn names_of_fields_have_no_capitals() {
-        assert_eq!(field_name(" attributes.Tier"), Ok("attributes.tier".to_owned()));
-        assert!(field_name(" ").is_err());
+        assert_eq!(parse_field_name(" attributes.Tier"), Ok("attributes.tier".to_owned()));
+        assert!(parse_field_name(" ").is_err());
     }
 
     #[test]

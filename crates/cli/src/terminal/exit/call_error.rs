@@ -10,10 +10,10 @@ use crate::terminal::sent;
 
 impl From<ClientError> for Failure {
     fn from(mut error: ClientError) -> Self {
-        // The client reports an unknown outcome for any request ID that it was given, because an
-        // earlier call may have used that ID. This command has just generated the ID, so there was
-        // no earlier call.
-        if error.request_id.as_deref().is_some_and(sent::is_new) && error.had_no_effect() {
+        // The client library reports an unknown outcome for any request ID passed to it, because an
+        // earlier call may have used that ID. If this command has just generated the ID, there was
+        // no earlier call, so the outcome is known.
+        if error.request_id.as_deref().is_some_and(sent::was_generated_here) && error.had_no_effect() {
             error.outcome = Outcome::NotApplied;
         }
         let clock = clock_skew_hint(&error);
@@ -82,7 +82,7 @@ const FRESH_ID_AGE_MS_MAX: u64 = 120_000;
 /// A hint about clock skew, if the cluster considers a newly generated request ID too old or too
 /// new. The ID contains the time of this machine's clock.
 fn clock_skew_hint(error: &ClientError) -> Option<String> {
-    // This metadata key means that the cluster's clock is wrong, so do not blame this machine's
+    // `cluster_ahead_ms` means that the cluster's clock is wrong, so give no hint about the local
     // clock.
     if error.metadata.contains_key("cluster_ahead_ms") {
         return None;
@@ -109,9 +109,9 @@ fn clock_skew_hint(error: &ClientError) -> Option<String> {
     ))
 }
 
-/// Text that says whether a retry can help after this error. An unknown outcome has its own hint
-/// instead.
-pub(super) fn retry_text(cause: &ClientError) -> Option<String> {
+/// Says whether a retry can help after this error. `None` if the outcome is unknown, because that
+/// case has its own hint.
+pub(super) fn retry_advice(cause: &ClientError) -> Option<String> {
     if cause.outcome == Outcome::Unknown {
         return None;
     }
@@ -258,12 +258,12 @@ mod tests {
             ),
         ];
         for (error, retryable, words) in table {
-            let text = retry_text(&error).unwrap();
+            let text = retry_advice(&error).unwrap();
             assert!(text.contains(words), "{error:?}: {text}");
             assert_eq!(Failure::from(error).is_retryable(), retryable);
         }
         let unknown = ClientError::local(Code::Unavailable, "scripted", Outcome::Unknown);
-        assert_eq!(retry_text(&unknown), None);
+        assert_eq!(retry_advice(&unknown), None);
         assert!(!Failure::usage("no such file").is_retryable());
     }
 }

@@ -16,7 +16,7 @@ use crate::commands::cluster::nodes::NodeReport;
 use crate::commands::cluster::upgrade::next::{self, NextRestart, RestartFilter, has_leader_contact};
 use crate::terminal::exit::{Exit, Failure};
 
-/// The pods that the chart's values ask for.
+/// The pods that should exist, according to the Helm chart's values.
 #[derive(Debug, Args)]
 pub(super) struct PodLayout {
     /// The pods of the voters, in all regions.
@@ -62,8 +62,8 @@ impl ClusterView {
         if self.pods.is_empty() {
             return Err(missing_stateful_set_error());
         }
-        // Helm diffs against the last successful upgrade, so it does not delete what a failed
-        // upgrade added.
+        // Look for leftover pods of a failed Helm upgrade. Helm does not delete them, because it
+        // compares only with the last successful upgrade.
         if let Some(pod) = self.pods.iter().find(|pod| !layout.has_pod(&pod.name)) {
             let why = format!("pod {} is not in the values, but Helm has left it", pod.name);
             return Err(Failure::new(Exit::Conflict, why).hint(
@@ -120,8 +120,8 @@ impl ClusterView {
     }
 
     fn check_rollout_complete(&self, layout: &PodLayout) -> Result<Action, Failure> {
-        let leader = self.leader()?;
-        let is_left = |pod: &&Pod| pod.is_outdated || !has_member(leader, &pod.name);
+        let leader = self.require_leader()?;
+        let is_left = |pod: &&Pod| pod.is_outdated || !has_member_in_pod(leader, &pod.name);
         if let Some(pod) = self.pods.iter().find(is_left) {
             return Err(transient_failure(format!(
                 "pod {} has not joined the cluster",
@@ -129,8 +129,8 @@ impl ClusterView {
             )));
         }
         let (voters, wanted) = (voters(leader).count(), layout.voters.len());
-        // Wait for promotions only if all voters' pods are in this region. Otherwise they may
-        // depend on the upgrade of another region.
+        // Wait for learners to be promoted only if all voters' pods are in this region. Otherwise
+        // the promotions may depend on the upgrade of another region.
         if voters < wanted && layout.voters.iter().all(|name| self.pod(name).is_some()) {
             return Err(transient_failure(format!(
                 "{voters} of {wanted} voters have their votes"
@@ -145,18 +145,18 @@ impl ClusterView {
         let Some(leader) = next::leader_shard(&self.found) else {
             return !pod.is_running && !answers;
         };
-        let mut own = members(leader).iter().filter(|member| pod_of(member) == pod.name);
+        let mut own = members(leader).iter().filter(|member| member_pod_name(member) == pod.name);
         !pod.is_ready && own.all(|member| !answers && !has_leader_contact(leader, member))
     }
 
-    /// Whether a leader has a quorum without this pod, and has no contact with it. A node that
-    /// cannot read its root key is excluded, because a restart would lose the keys in its memory.
+    /// Whether the leader has a quorum without this pod, and has no contact with it. False if the
+    /// pod's node cannot read its root key, because a restart would lose the keys in its memory.
     fn is_partitioned_from_leader(&self, pod: &Pod) -> bool {
         let Some(leader) = next::leader_shard(&self.found) else {
             return false;
         };
         let privacy = self.node_in_pod(&pod.name).and_then(|node| node.privacy.as_ref());
-        let mut own = members(leader).iter().filter(|member| pod_of(member) == pod.name);
+        let mut own = members(leader).iter().filter(|member| member_pod_name(member) == pod.name);
         !pod.is_ready
             && !privacy.is_some_and(|privacy| privacy.keys_in_memory && !privacy.key_problem.is_empty())
             && own
@@ -167,11 +167,11 @@ impl ClusterView {
     /// PersistentVolumeClaim.
     pub(super) fn plan_removals(&self, layout: &PodLayout, claimed: &[String]) -> Result<Action, Failure> {
         next::check_feature_level(&self.found)?;
-        // Check for stale volume claims only if there is a leader. Otherwise the cluster may need
-        // their data to elect one.
+        // Ask to delete stale volume claims only if there is a leader. Otherwise the cluster may
+        // need the data on those volumes to elect one.
         if let Some(leader) = next::leader_shard(&self.found) {
             let is_new = |name: &&String| {
-                layout.has_pod(name) && self.pod(name).is_none() && !has_member(leader, name)
+                layout.has_pod(name) && self.pod(name).is_none() && !has_member_in_pod(leader, name)
             };
             let stale: Vec<_> = claimed
                 .iter()
@@ -183,26 +183,26 @@ impl ClusterView {
                 return Err(Failure::new(Exit::Conflict, why)
                     .hint(format!("first run `kubectl delete pvc {}`", stale.join(" "))));
             }
-            // Missing StatefulSets are normal, for example while volumes are enlarged, and Helm
+            // StatefulSets may be missing, for example while volumes are enlarged, and Helm
             // recreates them. Fail only if a member must be removed, because its pod cannot be
-            // found then.
-            let leaves = |name: &String| !layout.has_pod(name) && has_member(leader, name);
+            // found without them.
+            let leaves = |name: &String| !layout.has_pod(name) && has_member_in_pod(leader, name);
             if self.pods.is_empty() && claimed.iter().any(leaves) {
                 return Err(missing_stateful_set_error());
             }
         }
-        // If no pod is removed, finish without asking for a leader, so that such an upgrade also
-        // works while the cluster is down.
+        // If no pod is to be removed, finish without requiring a leader, so that the Helm upgrade
+        // also works while the cluster is down.
         if self.pods.iter().all(|pod| layout.has_pod(&pod.name)) {
             return Ok(Action::Done);
         }
-        let leader = self.leader()?;
+        let leader = self.require_leader()?;
         if leader.membership_change.is_some() {
             return Err(transient_failure("a change of the voters is in progress"));
         }
         let leaving = members(leader)
             .iter()
-            .filter(|member| self.pod(pod_of(member)).is_some() && !layout.has_pod(pod_of(member)));
+            .filter(|member| self.pod(member_pod_name(member)).is_some() && !layout.has_pod(member_pod_name(member)));
         // Remove learners first, or they would be promoted in place of the removed voters. Remove
         // unreachable voters before healthy ones.
         let mut leaving: Vec<_> = leaving.collect();
@@ -220,10 +220,10 @@ impl ClusterView {
             check_remaining_voters(leader, layout)?;
             for member in members(leader)
                 .iter()
-                .filter(|member| layout.has_pod(pod_of(member)))
+                .filter(|member| layout.has_pod(member_pod_name(member)))
             {
                 let node = self
-                    .node_in_pod(pod_of(member))
+                    .node_in_pod(member_pod_name(member))
                     .filter(|node| node.node_id == member.node_id);
                 if let Some(why) = next::restart_blocker(member.node_id, node, leader) {
                     return Err(transient_failure(format!(
@@ -235,7 +235,7 @@ impl ClusterView {
         Ok(plan_removal(first, leader, layout))
     }
 
-    fn leader(&self) -> Result<&v1::ShardStatus, Failure> {
+    fn require_leader(&self) -> Result<&v1::ShardStatus, Failure> {
         next::leader_shard(&self.found).ok_or_else(|| transient_failure("the cluster has no leader"))
     }
 
@@ -265,7 +265,7 @@ fn missing_stateful_set_error() -> Failure {
 /// Refuses to remove voters if too few or too many would be left.
 fn check_remaining_voters(leader: &v1::ShardStatus, layout: &PodLayout) -> Result<(), Failure> {
     let (now, wanted) = (voters(leader).count(), layout.voters.len());
-    let stays = |member: &&v1::Member| layout.has_pod(pod_of(member));
+    let stays = |member: &&v1::Member| layout.has_pod(member_pod_name(member));
     let left = voters(leader).filter(stays).count() + learners_awaiting_promotion(leader, layout).count();
     if left < wanted.min(now) {
         return Err(Failure::new(
@@ -288,7 +288,7 @@ fn check_remaining_voters(leader: &v1::ShardStatus, layout: &PodLayout) -> Resul
 
 fn plan_removal(old: &v1::Member, leader: &v1::ShardStatus, layout: &PodLayout) -> Action {
     let staying: Vec<_> = voters(leader)
-        .filter(|member| layout.has_pod(pod_of(member)))
+        .filter(|member| layout.has_pod(member_pod_name(member)))
         .collect();
     if old.node_id == leader.leader_node_id {
         // Prefer a voter in the same zone, so that `automation.leader_zones` does not move the
@@ -325,7 +325,7 @@ fn learners_awaiting_promotion<'s>(
     leader: &'s v1::ShardStatus,
     layout: &PodLayout,
 ) -> impl Iterator<Item = &'s v1::Member> {
-    let should_vote = move |member: &&v1::Member| layout.voters.iter().any(|name| name == pod_of(member));
+    let should_vote = move |member: &&v1::Member| layout.voters.iter().any(|name| name == member_pod_name(member));
     members(leader)
         .iter()
         .filter(should_vote)
@@ -340,13 +340,13 @@ fn is_voter(member: &v1::Member) -> bool {
     member.role() == v1::MemberRole::Voter
 }
 
-fn has_member(leader: &v1::ShardStatus, pod: &str) -> bool {
-    members(leader).iter().any(|member| pod_of(member) == pod)
+fn has_member_in_pod(leader: &v1::ShardStatus, pod: &str) -> bool {
+    members(leader).iter().any(|member| member_pod_name(member) == pod)
 }
 
 /// The pod of a member, from its host name. A node that is rebuilt after data loss gets a new ID,
 /// but keeps its host.
-fn pod_of(member: &v1::Member) -> &str {
+fn member_pod_name(member: &v1::Member) -> &str {
     member
         .addresses
         .as_ref()

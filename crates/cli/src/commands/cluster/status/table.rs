@@ -106,8 +106,8 @@ fn node_notes(node: &v1::NodeStatus) -> String {
         .collect()
 }
 
-/// The status of the leader of the first shard. If there is none, the status of a node that has
-/// lost its quorum but still knows the progress of the others.
+/// The status of the first shard's leader. Without a leader, the status of a node that has lost its
+/// quorum but still knows the replication progress of the other members.
 fn leader_status(found: &[NodeReport]) -> Option<&v1::GetStatusResponse> {
     let of_role = |role| {
         let mut answers = found.iter().filter_map(|found| found.status.as_ref().ok());

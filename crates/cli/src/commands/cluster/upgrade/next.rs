@@ -15,9 +15,10 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 /// The release of a binary. Newer releases compare greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(in crate::commands::cluster) struct Release {
-    /// The numbers of the version, such as 0, 3 and 0.
+    /// The components of the version, such as `[0, 3, 0]` for 0.3.0.
     version: Vec<u64>,
-    /// Breaks ties: release 0.2.0 reports the same version as 0.1.0, but a higher feature level.
+    /// Orders releases with equal versions: release 0.2.0 reports the same version as 0.1.0, but a
+    /// higher feature level.
     feature_level: u32,
 }
 
@@ -178,9 +179,10 @@ pub(in crate::commands::cluster) fn node_status(found: &NodeReport) -> Option<&v
     found.status.as_ref().ok()?.node.as_ref()
 }
 
-/// A root key problem that blocks restarts, because a restarted node might not get its keys back.
-/// Nodes usually share their root key's source, so one node's problem blocks all restarts. The
-/// exception is a node without keys, which may need its restart to get them.
+/// Describes this node's root key problem, if it blocks restarts: a restarted node might fail to
+/// load its keys. Nodes usually share one source for the root key, so one node's problem blocks all
+/// restarts. A node that has no keys and awaits its restart is ignored, because the restart may fix
+/// it.
 fn root_key_blocker(node: &v1::NodeStatus, due: &RestartFilter) -> Option<String> {
     let privacy = node.privacy.as_ref().filter(|one| !one.key_problem.is_empty())?;
     // Release 0.3.0 reports only `key_generation`, not `keys_in_memory`.
@@ -193,9 +195,9 @@ fn root_key_blocker(node: &v1::NodeStatus, due: &RestartFilter) -> Option<String
     })
 }
 
-/// Why restarts must wait, if this node cannot fetch a JWT issuer's keys: other nodes would lose
-/// their cached keys in a restart. Only a node that was already restarted counts, because the first
-/// restart may apply settings that fix the problem.
+/// Describes this node's failure to fetch a JWT issuer's keys. That failure blocks restarts,
+/// because other nodes would lose their cached issuer keys. Nodes that await their restart are
+/// ignored, because the restart may apply settings that fix the problem.
 fn issuer_keys_blocker(found: &NodeReport, due: &RestartFilter) -> Option<String> {
     let node = node_status(found).filter(|node| !due.includes(node))?;
     let mut alarms = node.alarms.iter();
