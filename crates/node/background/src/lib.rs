@@ -29,13 +29,13 @@ use holdfast_node_transport::Health;
 use holdfast_node_write::{feature_level, sequencer};
 use tokio::task::JoinHandle;
 
-/// The pause between two scans for purges that are due and for account restrictions that have
-/// ended.
-const DUE_INTERVAL: Duration = Duration::from_secs(5);
-/// Pause between two trims of history.
-const TRIM_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause between two rounds of routine background tasks, such as the scan for purges that are
+/// due and for account restrictions that have ended.
+const ROUTINE_TASK_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause between two trims of the change log, and of the audit log.
+const HISTORY_TRIM_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause between two rounds of the background tasks that client requests may be waiting for.
-const SHORT_INTERVAL: Duration = Duration::from_millis(100);
+const URGENT_TASK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The function that runs one round (iteration) of a background task.
 type RoundFn = for<'a> fn(&'a Observer, &'a Task) -> BoxFuture<'a, Result<(), Failure>>;
@@ -45,25 +45,25 @@ type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Throttle, RoundFn);
 
 #[rustfmt::skip]
 const TASKS: &[TaskSpec] = &[
-    ("default_realm", Leader, SHORT_INTERVAL, Throttle::deferrable,
+    ("default_realm", Leader, URGENT_TASK_INTERVAL, Throttle::deferrable,
         |_, task| bootstrap::create_default_realm(&task.writer).boxed()),
-    ("log_clock", Leader, SHORT_INTERVAL, Throttle::deferrable,
+    ("log_clock", Leader, URGENT_TASK_INTERVAL, Throttle::deferrable,
         |_, task| log_clock::advance(&task.writer).boxed()),
-    ("due_changes", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
-        |parts, task| due::execute_all(&parts.calls, task).boxed()),
-    ("session_expiry", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
+    ("due_changes", UnfencedLeader, ROUTINE_TASK_INTERVAL, Throttle::with_deadline,
+        |parts, task| due::execute_all_due(&parts.calls, task).boxed()),
+    ("session_expiry", UnfencedLeader, ROUTINE_TASK_INTERVAL, Throttle::with_deadline,
         |parts, task| due::expire_sessions(&parts.calls, task).boxed()),
-    ("realm_purges", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
+    ("realm_purges", UnfencedLeader, ROUTINE_TASK_INTERVAL, Throttle::with_deadline,
         |_, task| realms::purge_due_realms(task).boxed()),
-    ("retention", UnfencedLeader, DUE_INTERVAL, Throttle::with_deadline,
+    ("retention", UnfencedLeader, ROUTINE_TASK_INTERVAL, Throttle::with_deadline,
         |_, task| privacy::retaining::apply_rules(task).boxed()),
     ("search_indexes", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |_, task| indexing::build_indexes(task).boxed()),
     ("request_expiry", Leader, expiry::EXPIRE_INTERVAL, Throttle::with_deadline,
-        |_, task| expiry::expire(task).boxed()),
-    ("change_log_trim", Leader, TRIM_INTERVAL, Throttle::with_deadline,
+        |_, task| expiry::delete_expired_records(task).boxed()),
+    ("change_log_trim", Leader, HISTORY_TRIM_INTERVAL, Throttle::with_deadline,
         |_, task| retention::trim_changes(task).boxed()),
-    ("audit_log_trim", Leader, TRIM_INTERVAL, Throttle::with_deadline,
+    ("audit_log_trim", Leader, HISTORY_TRIM_INTERVAL, Throttle::with_deadline,
         |_, task| retention::trim_audit_log(task).boxed()),
     ("roster", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |parts, _| roster::record_members(&parts.members).boxed()),
@@ -73,10 +73,10 @@ const TASKS: &[TaskSpec] = &[
         |parts, _| reachability::hand_over_if_unreachable(&parts.members).boxed()),
     ("rebuilt_nodes", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |parts, _| rebuilding::reintegrate(&parts.members).boxed()),
-    ("upgrade", Leader, DUE_INTERVAL, Throttle::deferrable,
+    ("upgrade", Leader, ROUTINE_TASK_INTERVAL, Throttle::deferrable,
         |_, task| feature_level::finalize_if_due(&task.writer).boxed()),
-    ("upgrade_counts", Leader, DUE_INTERVAL, Throttle::deferrable,
-        |_, task| upgrades::count_accounts(task).boxed()),
+    ("upgrade_counts", Leader, ROUTINE_TASK_INTERVAL, Throttle::deferrable,
+        |_, task| upgrades::backfill_storage_usage(task).boxed()),
     ("upgrade_passkeys", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |_, task| upgrades::backfill_passkey_lookups(task).boxed()),
     ("keys", Leader, LOG_CLOCK_TICK, Throttle::with_deadline,
@@ -89,8 +89,8 @@ const TASKS: &[TaskSpec] = &[
         |parts, _| privacy::rounds::mark_compacted_erasures(&parts.privacy).boxed()),
     ("pass", EveryNode, LOG_CLOCK_TICK, Throttle::with_long_steps,
         |parts, task| privacy::compaction::run(&parts.privacy, task).boxed()),
-    ("log_reach", EveryNode, DUE_INTERVAL, Throttle::deferrable,
-        |parts, task| logs::measure(parts, task).boxed()),
+    ("log_reach", EveryNode, ROUTINE_TASK_INTERVAL, Throttle::deferrable,
+        |parts, task| logs::measure_log_ages(parts, task).boxed()),
     ("scrubbing", EveryNode, LOG_CLOCK_TICK, Throttle::deferrable,
         |_, task| scrubbing::scrub(task).boxed()),
 ];
@@ -115,18 +115,18 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         standbys::maintain_voter_count(calls.clone()).boxed(),
     );
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
-    spawn("the budget", adjust_budget(shard.clone()).boxed());
+    spawn("the budget", adjust_bulk_concurrency(shard.clone()).boxed());
     spawn(
         "the cache of lookups",
         lookup_cache::clear_periodically(shard.clone()).boxed(),
     );
     spawn("recovering", await_recovery(shard.clone()).boxed());
-    spawn("measuring", measuring::measure(parts.clone()).boxed());
+    spawn("measuring", measuring::measure_periodically(parts.clone()).boxed());
     spawn(
         "telling its health",
         health::update_periodically(parts.clone(), health.clone()).boxed(),
     );
-    spawn("comparing members", polling::run(members.clone()).boxed());
+    spawn("comparing members", polling::poll_periodically(members.clone()).boxed());
     spawn("checking its id", node_id::recheck_id(shard.clone()).boxed());
     spawn("asking to join", auto_join::join_via_seeds(shard.clone()).boxed());
     spawn(
@@ -138,7 +138,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     spawn("opening keys", unwrapping.boxed());
     spawn("tokens", privacy::root_key::renew_tokens(shard.clone()).boxed());
     if node.config.ledger_place().is_some() {
-        spawn("the ledger", privacy::ledger::run(parts.privacy.clone()).boxed());
+        spawn("the ledger", privacy::ledger::copy_periodically(parts.privacy.clone()).boxed());
         spawn("the fence", fence::watch(writer.clone()).boxed());
         spawn(
             "the note of the last stop",
@@ -171,7 +171,7 @@ async fn await_recovery(shard: Arc<Shard>) {
 }
 
 /// Adjusts the concurrency limit for bulk work once per controller period.
-async fn adjust_budget(shard: Arc<Shard>) {
+async fn adjust_bulk_concurrency(shard: Arc<Shard>) {
     let mut controller = Controller::default();
     loop {
         let applied = shard.group.applied_index();

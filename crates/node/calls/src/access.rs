@@ -38,9 +38,9 @@ use crate::call::{self, Call};
 use crate::{Calls, audit};
 
 /// The timeout of the read barrier that confirms a refusal. Longer than an election.
-const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
+const REFUSAL_BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the caller of a stream is checked.
-const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const STREAM_AUTH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Refuses a caller whose certificate or token is no longer valid.
 pub fn check_identity(shard: &Shard, call: &Call) -> Result<(), Failure> {
@@ -75,7 +75,7 @@ pub fn authorize_monitoring_request(calls: &Calls, extensions: &Extensions) -> R
         ClientIdentity::Nothing => {
             return Err(Status::unauthenticated("this page needs a client certificate"));
         }
-        identity => call::caller(identity, &MetadataMap::new()).map_err(|problem| problem.to_status())?,
+        identity => call::caller_name(identity, &MetadataMap::new()).map_err(|problem| problem.to_status())?,
     };
     let method = &methods::GET_OVERVIEW;
     let call = Call {
@@ -96,7 +96,7 @@ pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), F
     match authorize_locally(shard, callers, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
-            Box::pin(reads::read_barrier(shard, call.deadline.at_most(BARRIER_TIMEOUT))).await?;
+            Box::pin(reads::read_barrier(shard, call.deadline.at_most(REFUSAL_BARRIER_TIMEOUT))).await?;
             authorize_locally(shard, callers, call)
         }
         checked => checked,
@@ -154,7 +154,7 @@ pub async fn run_until_refused(
 ) -> Result<(), Failure> {
     let refused = async {
         loop {
-            tokio::time::sleep(STREAM_CHECK_INTERVAL).await;
+            tokio::time::sleep(STREAM_AUTH_INTERVAL).await;
             if let Err(refusal) = allowed() {
                 return refusal;
             }
@@ -168,7 +168,7 @@ pub async fn run_until_refused(
 }
 
 /// The alarm of a node that has access rules but cannot enforce them.
-pub fn conditions(shard: &Shard) -> Option<Condition> {
+pub fn unenforced_roles_alarm(shard: &Shard) -> Option<Condition> {
     if transport::authenticates_callers(shard.node.tls.as_ref()) {
         return None;
     }

@@ -46,7 +46,7 @@ use crate::{Calls, router};
 /// How often a node collects its new audit records into a batch to store.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for storing one batch, after which it is retried.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+const BATCH_STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest time that a response waits for its audit record to be stored.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The most batches that may wait to be stored.
@@ -129,15 +129,15 @@ impl PendingRecord {
         let described = method.map(|method| method.describe(request)).unwrap_or_default();
         let call = AuditedCall {
             error: error.map_or("", reason_name).to_owned(),
-            actor: truncated(described.actor, REASON_BYTES_MAX),
-            reason: truncated(described.reason, REASON_BYTES_MAX),
+            actor: truncate_with_ellipsis(described.actor, REASON_BYTES_MAX),
+            reason: truncate_with_ellipsis(described.reason, REASON_BYTES_MAX),
             ..audited_call(&self.call, self.method.name)
         };
         let about = (self.method.audit == methods::Audit::ActsOnAccounts)
             .then(|| AccountNameField::decode(&request[..]));
         let account = about.and_then(Result::ok).map(|about| about.name);
         let entry = AuditEntry {
-            request: truncated(described.request, REQUEST_BYTES_MAX),
+            request: truncate_with_ellipsis(described.request, REQUEST_BYTES_MAX),
             account: account
                 .filter(|name| Check::new().account_name("name", name).is_some())
                 .unwrap_or_default(),
@@ -147,7 +147,7 @@ impl PendingRecord {
             methods::Audit::Exports => AuditKind::Export,
             _ => AuditKind::Act,
         };
-        record(calls, kind, call, [entry]);
+        buffer_entries(calls, kind, call, [entry]);
         true
     }
 }
@@ -202,17 +202,17 @@ pub(crate) fn record_refusal(calls: &Calls, call: &Call, method: &Method, reason
         error: reason_name(reason).to_owned(),
         ..audited_call(call, method.name)
     };
-    record(calls, AuditKind::Refusal, call, [AuditEntry::default()]);
+    buffer_entries(calls, AuditKind::Refusal, call, [AuditEntry::default()]);
 }
 
 /// Records that a call had a bad token, or no identity at all.
-pub(crate) fn record_unidentified(calls: &Calls, call: &Call, method: &Method, problem: &Problem) {
+pub(crate) fn record_failed_authentication(calls: &Calls, call: &Call, method: &Method, problem: &Problem) {
     let call = AuditedCall {
         error: reason_name(problem.reason).to_owned(),
         reason: problem.metadata.get("cause").cloned().unwrap_or_default(),
         ..audited_call(call, method.name)
     };
-    record(calls, AuditKind::Refusal, call, [AuditEntry::default()]);
+    buffer_entries(calls, AuditKind::Refusal, call, [AuditEntry::default()]);
 }
 
 /// Records that a caller has read the credentials of an account.
@@ -222,7 +222,7 @@ pub fn record_credentials_read(calls: &Calls, call: &Call, context: v1::RequestC
         reason: context.reason,
         ..audited_call(call, methods::GET_LOGIN_RECORD.name)
     };
-    record(
+    buffer_entries(
         calls,
         AuditKind::CredentialRead,
         call,
@@ -232,8 +232,8 @@ pub fn record_credentials_read(calls: &Calls, call: &Call, context: v1::RequestC
 
 /// Audits a side effect on an account that the method's name does not imply, such as a legal hold
 /// that an import restores.
-pub fn record_effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
-    record(
+pub fn record_side_effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
+    buffer_entries(
         calls,
         kind,
         audited_call(call, method),
@@ -246,7 +246,7 @@ pub fn record_due_purge(calls: &Calls, call: &Call, realm: RealmNumber, account:
     // The purge has just read the realm, so this fails only if the node is stopping.
     if let Ok(realm) = realms::by_number(&calls.shard, &calls.shard.group.view(), realm) {
         let name = account_name(&realm.value.id, account);
-        record_effect(calls, AuditKind::Purge, call, methods::PURGE_ACCOUNT.name, &name);
+        record_side_effect(calls, AuditKind::Purge, call, methods::PURGE_ACCOUNT.name, &name);
     }
 }
 
@@ -261,7 +261,7 @@ pub(crate) fn record_disclosure(
 ) {
     let call = audited_call(call, method.name);
     if by_name {
-        record(
+        buffer_entries(
             calls,
             AuditKind::Read,
             call,
@@ -272,7 +272,7 @@ pub(crate) fn record_disclosure(
             accounts_read: accounts.len() as u64,
             ..AuditEntry::default()
         };
-        record(calls, AuditKind::Read, call, [entry]);
+        buffer_entries(calls, AuditKind::Read, call, [entry]);
     }
 }
 
@@ -297,7 +297,7 @@ fn audited_call(call: &Call, method: &str) -> AuditedCall {
 }
 
 /// Adds these audit entries to the buffer, each with the current time and a `count` of 1.
-fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
+fn buffer_entries(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
     let time = calls.node.clock.now();
     let mut collected = calls.audit.collected.lock();
     for entry in entries {
@@ -313,7 +313,7 @@ fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoI
     }
 }
 
-fn truncated(text: String, bytes_max: usize) -> String {
+fn truncate_with_ellipsis(text: String, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text;
     }
@@ -332,7 +332,7 @@ pub async fn flush_periodically(calls: Arc<Calls>) {
 pub async fn flush(calls: &Calls) {
     let mut waiting = calls.audit.waiting.lock().await;
     waiting.batch_new_records(calls);
-    if !is_stored(&calls.shard) {
+    if !is_audit_log_available(&calls.shard) {
         return;
     }
     while let Some((step, _)) = waiting.steps.front() {
@@ -351,7 +351,7 @@ pub async fn flush_before_answer(calls: &Calls, deadline: Deadline) {
 }
 
 /// Whether the cluster's feature level allows storing the audit log.
-pub fn is_stored(shard: &Shard) -> bool {
+pub fn is_audit_log_available(shard: &Shard) -> bool {
     feature_level::is_available(shard, Feature::AuditLog)
 }
 
@@ -366,8 +366,8 @@ fn feature_of(kind: AuditKind) -> Feature {
 }
 
 async fn store_batch(calls: &Calls, step: &AuditStep) -> Result<(), Failure> {
-    let call = Call::internal(STORE_TIMEOUT);
-    match tokio::time::timeout(STORE_TIMEOUT, router::route(calls, step, &call, None)).await {
+    let call = Call::internal(BATCH_STORE_TIMEOUT);
+    match tokio::time::timeout(BATCH_STORE_TIMEOUT, router::route(calls, step, &call, None)).await {
         Ok(stored) => stored.map(drop),
         Err(_) => Err(Problem::outcome_unknown().into()),
     }
@@ -415,7 +415,7 @@ impl PendingBatches {
         }
         while self.steps.len() > PENDING_BATCHES_MAX {
             let dropped = self.steps.pop_front().map_or(0, |(_, records)| records as u64);
-            if is_stored(&calls.shard) {
+            if is_audit_log_available(&calls.shard) {
                 lost += dropped;
             }
         }
@@ -472,7 +472,7 @@ mod tests {
 
     #[test]
     fn long_texts_are_shortened_at_a_character() {
-        assert_eq!(truncated("abc".into(), 3), "abc");
-        assert_eq!(truncated("aéé".into(), 4), "aé…");
+        assert_eq!(truncate_with_ellipsis("abc".into(), 3), "abc");
+        assert_eq!(truncate_with_ellipsis("aéé".into(), 4), "aé…");
     }
 }

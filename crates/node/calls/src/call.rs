@@ -65,10 +65,10 @@ impl Call {
         let has_certificate = matches!(identity, ClientIdentity::Name(_) | ClientIdentity::Nameless(_));
         let (named, token) = match verify_token(node, &identity, metadata, connection) {
             Ok(Some(token)) => (Ok(token.caller.clone()), Ok(Some(token))),
-            Ok(None) => (caller(identity, metadata), Ok(None)),
+            Ok(None) => (caller_name(identity, metadata), Ok(None)),
             // Ignore the name in the `holdfast-caller` header. Otherwise an unauthenticated client
             // could flood the audit log with distinct names.
-            Err(problem) => (caller(identity, &MetadataMap::new()), Err(problem)),
+            Err(problem) => (caller_name(identity, &MetadataMap::new()), Err(problem)),
         };
         let (caller, token) = match named {
             // Defer the error, so that the call's audit record gets the serial number of the
@@ -85,7 +85,7 @@ impl Call {
             trace: trace.clone(),
             deadline: Deadline::of_call(metadata, method.deadline, method.deadline_max),
         };
-        let token = token.inspect_err(|problem| audit::record_unidentified(calls, &call, method, problem))?;
+        let token = token.inspect_err(|problem| audit::record_failed_authentication(calls, &call, method, problem))?;
         Ok(Call { token, ..call })
     }
 
@@ -157,7 +157,7 @@ fn verify_token(
 /// The name of a caller without a token: from its certificate, or else from the `holdfast-caller`
 /// header. An invalid name is refused, not replaced, because retries are deduplicated per caller
 /// name.
-pub(crate) fn caller(identity: ClientIdentity, metadata: &MetadataMap) -> Result<Caller, Problem> {
+pub(crate) fn caller_name(identity: ClientIdentity, metadata: &MetadataMap) -> Result<Caller, Problem> {
     let apart = match identity {
         ClientIdentity::Name(name) if is_reserved_name(&name) => {
             let otherwise = "must not have a name that begins with `token:` or `match:`";
@@ -206,7 +206,7 @@ mod tests {
     fn a_certificates_name_has_precedence_over_the_given_one() {
         let mut metadata = MetadataMap::new();
         let named = |identity: &ClientIdentity, metadata: &MetadataMap| {
-            caller(identity.clone(), metadata).map(|caller| caller.as_str().to_owned())
+            caller_name(identity.clone(), metadata).map(|caller| caller.as_str().to_owned())
         };
         let certificate = ClientIdentity::Name("crm.example".into());
         assert_eq!(named(&ClientIdentity::NotAsked, &metadata).unwrap(), "anonymous");

@@ -18,14 +18,14 @@ use tonic::Code;
 
 /// The rates are averages over about this many seconds. A snapshot of the counters is taken once a
 /// second.
-pub(super) const WINDOW_SECONDS: usize = 10;
-/// The number of samples in an hour. One is taken every [`WINDOW_SECONDS`].
-const HISTORY_SAMPLES: usize = 3_600 / WINDOW_SECONDS;
+pub(super) const RATE_WINDOW_SECONDS: usize = 10;
+/// The number of samples in an hour. One is taken every [`RATE_WINDOW_SECONDS`].
+const HISTORY_SAMPLES: usize = 3_600 / RATE_WINDOW_SECONDS;
 /// The number of buckets in a latency histogram, which has four for each power of two. The first
 /// bucket counts everything below 64 microseconds. The last begins above an hour, which is the
 /// longest that a unary call may take.
-const LATENCY_BUCKETS: usize = 1 + 4 * LATENCY_OCTAVES;
-const LATENCY_OCTAVES: usize = 27;
+const LATENCY_BUCKETS: usize = 1 + 4 * LATENCY_POWERS_OF_TWO;
+const LATENCY_POWERS_OF_TWO: usize = 27;
 /// The base-2 logarithm of the first latency bucket's upper bound, in microseconds.
 const FIRST_BUCKET_LOG2: u32 = 6;
 
@@ -87,7 +87,7 @@ impl CallCounters {
     pub(crate) fn record_call(&self, method: &Method, code: Code, took: Duration) {
         let counters = &self.methods[method.number];
         counters.calls[bucket_of(took)].fetch_add(1, Ordering::Relaxed);
-        if is_failure(code) {
+        if is_cluster_failure(code) {
             counters.failures.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -100,7 +100,7 @@ impl CallCounters {
         };
         let mut snapshots = self.snapshots.lock();
         snapshots.push_back(snapshot);
-        if snapshots.len() > WINDOW_SECONDS {
+        if snapshots.len() > RATE_WINDOW_SECONDS {
             snapshots.pop_front();
         }
     }
@@ -109,7 +109,7 @@ impl CallCounters {
     pub fn sample(&self, now: Millis, staleness: Option<Duration>) {
         let mut history = self.history.lock();
         let seconds = history.before.0.elapsed().as_secs_f64();
-        if seconds < WINDOW_SECONDS as f64 {
+        if seconds < RATE_WINDOW_SECONDS as f64 {
             return;
         }
         let mut totals = [MethodCounts::NONE; 2];
@@ -219,12 +219,12 @@ impl MethodCounts {
             counted += in_bucket;
             counted >= calls
         });
-        bucket_end(found.unwrap_or(LATENCY_BUCKETS - 1))
+        bucket_upper_bound(found.unwrap_or(LATENCY_BUCKETS - 1))
     }
 }
 
 /// Whether a call failed because of the cluster, not because of the request or the data.
-fn is_failure(code: Code) -> bool {
+fn is_cluster_failure(code: Code) -> bool {
     matches!(
         code,
         Code::Unavailable
@@ -249,7 +249,7 @@ fn bucket_of(took: Duration) -> usize {
 }
 
 /// The upper bound of a bucket.
-fn bucket_end(bucket: usize) -> Duration {
+fn bucket_upper_bound(bucket: usize) -> Duration {
     let Some(bucket) = bucket.checked_sub(1) else {
         return Duration::from_micros(1 << FIRST_BUCKET_LOG2);
     };
@@ -266,8 +266,8 @@ mod tests {
         for micros in [0, 63, 64, 79, 80, 1_000, 1_500_000, 3_600_000_000] {
             let took = Duration::from_micros(micros);
             let bucket = bucket_of(took);
-            assert!(bucket_end(bucket) > took, "{micros}");
-            assert!(bucket == 0 || bucket_end(bucket - 1) <= took, "{micros}");
+            assert!(bucket_upper_bound(bucket) > took, "{micros}");
+            assert!(bucket == 0 || bucket_upper_bound(bucket - 1) <= took, "{micros}");
         }
         assert_eq!(bucket_of(Duration::MAX), LATENCY_BUCKETS - 1);
     }
@@ -278,7 +278,7 @@ mod tests {
         let took = Duration::from_millis(1);
         load.record_call(&methods::GET_ACCOUNT, Code::Ok, Duration::from_secs(5));
         load.take_snapshot();
-        for _ in 1..WINDOW_SECONDS {
+        for _ in 1..RATE_WINDOW_SECONDS {
             load.take_snapshot();
         }
         for _ in 0..98 {

@@ -66,7 +66,7 @@ fn audit_restored_holds(
             &methods::IMPORT_ACCOUNTS
         };
         let account = accounts::account_name(realm, &done.account.id);
-        audit::record_effect(calls, AuditKind::Act, call, method.name, &account);
+        audit::record_side_effect(calls, AuditKind::Act, call, method.name, &account);
     }
     changed
 }

@@ -32,9 +32,9 @@ use crate::call::Call;
 const BURST_WINDOW: Duration = Duration::from_secs(1);
 /// How many refusals per second are sent without delay. Callers that obey the retry hint rarely get
 /// more.
-const UNDELAYED_PER_SECOND: u32 = 200;
+const UNDELAYED_REFUSALS_PER_SECOND: u32 = 200;
 /// The longest delay of a refusal.
-const DELAY_MAX: Duration = Duration::from_secs(1);
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The most refusals that may be delayed at a time. Each takes a few KiB.
 const DELAYED_REFUSALS_MAX: usize = 4_096;
 
@@ -103,7 +103,7 @@ impl RateLimiter {
         }
         if let Ok(_place) = self.delayed.try_acquire() {
             // Jitter keeps the next calls from arriving together.
-            let longest = DELAY_MAX.min(deadline.remaining() / 2);
+            let longest = REFUSAL_DELAY_MAX.min(deadline.remaining() / 2);
             tokio::time::sleep(longest.mul_f64(rand::random())).await;
         }
     }
@@ -131,7 +131,7 @@ impl ArrivalTimes {
         let until = self.refusals_until.map_or(now, |until| until.max(now));
         let may = until < now + BURST_WINDOW;
         if may {
-            self.refusals_until = Some(until + Duration::from_secs(1) / UNDELAYED_PER_SECOND);
+            self.refusals_until = Some(until + Duration::from_secs(1) / UNDELAYED_REFUSALS_PER_SECOND);
         }
         may
     }

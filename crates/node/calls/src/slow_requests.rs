@@ -20,7 +20,7 @@ use tonic::Code;
 /// How many of the latest slow requests are kept.
 const KEPT_REQUESTS_MAX: usize = 50;
 /// Maximum number of requests that are logged per second.
-const LINES_PER_SECOND: u64 = 10;
+const LOG_LINES_PER_SECOND_MAX: u64 = 10;
 
 /// The log of slow requests.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl SlowRequests {
         request: &FinishedRequest<'_>,
         timeline: &Timeline,
     ) -> bool {
-        if self.limit.is_none_or(|limit| request.duration < limit) || !is_expected_quick(request.method) {
+        if self.limit.is_none_or(|limit| request.duration < limit) || !is_short_lived_method(request.method) {
             return false;
         }
         let spent = timeline.time_per_stage();
@@ -73,7 +73,7 @@ impl SlowRequests {
             state.latest.truncate(KEPT_REQUESTS_MAX - 1);
             state.latest.push_front(timing_message(now(), request, &spent));
             state.in_this_second += 1;
-            state.in_this_second <= LINES_PER_SECOND
+            state.in_this_second <= LOG_LINES_PER_SECOND_MAX
         };
         if logged {
             log_slow_request(request, &spent);
@@ -87,7 +87,7 @@ impl SlowRequests {
             let mut state = self.state.lock();
             std::mem::take(&mut state.in_this_second)
         };
-        if let Some(unlogged @ 1..) = ended.checked_sub(LINES_PER_SECOND) {
+        if let Some(unlogged @ 1..) = ended.checked_sub(LOG_LINES_PER_SECOND_MAX) {
             tracing::warn!(unlogged, "more requests were slow than are logged per second");
         }
     }
@@ -100,7 +100,7 @@ impl SlowRequests {
 }
 
 /// Whether this method is expected to answer quickly. The internal requests of imports are not.
-fn is_expected_quick(name: &str) -> bool {
+fn is_short_lived_method(name: &str) -> bool {
     let mut methods = methods::ALL.iter();
     methods.any(|method| method.name == name && method.is_short_lived())
 }

@@ -11,7 +11,7 @@ use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 use parking_lot::Mutex;
 
-use super::load::WINDOW_SECONDS;
+use super::load::RATE_WINDOW_SECONDS;
 
 /// With this many callers tracked, a new one evicts the one that has been idle longest.
 const CALLERS_MAX: usize = 100;
@@ -82,7 +82,7 @@ impl WriteCountsByCaller {
         *began = now;
         callers.retain(|_, counts| {
             counts.seconds.push_front((0, 0));
-            counts.seconds.truncate(WINDOW_SECONDS);
+            counts.seconds.truncate(RATE_WINDOW_SECONDS);
             counts.last.plus(IDLE_TTL_MS) > now
         });
     }
@@ -135,7 +135,7 @@ mod tests {
             (job.writes, job.writes_per_second, job.refusals_per_second)
         };
         assert_eq!(job(), (2, 1.0, 0.5));
-        (0..WINDOW_SECONDS).for_each(|_| writers.advance_rate_window(Millis(1)));
+        (0..RATE_WINDOW_SECONDS).for_each(|_| writers.advance_rate_window(Millis(1)));
         assert_eq!(job(), (2, 0.0, 0.0));
         writers.advance_rate_window(Millis(IDLE_TTL_MS));
         assert_eq!(recent(), []);

@@ -46,7 +46,7 @@ pub use self::record::backup_message;
 
 /// The most state digests (hashes of the replica's state) that are kept until their log entries are
 /// archived. One is recorded per second.
-const DIGESTS_MAX: usize = 100_000;
+const STATE_DIGESTS_MAX: usize = 100_000;
 
 /// What this node knows about the backups of its cluster.
 pub struct Backups {
@@ -254,7 +254,7 @@ impl ArchiveStatus {
         if digests.back().is_none_or(|(last, _)| *last < index) {
             digests.push_back((index, digest));
         }
-        if digests.len() > DIGESTS_MAX {
+        if digests.len() > STATE_DIGESTS_MAX {
             digests.pop_front();
         }
     }
@@ -287,7 +287,7 @@ impl ArchiveStatus {
 }
 
 /// Remembers the current state digest, and updates the backup gauges. Called every second.
-pub fn record(backups: &Backups) {
+pub fn update_digest_and_gauges(backups: &Backups) {
     let running = backups
         .streams
         .running_backups

@@ -187,7 +187,7 @@ pub fn conditions(node: &Node) -> Vec<Condition> {
 }
 
 /// Updates the gauges about certificate expiry and reloads.
-pub fn record(node: &Node) {
+pub fn update_gauges(node: &Node) {
     let Some(tls) = &node.tls else { return };
     let now = node.clock.now();
     for expiry in tls.expiries() {

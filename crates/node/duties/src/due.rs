@@ -39,7 +39,7 @@ const CHANGES_PER_ENTRY: usize = 32;
 /// reading its cached rows.
 const READ_BATCH_ROWS: usize = 4;
 /// Roughly the most items that the cleanups in one log entry remove. Other writes wait behind it.
-const ENTRY_ITEMS_MAX: usize = 128;
+const ITEMS_PER_LOG_ENTRY_MAX: usize = 128;
 /// The most log entries that an urgent (unthrottled) cleanup step has in flight.
 const URGENT_LOG_ENTRIES_MAX: usize = 64;
 /// How long item cleanups may run before the task looks for other due changes again.
@@ -49,7 +49,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Executes all due changes. Each round covers all buckets, so new deadlines in the first buckets
 /// do not starve the last ones. A cleanup of many items alternates with the other changes.
-pub async fn execute_all(calls: &Calls, task: &Task) -> Result<(), Failure> {
+pub async fn execute_all_due(calls: &Calls, task: &Task) -> Result<(), Failure> {
     let mut pace = CleanupPacer::new(calls.writer.items_written());
     while run_due_round(calls, task, &mut pace).await? {}
     Ok(())
@@ -96,7 +96,7 @@ fn is_cleanup(row: &DueRow) -> bool {
 }
 
 /// How many items a cleanup request removes, and whether the cleanup needs more steps after it.
-fn items_and_has_more(request: &Request) -> (usize, bool) {
+fn cleanup_size_and_has_more(request: &Request) -> (usize, bool) {
     match &request.operation {
         Operation::Tidy(step) => (step.places.len(), step.through.is_some()),
         Operation::Expire(step) => (step.entries.len(), step.has_more),
@@ -193,9 +193,9 @@ async fn build_entries(
         }
         for request in requests {
             let has_room =
-                |entry: &mut DueBatch| entry.items < ENTRY_ITEMS_MAX && entry.rows.len() < CHANGES_PER_ENTRY;
+                |entry: &mut DueBatch| entry.items < ITEMS_PER_LOG_ENTRY_MAX && entry.rows.len() < CHANGES_PER_ENTRY;
             let mut entry = entries.pop_if(has_room).unwrap_or_default();
-            entry.items += items_and_has_more(&request).0;
+            entry.items += cleanup_size_and_has_more(&request).0;
             entry.rows.push(row.clone());
             entry.requests.push(request);
             entries.push(entry);
@@ -214,7 +214,7 @@ async fn execute_entry(calls: &Calls, task: &Task, entry: DueBatch) -> Result<Ve
     let DueBatch { rows, requests, .. } = entry;
     let has_more: Vec<bool> = requests
         .iter()
-        .map(|request| items_and_has_more(request).1)
+        .map(|request| cleanup_size_and_has_more(request).1)
         .collect();
     let _step_permit = task.acquire_step_permit().await;
     let call = Call::internal(PROPOSAL_TIMEOUT);
@@ -298,12 +298,12 @@ fn due_requests(
             }
         }
         DueAction::ExpireItems => {
-            let request = |step| item_cleanup::request(row.realm, account, Operation::Expire(step), "");
+            let request = |step| item_cleanup::internal_request(row.realm, account, Operation::Expire(step), "");
             return Ok(schema::expiry::steps(&**view, realm, now, steps)?
                 .into_iter()
                 .map(request)
                 .collect());
         }
     };
-    Ok(vec![item_cleanup::request(row.realm, account, operation, reason)])
+    Ok(vec![item_cleanup::internal_request(row.realm, account, operation, reason)])
 }

@@ -24,7 +24,7 @@ use super::{LOG_CLOCK_TICK, privacy};
 /// stop writes).
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A backup location that does not answer must not keep a node from starting.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
+const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether, according to the backup location, a restore has fenced this cluster (stopped its
 /// writes).
@@ -39,7 +39,7 @@ enum FenceStatus {
 /// Checks once, before the node serves, whether a restore has fenced (replaced) this cluster.
 pub async fn check_at_start(shard: &Shard) {
     // The polling task `watch` checks again later, and reports any error.
-    drop(tokio::time::timeout(STARTUP_TIMEOUT, read_fence(shard, &mut None)).await);
+    drop(tokio::time::timeout(STARTUP_CHECK_TIMEOUT, read_fence(shard, &mut None)).await);
 }
 
 /// Polls the backup location for a restore's fence as long as the node runs. The leader stores any
@@ -105,7 +105,7 @@ async fn store_fence(writer: &Writer, found: &FenceStatus) {
         FenceStatus::Lifted(_) | FenceStatus::Nothing => {}
     };
     // If this write fails, it is retried after the next poll.
-    drop(privacy::advance(writer, change).await);
+    drop(privacy::update_erasure_stages(writer, change).await);
 }
 
 /// The alarm that a restore has fenced this cluster (stopped its writes to replace it), or may

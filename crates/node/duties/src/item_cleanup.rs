@@ -14,7 +14,7 @@ use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Actor, Caller, RealmNumber};
 
 /// Builds an internal request, which has no request ID.
-pub(super) fn request(
+pub(super) fn internal_request(
     realm: RealmNumber,
     account: &AccountId,
     operation: Operation,
@@ -42,7 +42,7 @@ pub async fn finish_moving_items(
     deadline: Deadline,
 ) -> Option<u64> {
     let mut index = None;
-    while let Ok(Some(request)) = next_move(writer, realm, merged)
+    while let Ok(Some(request)) = next_item_move_request(writer, realm, merged)
         && let Ok(done) = write::run(writer, request, deadline, None).await
     {
         index = Some(done.index);
@@ -50,7 +50,7 @@ pub async fn finish_moving_items(
     index
 }
 
-fn next_move(writer: &Writer, number: RealmNumber, merged: &AccountId) -> Result<Option<Request>, Failure> {
+fn next_item_move_request(writer: &Writer, number: RealmNumber, merged: &AccountId) -> Result<Option<Request>, Failure> {
     let shard = &writer.shard;
     let view: Arc<dyn View> = shard.group.view();
     let safe_time = shard.safe_time(&*view)?;
@@ -60,7 +60,7 @@ fn next_move(writer: &Writer, number: RealmNumber, merged: &AccountId) -> Result
             return Ok(None);
         };
         let step = schema::item::next_move(&rows, &shard.keys.ring, &merged, safe_time)?;
-        Ok(step.map(|(from, step)| request(number, &from, Operation::Tidy(step), "")))
+        Ok(step.map(|(from, step)| internal_request(number, &from, Operation::Tidy(step), "")))
     };
     step().map_err(|error| shard.stop_on_unreadable_row(&error))
 }

@@ -35,7 +35,7 @@ use super::{LOG_CLOCK_TICK, PROPOSAL_TIMEOUT, propose};
 const BUSY_TICK_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest outage that is confirmed automatically, in milliseconds. A longer one needs an
 /// operator.
-const OUTAGE_MS_MAX: u64 = 86_400_000;
+const AUTO_CONFIRMED_OUTAGE_MS_MAX: u64 = 86_400_000;
 
 /// The leader's current readings of the wall clock, the steady time and the log clock.
 struct ClockState<'s> {
@@ -100,7 +100,7 @@ async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
 
 /// Adopts the wall clocks as the cluster's time, because an operator has confirmed them. This node
 /// must lead.
-pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<ConfirmedClockChange, Failure> {
+pub async fn confirm_wall_clocks(writer: &Writer, deadline: Deadline) -> Result<ConfirmedClockChange, Failure> {
     let shard = &*writer.shard;
     let mut now = ClockState::of(shard)?;
     let set_back_ms = now.steady.backward_jump_ms();
@@ -167,7 +167,7 @@ impl<'s> ClockState<'s> {
         }
         record.unconfirmed_ms += leap_ms;
         record.confirm_time_ms = match may_be_outage && !waits_for_operator {
-            true => confirm_time_ms(record.unconfirmed_ms, wall),
+            true => auto_confirm_time_ms(record.unconfirmed_ms, wall),
             false => 0,
         };
         self.propose(Body::Mutate(self.record.overwrite()), wall).await?;
@@ -211,7 +211,7 @@ impl<'s> ClockState<'s> {
         match record.value.unconfirmed_ms.saturating_sub(by_ms) {
             rest_ms if rest_ms > STEP_MS_MAX && !is_confirmed => {
                 (record.value.unconfirmed_ms, record.value.since_stamp) = (rest_ms, next.0);
-                record.value.confirm_time_ms = confirm_time_ms(rest_ms, wall);
+                record.value.confirm_time_ms = auto_confirm_time_ms(rest_ms, wall);
             }
             _ => record.value.confirm(),
         }
@@ -244,8 +244,8 @@ impl<'s> ClockState<'s> {
 
 /// The time at which the clock jump after an outage of this length is confirmed automatically.
 /// Returns 0 if only an operator can confirm it.
-fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
-    match outage_ms <= OUTAGE_MS_MAX {
+fn auto_confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
+    match outage_ms <= AUTO_CONFIRMED_OUTAGE_MS_MAX {
         true => wall.plus(TIME_SERVER_WAIT_MS).0,
         false => 0,
     }

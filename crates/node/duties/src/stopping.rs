@@ -18,7 +18,7 @@ use crate::privacy;
 /// logs early, because a supervisor with a short grace period may kill it before the deadline.
 const SLOW_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// A backup location that does not answer must not keep a node from starting.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
+const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause between two checks that the backup location does not list this node as
 /// stopped.
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// the fence.
 pub async fn withdraw_stop_record_at_start(shard: &Shard) {
     // `keep_stop_record_withdrawn` tries again, and reports a failure.
-    drop(timeout(STARTUP_TIMEOUT, withdraw_stop_record(shard)).await);
+    drop(timeout(STARTUP_CHECK_TIMEOUT, withdraw_stop_record(shard)).await);
 }
 
 /// Keeps checking that the backup location does not list this running node as stopped, and

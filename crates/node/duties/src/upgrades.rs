@@ -31,7 +31,7 @@ pub async fn backfill_passkey_lookups(task: &Task) -> Result<(), Failure> {
 /// The scan sums all accounts in one snapshot. The running usage counter in that snapshot already
 /// includes some of this sum, and tracks every later change. So the stored base is the sum minus
 /// that counter.
-pub async fn count_accounts(task: &Task) -> Result<(), Failure> {
+pub async fn backfill_storage_usage(task: &Task) -> Result<(), Failure> {
     let uncounted = task.read(|input| {
         let view = &input.view;
         if !input.state.has(Feature::Usage) || usage::base(&**view, DEFAULT)?.is_some() {

@@ -23,7 +23,7 @@ use tonic::Status;
 use super::joining;
 
 /// How long the leader may take to add a node as a learner.
-const ADD_TIMEOUT: Duration = Duration::from_secs(10);
+const ADD_LEARNER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two join requests.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often a node logs why it has not been added yet.
@@ -66,7 +66,7 @@ async fn request_join(node: &Node, address: &str) -> Result<JoinReply, Status> {
         }),
     };
     let mut client = node.peers.client(address).map_err(Failure::into_peer_status)?;
-    let reply = tokio::time::timeout(ADD_TIMEOUT, client.join(request)).await;
+    let reply = tokio::time::timeout(ADD_LEARNER_TIMEOUT, client.join(request)).await;
     let reply = reply.map_err(|_| Status::deadline_exceeded("there was no reply in time"))?;
     Ok(reply?.into_inner())
 }
@@ -110,7 +110,7 @@ pub async fn handle_join(
         context: Some(internal_context("it asked to join, because of its cluster.join")),
         ..v1::AddLearnerRequest::default()
     };
-    Box::pin(request.run(calls, &Call::internal(ADD_TIMEOUT), None)).await?;
+    Box::pin(request.run(calls, &Call::internal(ADD_LEARNER_TIMEOUT), None)).await?;
     reached!("membership.joined-by-itself");
     Ok(JoinReply::default())
 }

@@ -18,7 +18,7 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
 use super::messages::{self, from_message, membership, to_message};
-use super::refusals::{change_error, promotion_error, require_member, stale_membership};
+use super::refusals::{change_error, promotion_error, require_member, stale_membership_error};
 use crate::Members;
 use crate::{joining, roster};
 
@@ -46,9 +46,9 @@ macro_rules! membership_changes {
 
 membership_changes! {
     AddLearnerRequest => members::add_learner, add_learner, on writer, continues: false;
-    PromoteMemberRequest => members::promote_member, promote, on shard, continues: false;
-    RemoveMemberRequest => members::remove_member, remove, on writer, continues: false;
-    ReplaceMemberRequest => members::replace_member, replace, on writer, continues: true;
+    PromoteMemberRequest => members::promote_member, promote_learner, on shard, continues: false;
+    RemoveMemberRequest => members::remove_member, execute_removal, on writer, continues: false;
+    ReplaceMemberRequest => members::replace_member, execute_replacement, on writer, continues: true;
     SetMemberAddressesRequest => members::set_member_addresses, set_addresses,
         on shard, continues: false;
 }
@@ -189,7 +189,7 @@ fn log_change(actor: &Actor, membership: &str, what: &str) {
     tracing::info!(membership, actor, reason, "{what}");
 }
 
-async fn promote(
+async fn promote_learner(
     shard: &Shard,
     call: &Call,
     (node, terms): (NodeId, MembershipChangeOptions),
@@ -221,7 +221,7 @@ async fn promote(
     Ok(None)
 }
 
-async fn remove(
+async fn execute_removal(
     writer: &Writer,
     call: &Call,
     (node, terms): (NodeId, MembershipChangeOptions),
@@ -256,7 +256,7 @@ async fn remove(
     Ok(None)
 }
 
-async fn replace(
+async fn execute_replacement(
     writer: &Writer,
     call: &Call,
     replace: members::ReplaceMember,
@@ -279,7 +279,7 @@ async fn replace(
         if !is_voter(&status, new) {
             reached!("membership.replaced-after-removal");
         }
-        return promote(&writer.shard, call, (new, terms)).await;
+        return promote_learner(&writer.shard, call, (new, terms)).await;
     }
     require_member(&status, old)?;
     if status.membership_changing() {
@@ -329,9 +329,9 @@ async fn swap_members(
 ) -> Result<DryRunResult, Failure> {
     if !is_voter(before, old) || is_voter(before, new) {
         if !roster::location(&writer.shard, new)?.read_replica {
-            promote(&writer.shard, call, (new, terms.clone())).await?;
+            promote_learner(&writer.shard, call, (new, terms.clone())).await?;
         }
-        return remove(writer, call, (old, terms)).await;
+        return execute_removal(writer, call, (old, terms)).await;
     }
     roster::update_record(writer, old, |member| member.retired = true).await?;
     crash_point!("membership.retired-not-replaced").await;
@@ -411,7 +411,7 @@ fn is_voter(status: &GroupStatus, node: NodeId) -> bool {
 /// checks this again when it makes the change.
 fn require_membership_id(status: &GroupStatus, terms: &MembershipChangeOptions) -> Result<(), Failure> {
     match &terms.expected_membership_id {
-        Some(expected) if *expected != status.membership_id => Err(stale_membership(&status.membership_id)),
+        Some(expected) if *expected != status.membership_id => Err(stale_membership_error(&status.membership_id)),
         _ => Ok(()),
     }
 }

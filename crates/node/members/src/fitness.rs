@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use super::leadership::voter_reports;
 
 /// The timeout of a leadership transfer.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a transfer has failed, because each attempt may interrupt the other writes.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 /// How long a node that has just started may take to unwrap its keys.
-const UNWRAP_GRACE: Duration = Duration::from_secs(5);
+const KEY_UNWRAP_GRACE: Duration = Duration::from_secs(5);
 
 /// Why a node would refuse writes as the leader.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +40,7 @@ pub fn write_blocker(shard: &Shard) -> Option<WriteBlocker> {
     clock
         .or_else(|| shard.node.disk.nearly_full().then_some(WriteBlocker::DiskFull))
         .or_else(|| {
-            (shard.node.started.elapsed() >= UNWRAP_GRACE && shard.is_locked())
+            (shard.node.started.elapsed() >= KEY_UNWRAP_GRACE && shard.is_locked())
                 .then_some(WriteBlocker::Locked)
         })
 }
@@ -70,7 +70,7 @@ impl TransferBackoff {
         let Some(obstacle) = write_blocker(shard) else {
             return;
         };
-        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        let deadline = Instant::now() + LEADER_TRANSFER_TIMEOUT;
         let others = voter_reports(shard, &shard.group.status(), deadline).await;
         // A voter of an earlier release does not report a clock fault, so skip voters whose clock
         // is as wrong as this node's.

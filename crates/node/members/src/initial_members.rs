@@ -19,7 +19,7 @@ use holdfast_types::NodeId;
 use holdfast_wire::internal::{ReportReply, ReportRequest};
 use holdfast_wire::status::{ErrorView, Reason};
 
-use super::joining::{JOINED_KEY, REPORT_TIMEOUT, directory_in, has_data};
+use super::joining::{JOINED_KEY, REPORT_TIMEOUT, directory_id_from_report, has_data};
 
 /// Why a node does not bootstrap the cluster.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +94,7 @@ pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, 
             }
             // A leader may already be elected, although no log shows it yet.
             ProbeReply::Known(reply) if reply.term > 0 => voted.push(member.id),
-            ProbeReply::Known(reply) => directories.extend(directory_in(reply).map(|name| (member.id, name))),
+            ProbeReply::Known(reply) => directories.extend(directory_id_from_report(reply).map(|name| (member.id, name))),
             _ => {}
         }
     }

@@ -85,7 +85,7 @@ pub(crate) async fn verify_new_member(
             }
             check_ports(&reply, addresses)?;
             let directory =
-                directory_in(&reply).ok_or_else(|| silent("its answer names no data directory"))?;
+                directory_id_from_report(&reply).ok_or_else(|| silent("its answer names no data directory"))?;
             return Ok((directory, messages::location_from_report(&reply)));
         }
         Ok(Err(status)) => status,
@@ -162,6 +162,6 @@ fn check_ports(reply: &ReportReply, addresses: &PeerAddresses) -> Result<(), Rej
     }
 }
 
-pub(super) fn directory_in(reply: &ReportReply) -> Option<Directory> {
+pub(super) fn directory_id_from_report(reply: &ReportReply) -> Option<Directory> {
     Directory::try_from(&reply.directory[..]).ok()
 }

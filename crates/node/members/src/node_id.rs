@@ -30,7 +30,7 @@ use super::{joining, leadership, roster};
 
 /// The timeout of the read barrier with which a member confirms its answer about a node ID. It
 /// allows for one election.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
 const CHECK_ID_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node waits for a majority before it exits, and leaves retries to its supervisor.
@@ -149,9 +149,9 @@ async fn find_id_conflict(
 
 /// Answers `CheckId`: tells an empty node, which asks to start with the ID `node` and this data
 /// directory ID, which node ID it may use.
-pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdReply {
+pub async fn handle_check_id(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdReply {
     let group = &shard.group;
-    let confirmed = shard.is_member() && group.read_barrier(Instant::now() + CONFIRM_TIMEOUT).await.is_ok();
+    let confirmed = shard.is_member() && group.read_barrier(Instant::now() + READ_BARRIER_TIMEOUT).await.is_ok();
     let status = group.status();
     let is_member = |id: NodeId| status.members.iter().any(|member| member.id == id);
     // A member without data keeps its node ID if its data directory is still the one that the

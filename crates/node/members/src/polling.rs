@@ -21,14 +21,14 @@ use crate::{Members, joining, messages, removal};
 /// The pause between two rounds of polling the members.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause between two rounds until a quorum has first agreed with this node's clock.
-const STARTUP_INTERVAL: Duration = Duration::from_millis(50);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause between two rounds while this node waits for the others to confirm its state.
-const UNCONFIRMED_INTERVAL: Duration = Duration::from_millis(100);
+const UNCONFIRMED_STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a member may take to report.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The polling timeout for a member in another region. The first poll may need three round trips,
 /// because it opens the connection.
-const REPORT_TIMEOUT_FAR: Duration = Duration::from_millis(1_500);
+const CROSS_REGION_REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The result of polling each member once.
 struct PollRound {
@@ -69,7 +69,7 @@ impl PollRound {
 }
 
 /// Polls the members in a loop, and transfers leadership while this node is unfit to lead.
-pub async fn run(members: Arc<Members>) {
+pub async fn poll_periodically(members: Arc<Members>) {
     let mut handover = TransferBackoff::default();
     loop {
         // Poll often until a quorum has first agreed with this node's clock, because a leader may
@@ -77,9 +77,9 @@ pub async fn run(members: Arc<Members>) {
         let pause = if planted!("state-used-without-confirmation") && !members.shard.leadership().is_me {
             POLL_INTERVAL
         } else if !members.node.clock_guard.is_confirmed_by_quorum() {
-            STARTUP_INTERVAL
+            STARTUP_POLL_INTERVAL
         } else if !members.shard.group.trusts_state() {
-            UNCONFIRMED_INTERVAL
+            UNCONFIRMED_STATE_POLL_INTERVAL
         } else {
             POLL_INTERVAL
         };
@@ -88,7 +88,7 @@ pub async fn run(members: Arc<Members>) {
             () = tokio::time::sleep(pause) => {}
             // Poll early if a state digest is in doubt, but pause briefly so that all members can
             // apply the same entries first.
-            () = members.shard.group.wait_for_comparison_request(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(STARTUP_INTERVAL).await,
+            () = members.shard.group.wait_for_comparison_request(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(STARTUP_POLL_INTERVAL).await,
         }
         let status = members.shard.group.status();
         let began = (members.node.clock.now(), Instant::now());
@@ -115,7 +115,7 @@ pub async fn run(members: Arc<Members>) {
             .clock_guard
             .record_round(began, round.ahead_ms, round.voters);
         members.shard.advance_time();
-        divergence::compare(&members, others, status.voter_sets).await;
+        divergence::compare_replicas(&members, others, status.voter_sets).await;
         handover.transfer_if_unfit(&members.shard).await;
     }
 }
@@ -135,7 +135,7 @@ async fn poll_member(
     });
     let is_far = member.location.is_far_from(&members.node.config.location());
     let limit = if is_far {
-        REPORT_TIMEOUT_FAR
+        CROSS_REGION_REPORT_TIMEOUT
     } else {
         REPORT_TIMEOUT
     };

@@ -23,7 +23,7 @@ use super::zones::voters;
 /// normal at the end of an outage.
 const UNREACHABLE_REPORTS_MIN: u32 = 2;
 /// The timeout of a leadership transfer.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a transfer has failed, because each attempt may interrupt writes.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
 
@@ -151,7 +151,7 @@ pub async fn hand_over_if_unreachable(members: &Members) -> Result<(), Failure> 
     );
     let handed = shard
         .group
-        .transfer_leadership(Some(to), &[], Instant::now() + TRANSFER_TIMEOUT)
+        .transfer_leadership(Some(to), &[], Instant::now() + LEADER_TRANSFER_TIMEOUT)
         .await;
     // The new leader cannot reach this node to announce itself, so a successful transfer may look
     // like a timeout.

@@ -31,7 +31,7 @@ use crate::changes::add_rebuilt_node;
 use crate::{Members, standbys};
 
 /// The timeout of a membership change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a membership change was refused.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 /// The error metadata key with the IDs that the refusing node had before it was rebuilt.
@@ -171,13 +171,13 @@ fn next_step(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option
 
 /// Executes a change as if an operator had requested it.
 async fn execute_step(calls: &Calls, status: &GroupStatus, step: MembershipStep) -> Result<(), Failure> {
-    let call = Call::internal(CHANGE_TIMEOUT);
+    let call = Call::internal(MEMBERSHIP_CHANGE_TIMEOUT);
     match step {
         MembershipStep::TakeIn { old, new } => {
             Box::pin(add_rebuilt_node(&calls.writer, &call, (old, new), LOGGED_REASON)).await
         }
         MembershipStep::Replace { old, new } => {
-            standbys::replace(calls, &call, status, (old, new), LOGGED_REASON).await
+            standbys::replace_voter(calls, &call, status, (old, new), LOGGED_REASON).await
         }
         MembershipStep::Remove(node_id) => {
             let request = v1::RemoveMemberRequest {

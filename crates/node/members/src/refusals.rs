@@ -21,7 +21,7 @@ pub(crate) fn require_member(status: &GroupStatus, node: NodeId) -> Result<(), F
 pub(crate) fn change_error(shard: &Shard, error: MembershipError, otherwise: Reason) -> Failure {
     match error {
         MembershipError::NotLeader { .. } => shard.not_leader(),
-        MembershipError::Changed { found, .. } => stale_membership(&found),
+        MembershipError::Changed { found, .. } => stale_membership_error(&found),
         MembershipError::Busy => Failure::new(
             Reason::MembershipChangeInProgress,
             "another membership change is in progress, and the leader normally finishes it soon. If it cannot, repeat the \
@@ -59,7 +59,7 @@ pub fn promotion_error(shard: &Shard, error: MembershipError, member: Option<Nod
     }
 }
 
-pub(crate) fn stale_membership(current: &str) -> Failure {
+pub(crate) fn stale_membership_error(current: &str) -> Failure {
     Problem::new(
         Reason::MembershipChanged,
         "the membership is not the one that the request expects",

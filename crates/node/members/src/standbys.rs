@@ -33,11 +33,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a change was refused, unless a concurrent change was the reason.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(30);
 /// The timeout of a membership change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many log entries a standby may lag and still be promoted.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// A standby is promoted only if it has responded within this time.
-const CONTACT_AGE_MAX: Duration = Duration::from_secs(2);
+const STANDBY_SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// A change of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,14 +74,14 @@ pub async fn maintain_voter_count(calls: Arc<Calls>) {
             && let Err(failure) = execute_step(&calls, step).await
         {
             tracing::warn!(?step, reason = ?failure.reason(), "the voters could not be changed automatically yet");
-            pause = pause_after(failure.reason());
+            pause = backoff_after_failure(failure.reason());
         }
         tokio::time::sleep(pause).await;
     }
 }
 
 /// How long to wait after a membership change has failed for this reason.
-fn pause_after(reason: Reason) -> Duration {
+fn backoff_after_failure(reason: Reason) -> Duration {
     match reason {
         Reason::MembershipChanged | Reason::MembershipChangeInProgress => CHECK_INTERVAL,
         _ => REFUSAL_BACKOFF,
@@ -95,7 +95,7 @@ pub(crate) fn is_promotable(status: &GroupStatus, member: &MemberStatus) -> bool
 
 /// Whether a member responds, and is close to the end of the log.
 pub(super) fn has_caught_up(status: &GroupStatus, member: &MemberStatus) -> bool {
-    let responds = |silence_ms| Duration::from_millis(silence_ms) <= CONTACT_AGE_MAX;
+    let responds = |silence_ms| Duration::from_millis(silence_ms) <= STANDBY_SILENCE_MAX;
     member.matched.is_some()
         && member.snapshot.is_none()
         && status.lag_entries(member) <= LAG_ENTRIES_MAX
@@ -163,7 +163,7 @@ fn next_step(status: &GroupStatus, config: &AutomationSection, leading: Duration
 
 /// Executes a change as if an operator had requested it.
 async fn execute_step(calls: &Calls, step: MembershipStep) -> Result<(), Failure> {
-    let call = Call::internal(CHANGE_TIMEOUT);
+    let call = Call::internal(MEMBERSHIP_CHANGE_TIMEOUT);
     let status = calls.shard.group.status();
     match step {
         MembershipStep::Promote(node_id) => {
@@ -179,7 +179,7 @@ async fn execute_step(calls: &Calls, step: MembershipStep) -> Result<(), Failure
         }
         MembershipStep::Replace { old, new } => {
             let why = "it had not responded for automation.replace_after_s";
-            replace(calls, &call, &status, (old, new), why).await?;
+            replace_voter(calls, &call, &status, (old, new), why).await?;
             reached!("spares.took-over");
         }
     }
@@ -188,7 +188,7 @@ async fn execute_step(calls: &Calls, step: MembershipStep) -> Result<(), Failure
 
 /// Gives the vote of `old` to the member `new` and removes `old`, as if an operator had requested
 /// it. Refused if the membership is no longer the one in `status`. `why` is logged.
-pub(crate) async fn replace(
+pub(crate) async fn replace_voter(
     calls: &Calls,
     call: &Call,
     status: &GroupStatus,
@@ -339,9 +339,9 @@ mod tests {
 
     #[test]
     fn a_change_by_an_operator_delays_the_next_one_only_briefly() {
-        assert_eq!(pause_after(Reason::MembershipChanged), CHECK_INTERVAL);
-        assert_eq!(pause_after(Reason::MembershipChangeInProgress), CHECK_INTERVAL);
-        assert_eq!(pause_after(Reason::QuorumAtRisk), REFUSAL_BACKOFF);
+        assert_eq!(backoff_after_failure(Reason::MembershipChanged), CHECK_INTERVAL);
+        assert_eq!(backoff_after_failure(Reason::MembershipChangeInProgress), CHECK_INTERVAL);
+        assert_eq!(backoff_after_failure(Reason::QuorumAtRisk), REFUSAL_BACKOFF);
     }
 
     #[test]

@@ -31,7 +31,7 @@ const UPTIME_MIN: Duration = Duration::from_secs(15);
 /// A former leader does not get leadership back for this long, even if it is in a preferred zone.
 const FORMER_LEADER_COOLDOWN: Duration = Duration::from_secs(300);
 /// The timeout of a leadership transfer.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a transfer has failed, because each attempt may interrupt writes.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 
@@ -95,7 +95,7 @@ pub async fn transfer_to_preferred_zone(members: &Members) -> Result<(), Failure
     let status = shard.group.status();
     let own_zone = members.node.config.location().zone;
     for to in voters_in_better_zones(&status, &own_zone, preferred) {
-        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        let deadline = Instant::now() + LEADER_TRANSFER_TIMEOUT;
         let report = leadership::fetch_report(shard, &status, to, deadline).await;
         if !report.is_some_and(|report| report.fit_to_lead && report.leader_zones == *preferred) {
             continue;

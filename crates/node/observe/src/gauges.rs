@@ -33,7 +33,7 @@ impl Gauges {
         record_quorum(&observer.node, &status);
         self.record_lags(&status);
         record_queues(&observer.writer, &status);
-        record_backup(&observer.shard);
+        record_backup_age(&observer.shard);
         metrics::gauge!(DAMAGED_DATA_BYTES).set(observer.members.rebuilding.damaged_bytes() as f64);
     }
 
@@ -52,14 +52,14 @@ impl Gauges {
 
 /// How long a healthy member may take to respond, in milliseconds. It is longer than elections
 /// take.
-pub(crate) fn timeout_ms(node: &Node) -> u64 {
+pub(crate) fn member_timeout_ms(node: &Node) -> u64 {
     node.config.raft.election_timeout_ms_max * 4
 }
 
 /// Whether a member has not answered the leader for too long. A member that is installing a
 /// snapshot does not answer heartbeats, and does not count as unresponsive.
 pub(crate) fn is_unresponsive(node: &Node, member: &MemberStatus) -> bool {
-    let is_long = |silence_ms: u64| silence_ms > timeout_ms(node);
+    let is_long = |silence_ms: u64| silence_ms > member_timeout_ms(node);
     member.snapshot.is_none() && member.last_heard_ms.is_none_or(is_long)
 }
 
@@ -143,7 +143,7 @@ fn description_of(queue: &'static str) -> &'static str {
     }
 }
 
-fn record_backup(shard: &Shard) {
+fn record_backup_age(shard: &Shard) {
     let age = match backup::read(&*shard.group.view()) {
         Ok(Some(backup)) => shard.steady_now().0.saturating_sub(backup.value.state_time.0) as f64 / 1_000.0,
         Ok(None) => f64::INFINITY,

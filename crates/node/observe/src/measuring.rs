@@ -45,7 +45,7 @@ fn measure_for_overview(observer: &Observer, realms: &RealmMeasurements) {
 }
 
 /// Measures the disk, and keeps alarms and gauges up to date.
-pub async fn measure(observer: Arc<Observer>) {
+pub async fn measure_periodically(observer: Arc<Observer>) {
     let mut gauges = Gauges::default();
     let mut stragglers = Stragglers::default();
     let mut realms = RealmMeasurements::default();
@@ -68,8 +68,8 @@ pub async fn measure(observer: Arc<Observer>) {
             .streams
             .watchers
             .record(observer.shard.group.state().stamp.millis());
-        certificates::record(&observer.node);
-        backups::record(&observer.backups);
+        certificates::update_gauges(&observer.node);
+        backups::update_digest_and_gauges(&observer.backups);
         tokio::select! {
             biased;
             () = observer.node.lifecycle.reached(Phase::Stopping) => return,
@@ -86,7 +86,7 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
     if let Some(message) = observer.node.disk.alarm() {
         raise(v1::AlarmKind::DiskFull, None, message);
     }
-    let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::timeout_ms(&observer.node));
+    let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::member_timeout_ms(&observer.node));
     let slow_sync_ms = status
         .sync_age_ms
         .filter(|age_ms| *age_ms > observer.node.config.raft.election_timeout_ms_max);
@@ -125,7 +125,7 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
     found.extend(backups::condition(&observer.backups));
     found.extend(observer.privacy.conditions());
     found.extend(observer.duties.condition());
-    found.extend(access::conditions(&observer.shard));
+    found.extend(access::unenforced_roles_alarm(&observer.shard));
     found.extend(bootstrap::conditions(&observer.members, &status));
     found.extend(rebuilding::condition(&observer.members));
     found.extend(zones::condition(

@@ -16,7 +16,7 @@ use holdfast_wire::v1::{AlarmKind, RealmOverview};
 const QUOTA_ALARM_PERCENT: i128 = 80;
 /// A realm without a quota gets a size gauge only if it stores at least this many bytes. A gauge
 /// cannot be removed, and test suites create many small realms.
-const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
+const GAUGED_REALM_BYTES_MIN: i64 = 1024 * 1024;
 /// Measuring many realms is slow. So the pause between two measurements grows by one interval for
 /// every this many realms.
 const REALMS_PER_SKIPPED_MEASUREMENT: usize = 50;
@@ -97,7 +97,7 @@ impl RealmMeasurements {
         });
         if let Some(usage) = usage {
             let (bytes, limit) = (usage.bytes(), config.share.stored_bytes_max);
-            if limit > 0 || bytes >= MEASURED_BYTES_MIN || *number == realms::DEFAULT {
+            if limit > 0 || bytes >= GAUGED_REALM_BYTES_MIN || *number == realms::DEFAULT {
                 set_gauges(
                     id,
                     bytes as f64,

@@ -56,7 +56,7 @@ impl Stragglers {
         self.update(now, lags);
         let what = |member: &MemberStatus| {
             let id = member.id;
-            let timeout = Duration::from_millis(gauges::timeout_ms(node));
+            let timeout = Duration::from_millis(gauges::member_timeout_ms(node));
             if gauges::is_unresponsive(node, member) && !self.is_new(id, now, timeout) {
                 return Some(format!("node {id} at {} does not answer", member.addresses.peer));
             }

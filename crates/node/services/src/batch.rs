@@ -34,7 +34,7 @@ use super::Service;
 use super::account::RESPONSE_BYTES_MAX;
 
 /// Looks up the identifiers of a batch.
-pub(super) async fn look_up(
+pub(super) async fn look_up_identifiers(
     shard: &Shard,
     mut read: BatchLookup,
     deadline: Deadline,

@@ -185,7 +185,7 @@ impl ClusterService for Service {
         request: Request<v1::ReleaseStateRequest>,
     ) -> Result<Response<v1::ReleaseStateResponse>, Status> {
         self.call(request, async |message, _call, _permit| {
-            state_export::release(&self.shard, reads::release_state(message)?).await?;
+            state_export::release_kept_snapshot(&self.shard, reads::release_state(message)?).await?;
             Ok(v1::ReleaseStateResponse {})
         })
         .await

@@ -86,7 +86,7 @@ impl Read for v1::ListConsentsRequest {
 
 /// Refuses a consent purpose that the realm has not declared, and a caller that is not among the
 /// purpose's allowed callers.
-fn require_purpose(shard: &Shard, call: &Call, realm: &Realm, name: &str) -> Result<(), Failure> {
+fn require_access_to_purpose(shard: &Shard, call: &Call, realm: &Realm, name: &str) -> Result<(), Failure> {
     let Some(purpose) = realm.config.purposes.get(name) else {
         let violation = FieldViolation::new("purpose", "is not a purpose that the realm has declared");
         return Err(Rejection::Invalid(vec![violation]).into());
@@ -110,7 +110,7 @@ impl Read for v1::BatchGetPurposeKeysRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let (realm, accounts) = messages::batch_get_purpose_keys(&self)?;
         let fresh = fresh_rows(&calls.shard, &realm, &Freshness::default(), call.deadline).await?;
-        require_purpose(&calls.shard, call, fresh.realm(), &self.purpose)?;
+        require_access_to_purpose(&calls.shard, call, fresh.realm(), &self.purpose)?;
         let mut answer = v1::BatchGetPurposeKeysResponse {
             consistency_token: fresh.token(),
             ..Default::default()

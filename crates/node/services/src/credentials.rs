@@ -60,7 +60,7 @@ impl CredentialService for Service {
 
 impl Read for v1::ListCredentialsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListCredentialsResponse, Failure> {
-        login_rows::list(&calls.shard, messages::list_credentials(self)?, call.deadline).await
+        login_rows::read_credential_list(&calls.shard, messages::list_credentials(self)?, call.deadline).await
     }
 }
 

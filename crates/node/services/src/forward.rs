@@ -93,7 +93,7 @@ impl ForwardService for Service {
             .peers
             .check_cluster(header)
             .map_err(Failure::into_peer_status)?;
-        let reply = Ok(node_id::check(&self.shard, sender, &directory).await);
+        let reply = Ok(node_id::handle_check_id(&self.shard, sender, &directory).await);
         let reply = self
             .node
             .unless_failed(reply)

@@ -261,12 +261,12 @@ async fn audit_held_reads(calls: &Calls, call: &Call, list: &ListItems, items: &
     let named = list.account.as_ref().map(|id| account_name(&list.realm, id));
     let owners = items.iter().map(|item| messages::account_of(&item.name));
     for account in owners.chain(named.as_deref()).collect::<BTreeSet<_>>() {
-        audit::record_effect(calls, AuditKind::Act, call, methods::LIST_ITEMS.name, account);
+        audit::record_side_effect(calls, AuditKind::Act, call, methods::LIST_ITEMS.name, account);
     }
     audit::flush_before_answer(calls, call.deadline).await;
 }
 
-fn range_of(list: &ListItems) -> KeyRange<'_> {
+fn key_range_of(list: &ListItems) -> KeyRange<'_> {
     KeyRange {
         prefix: &list.prefix,
         start: &list.start_key,
@@ -301,7 +301,7 @@ impl ItemPage<'_> {
         let scope = match (&account, &list.collection) {
             (Some(id), _) if has_uncopied && list.descending => Scope::AccountBackwards(id),
             (Some(id), _) if has_uncopied => Scope::Account(id),
-            (Some(id), Some(collection)) => Scope::Keys(id, collection, range_of(list)),
+            (Some(id), Some(collection)) => Scope::Keys(id, collection, key_range_of(list)),
             (Some(id), None) => Scope::Account(id),
             (None, None) if list.include_realm_items => Scope::Realm,
             (None, _) => Scope::Accounts,
@@ -356,7 +356,7 @@ impl ItemPage<'_> {
             return Ok(None);
         }
         let (place, copy) = accounts::legal_hold_copy(&key.place, item);
-        let is_wanted = range_of(self.list).has(&place.key);
+        let is_wanted = key_range_of(self.list).has(&place.key);
         Ok(is_wanted.then_some((ItemKey { place, ..key }, copy)))
     }
 
@@ -401,7 +401,7 @@ impl ItemPage<'_> {
             Some(name) => *name == place.collection,
             None => !place.is_internal() && !self.fresh.realm().config.has_sessions_in(&place.collection),
         };
-        if !is_wanted || !range_of(self.list).has(&place.key) {
+        if !is_wanted || !key_range_of(self.list).has(&place.key) {
             return Ok(false);
         }
         let (clock, inventory) = (self.clock, self.inventory(account).await?);

@@ -95,12 +95,12 @@ macro_rules! item_mutations {
 }
 
 item_mutations! {
-    PutItemRequest => put_item, put_response,
+    PutItemRequest => put_item, put_item_response,
         needs |put| (!put.session_stamp.is_empty()).then_some(Feature::Sessions);
-    UpdateItemRequest => update_item, update_response;
+    UpdateItemRequest => update_item, update_item_response;
     DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
-    TakeItemRequest => take_item, take_response;
-    IncrementItemRequest => increment_item, increment_response;
+    TakeItemRequest => take_item, take_item_response;
+    IncrementItemRequest => increment_item, increment_item_response;
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
     TransactRequest => transact, transact_response, needs required_feature;
@@ -150,7 +150,7 @@ fn rotate_session_response(
     }
 }
 
-fn put_response(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
+fn put_item_response(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
     v1::PutItemResponse {
         etag: done.items.revision.to_string(),
         expire_time: done.items.expire_time.map(time::timestamp),
@@ -158,7 +158,7 @@ fn put_response(_: &RealmId, _: ResponseShape, done: Done, consistency_token: By
     }
 }
 
-fn update_response(
+fn update_item_response(
     _: &RealmId,
     _: ResponseShape,
     done: Done,
@@ -175,7 +175,7 @@ fn taken_item(realm: &RealmId, (key, item): (ItemKey, Item)) -> v1::Item {
     items::to_message(items::item_name(realm, &key.account, &key.place), item)
 }
 
-fn take_response(
+fn take_item_response(
     realm: &RealmId,
     _: ResponseShape,
     mut done: Done,
@@ -190,7 +190,7 @@ fn take_response(
     }
 }
 
-fn increment_response(
+fn increment_item_response(
     realm: &RealmId,
     shape: ResponseShape,
     done: Done,

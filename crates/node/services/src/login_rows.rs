@@ -131,7 +131,7 @@ impl LoginMiss {
     }
 }
 
-pub(super) async fn list(
+pub(super) async fn read_credential_list(
     shard: &Shard,
     read: messages::ListCredentials,
     deadline: Deadline,

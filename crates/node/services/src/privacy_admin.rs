@@ -167,7 +167,7 @@ impl ExecuteOnLeader<Service> for v1::ForgetRequest {
         feature_level::ensure_feature(&calls.writer, Feature::Erasures, call.deadline).await?;
         read_barrier(&calls.shard, call.deadline).await?;
         let number = calls.shard.read_applied(ledger::last)?;
-        let index = privacy::advance(&calls.writer, |stages| stages.asked = stages.asked.max(number)).await?;
+        let index = privacy::update_erasure_stages(&calls.writer, |stages| stages.asked = stages.asked.max(number)).await?;
         let consistency_token = calls.shard.token(realms::DEFAULT, index);
         Ok(v1::ForgetResponse {
             number,
@@ -213,7 +213,7 @@ impl ExecuteOnLeader<Service> for v1::GiveUpSecretsRequest {
     ) -> Result<Self::Response, Failure> {
         messages::give_up_secrets(&self)?;
         feature_level::ensure_feature(&calls.writer, Feature::KeyReplacement, call.deadline).await?;
-        let generation = privacy::giving_up::begin(&calls.writer, &self.lost_root_key).await?;
+        let generation = privacy::giving_up::replace_lost_keys(&calls.writer, &self.lost_root_key).await?;
         let consistency_token = calls
             .shard
             .token(realms::DEFAULT, calls.shard.group.applied_index());
@@ -230,7 +230,7 @@ impl Read for v1::ListRetentionEffectsRequest {
         let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
         let (rows, realm) = (fresh.realm_rows_in(fresh.view.clone()), fresh.realm());
         let rules = list.rules.as_ref().unwrap_or(&realm.config.retention);
-        let found = retaining::find(
+        let found = retaining::find_expired_accounts(
             &rows,
             rules,
             calls.shard.safe_time(&*fresh.view)?,

@@ -83,8 +83,8 @@ macro_rules! realm_mutations {
 
 realm_mutations! {
     CreateRealmRequest => create_realm, evaluate_realm_creation, "created";
-    DeleteRealmRequest => delete_realm, delete, "deleted";
-    UndeleteRealmRequest => undelete_realm, undelete, "undeleted";
+    DeleteRealmRequest => delete_realm, evaluate_realm_deletion, "deleted";
+    UndeleteRealmRequest => undelete_realm, evaluate_realm_undeletion, "undeleted";
 }
 
 /// Executes a change of a realm. Returns the realm after it, and the log index of that state.
@@ -169,7 +169,7 @@ fn evaluate_realm_creation(
     ))
 }
 
-fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<RealmUpdate, Failure> {
+fn evaluate_realm_deletion(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<RealmUpdate, Failure> {
     let found = realms::by_name(shard, view, &request.realm)?;
     // A legal hold may still be placed before the deletion takes effect, so the purge checks for
     // holds again.
@@ -191,7 +191,7 @@ fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Re
     set_deletion(shard, &**view, &found, Some(deletion))
 }
 
-fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<RealmUpdate, Failure> {
+fn evaluate_realm_undeletion(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<RealmUpdate, Failure> {
     let found = realms::by_name_even_if_deleted(shard, view, &request.realm)?;
     if let Some(mut deletion) = found.value.deletion {
         // The leader may not have noticed yet that the grace period is over.

@@ -25,7 +25,7 @@ use prost::Message;
 use super::account::RESPONSE_BYTES_MAX;
 
 /// The retry hint while an index is being built.
-const BUILDING_RETRY_AFTER: Duration = Duration::from_secs(5);
+const INDEX_BUILD_RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Reads one page of search results.
 pub(super) async fn read_page(
@@ -91,7 +91,7 @@ fn require_index(shard: &Shard, view: &dyn View, realm: &Realm, field: &SearchFi
         let percent = index_build_percent(shard, view, realm)?;
         let message = format!("the index of {field} is being built ({percent} % done); try again later");
         Problem::new(Reason::IndexNotReady, message)
-            .retry_after(BUILDING_RETRY_AFTER)
+            .retry_after(INDEX_BUILD_RETRY_AFTER)
             .fact("progress_percent", percent)
     } else {
         let message = format!(

@@ -49,9 +49,9 @@ const BATCH_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of unread batches.
 const UNREAD_BATCHES_MAX: usize = 2;
 /// How long a caller may take to read one batch.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
+const CALLER_READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long an export waits for a storage snapshot that is fresh enough.
-const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
+const FRESH_VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts an ExportAccounts stream.
 pub async fn start(
@@ -63,7 +63,7 @@ pub async fn start(
     let fresh = fresh_view(
         &streams.shard,
         &export.freshness,
-        call.deadline.at_most(VIEW_TIMEOUT),
+        call.deadline.at_most(FRESH_VIEW_TIMEOUT),
     )
     .await?;
     let realm = realms::by_name(&streams.shard, &fresh.view, &export.realm)?;
@@ -71,14 +71,14 @@ pub async fn start(
         .include_secrets
         .then(|| SecretReader::open(&streams.shard, &realm, &call.caller))
         .transpose()?;
-    let outbox = Outbox::new(UNREAD_BATCHES_MAX, READ_TIMEOUT);
+    let outbox = Outbox::new(UNREAD_BATCHES_MAX, CALLER_READ_TIMEOUT);
     let answers = outbox.response_stream(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
         async move {
-            // `send_all` owns the storage snapshot, so it is released without waiting for the
+            // `send_accounts` owns the storage snapshot, so it is released without waiting for the
             // caller to read the last batches.
-            let export = Box::pin(send_all(&streams, fresh, realm, export, secrets, &call, &outbox));
+            let export = Box::pin(send_accounts(&streams, fresh, realm, export, secrets, &call, &outbox));
             let export =
                 access::run_while_authorized(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
             let ended = outbox.fill_and_drain(&streams.shard, export).await;
@@ -90,7 +90,7 @@ pub async fn start(
     Ok(Box::pin(answers))
 }
 
-async fn send_all(
+async fn send_accounts(
     streams: &Streams,
     fresh: FreshView,
     realm: Arc<Versioned<Realm>>,
@@ -110,7 +110,7 @@ async fn send_all(
         consistency_token: streams.shard.token(realm.value.number, fresh.index),
         realm: Some(realm_messages::to_message(&realm.value)),
     };
-    outbox.send(response(Payload::Header(header))).await?;
+    outbox.send(response_with_payload(Payload::Header(header))).await?;
     crash_point!("export.begun").await;
     let export = Arc::new(export);
     let mut builder = BatchBuilder::new(Instant::now());
@@ -131,7 +131,7 @@ async fn send_all(
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             HoldRedactor::of(&streams.shard, &call.caller, Some(&realm.value.id))
                 .redact(&mut builder.batch.accounts);
-            outbox.send(response(Payload::Batch(builder.take(now)))).await?;
+            outbox.send(response_with_payload(Payload::Batch(builder.take(now)))).await?;
         }
         if !has_more {
             return Ok(());
@@ -143,7 +143,7 @@ async fn send_all(
     }
 }
 
-fn response(payload: Payload) -> v1::ExportAccountsResponse {
+fn response_with_payload(payload: Payload) -> v1::ExportAccountsResponse {
     v1::ExportAccountsResponse {
         payload: Some(payload),
     }

@@ -90,7 +90,7 @@ const RESULTS_PER_RESPONSE: usize = 100;
 /// Maximum number of unread responses.
 const UNREAD_RESPONSES_MAX: usize = 64;
 /// The largest index of an item.
-const INDEX_MAX: u64 = 1 << 53;
+const ITEM_INDEX_MAX: u64 = 1 << 53;
 
 /// Begins an import. A task of its own handles the items, and reports errors on the stream of
 /// answers.
@@ -250,7 +250,7 @@ impl<'o> Import<'o> {
             // Wait for memory only if this stream has no items in progress. Otherwise wait for
             // those items, which free memory when they finish.
             let starved = self.next_items().filter(|_| !working);
-            let room = !ended && self.paused_until.is_none() && self.has_room();
+            let room = !ended && self.paused_until.is_none() && self.can_accept_more_items();
             // Stores the position even if nothing else happens for a while.
             let unstored = self.checkpoint.is_none() && self.position > self.state.resume_after_index;
             if ended && !working && self.waiting.is_empty() {
@@ -287,7 +287,7 @@ impl<'o> Import<'o> {
         for (at, item) in batch.items.iter().enumerate() {
             let otherwise = if item.index <= self.newest {
                 "must count from 1 and rise within the stream"
-            } else if item.index > INDEX_MAX {
+            } else if item.index > ITEM_INDEX_MAX {
                 "must be at most 2^53, so that JSON can carry it"
             } else {
                 self.newest = item.index;
@@ -328,7 +328,7 @@ impl<'o> Import<'o> {
     }
 
     /// Whether the import has room for the items of another request message.
-    fn has_room(&self) -> bool {
+    fn can_accept_more_items(&self) -> bool {
         if self.sends_items_in_jobs() {
             // Queue at most one job (one request to the leader) of items.
             return self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < JOB_BYTES_MAX;
@@ -342,7 +342,7 @@ impl<'o> Import<'o> {
         let most = if self.sends_items_in_jobs() {
             window
         } else {
-            level1::WINDOW_MAX
+            level1::ITEMS_IN_PROGRESS_MAX
         };
         window.min(most).saturating_sub(self.in_progress)
     }

@@ -49,10 +49,10 @@ pub type PersonalDataStream = Pin<Box<dyn Stream<Item = Result<ExportMessage, St
 /// A message is sent once its items have this many bytes.
 const MESSAGE_BYTES: usize = 1024 * 1024;
 /// How long a caller may take to read one message, and how many may be unread.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
+const CALLER_READ_TIMEOUT: Duration = Duration::from_secs(120);
 const UNREAD_MESSAGES_MAX: usize = 2;
 /// How long an export waits for a storage snapshot that is fresh enough.
-const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
+const FRESH_VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Begins an export. With `with_session_values`, it has the values of sessions, but not their keys.
 pub async fn start(
@@ -63,7 +63,7 @@ pub async fn start(
     permit: Option<Permit>,
 ) -> Result<PersonalDataStream, Failure> {
     let shard = &streams.shard;
-    let deadline = call.deadline.at_most(VIEW_TIMEOUT);
+    let deadline = call.deadline.at_most(FRESH_VIEW_TIMEOUT);
     let fresh = loop {
         let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
         // The export cannot restart with a newer snapshot if it finds an item that is about to
@@ -104,7 +104,7 @@ pub async fn start(
         .plan_export(&person)
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     first.consistency_token = fresh.token();
-    let outbox = Outbox::new(UNREAD_MESSAGES_MAX, READ_TIMEOUT);
+    let outbox = Outbox::new(UNREAD_MESSAGES_MAX, CALLER_READ_TIMEOUT);
     let answers = outbox.response_stream(shard.clone());
     let (streams, call) = (streams.clone(), call.clone());
     let work = async move {

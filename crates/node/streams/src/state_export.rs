@@ -45,9 +45,9 @@ pub type StateStream = Pin<Box<dyn Stream<Item = Result<v1::ExportStateResponse,
 const UNREAD_CHUNKS_MAX: usize = 2;
 /// How long a caller may take to read one chunk. This is long, because a caller that stores chunks
 /// in a bucket may have to wait out an outage of that bucket.
-const READ_TIMEOUT: Duration = RetryPolicy::DURATION_MAX.saturating_add(Duration::from_secs(60));
+const CALLER_READ_TIMEOUT: Duration = RetryPolicy::DURATION_MAX.saturating_add(Duration::from_secs(60));
 /// How long an export waits for a storage snapshot that is fresh enough.
-const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
+const FRESH_VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts an ExportState stream.
 pub async fn start(
@@ -59,14 +59,14 @@ pub async fn start(
     let fresh = fresh_view(
         &streams.shard,
         &request.freshness,
-        call.deadline.at_most(VIEW_TIMEOUT),
+        call.deadline.at_most(FRESH_VIEW_TIMEOUT),
     )
     .await?;
     let (export, kept) = match resumable_export(&streams.shard, &request).await? {
         Some((export, name)) => (export, Some(name)),
         None => (start_export(&streams.shard, fresh.view)?, None),
     };
-    let header = header(&streams.shard, &export, kept);
+    let header = state_header(&streams.shard, &export, kept);
     tracing::info!(
         caller = call.caller.as_str(),
         actor = request.actor.actor,
@@ -75,7 +75,7 @@ pub async fn start(
         kept_state = header.kept_state,
         "the whole state is being exported"
     );
-    let outbox = Outbox::new(UNREAD_CHUNKS_MAX, READ_TIMEOUT);
+    let outbox = Outbox::new(UNREAD_CHUNKS_MAX, CALLER_READ_TIMEOUT);
     let answers = outbox.response_stream(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
@@ -152,7 +152,7 @@ fn read_error(shard: &Shard, error: &EngineError) -> Failure {
 }
 
 /// Releases the snapshot that the engine kept so that a caller could resume its export.
-pub async fn release(shard: &Shard, name: Uuid) -> Result<(), Failure> {
+pub async fn release_kept_snapshot(shard: &Shard, name: Uuid) -> Result<(), Failure> {
     let released = shard.engine.kept_views().release(&view_name(name)).await;
     released.map_err(|error| read_error(shard, &error))
 }
@@ -163,7 +163,7 @@ async fn send_chunks(
     mut export: Box<StateExport>,
     outbox: &Outbox<v1::ExportStateResponse>,
 ) -> Result<(), Failure> {
-    outbox.send(response(Payload::Header(header))).await?;
+    outbox.send(response_with_payload(Payload::Header(header))).await?;
     loop {
         let reading = streams.node.budget.run(Priority::Lowest, export, |export| {
             export.next_chunk_with(&yield_cpu)
@@ -172,12 +172,12 @@ async fn send_chunks(
         export = returned;
         let chunk = chunk.map_err(|error| read_error(&streams.shard, &error))?;
         let Some(chunk) = chunk else { return Ok(()) };
-        outbox.send(response(Payload::Chunk(chunk))).await?;
+        outbox.send(response_with_payload(Payload::Chunk(chunk))).await?;
         tokio::task::yield_now().await;
     }
 }
 
-fn header(shard: &Shard, export: &StateExport, kept: Option<Uuid>) -> v1::StateHeader {
+fn state_header(shard: &Shard, export: &StateExport, kept: Option<Uuid>) -> v1::StateHeader {
     let usage = shard.engine.usage().unwrap_or_default();
     let (position, state) = (export.position(), export.state());
     v1::StateHeader {
@@ -196,7 +196,7 @@ fn header(shard: &Shard, export: &StateExport, kept: Option<Uuid>) -> v1::StateH
     }
 }
 
-fn response(payload: Payload) -> v1::ExportStateResponse {
+fn response_with_payload(payload: Payload) -> v1::ExportStateResponse {
     v1::ExportStateResponse {
         payload: Some(payload),
     }

@@ -61,9 +61,9 @@ pub type ChangeStream = Pin<Box<dyn Stream<Item = Result<v1::WatchAccountsRespon
 /// Maximum number of unread messages.
 const UNREAD_MESSAGES_MAX: usize = 2;
 /// How long a caller may take to read one message.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
+const CALLER_READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a new stream waits for a storage snapshot that is fresh enough.
-const VIEW_TIMEOUT: Duration = Duration::from_secs(15);
+const FRESH_VIEW_TIMEOUT: Duration = Duration::from_secs(15);
 /// An idle stream sends a message this often.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Changes that happen within this time are sent together.
@@ -82,12 +82,12 @@ pub async fn start(
     let fresh = fresh_view(
         &streams.shard,
         &Freshness::default(),
-        call.deadline.at_most(VIEW_TIMEOUT),
+        call.deadline.at_most(FRESH_VIEW_TIMEOUT),
     )
     .await?;
     let (first, subscription) = Subscription::open(&streams.shard, &fresh, watch, call)?;
     drop(fresh);
-    let outbox = Outbox::new(UNREAD_MESSAGES_MAX, READ_TIMEOUT);
+    let outbox = Outbox::new(UNREAD_MESSAGES_MAX, CALLER_READ_TIMEOUT);
     let answers = outbox.response_stream(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());

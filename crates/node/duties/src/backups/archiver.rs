@@ -27,10 +27,10 @@ const INTERVALS_BEFORE_A_GAP: u32 = 10;
 /// it.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long this node waits to catch up if the log archive has entries that it has not applied yet.
-const BARRIER_WAIT: Duration = Duration::from_secs(2);
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest time that a new cluster waits for its erasure ledger to exist before it archives its
 /// log.
-const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
+const LEDGER_CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Archives the log when it is this node's turn.
 pub async fn archive_log(backups: Arc<Backups>) {
@@ -197,7 +197,7 @@ impl<'c> Archiver<'c> {
     /// Checks how far the log is archived, and continues the archive if it is this node's turn.
     async fn poll_archive(&mut self) -> Result<(), Problem> {
         self.last_poll = Some(Instant::now());
-        if unlucky!("backup.place-out-of-reach") || !self.find_archive_end(LEDGER_TIMEOUT).await? {
+        if unlucky!("backup.place-out-of-reach") || !self.find_archive_end(LEDGER_CREATION_TIMEOUT).await? {
             return Ok(());
         }
         let age = self.backlog_age().unwrap_or_default();
@@ -254,7 +254,7 @@ impl<'c> Archiver<'c> {
     async fn compare_last_entry(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
         let group = &self.backups.shard.group;
         if group.applied_index() < end.last {
-            if group.read_barrier(Instant::now() + BARRIER_WAIT).await.is_err() {
+            if group.read_barrier(Instant::now() + READ_BARRIER_TIMEOUT).await.is_err() {
                 return Ok(false);
             }
             // Only committed entries are archived, and after the read barrier this node has all of
@@ -364,7 +364,7 @@ impl<'c> Archiver<'c> {
                 None if has_more => {}
                 None => break,
             }
-            self.store_part(&part, digest.map(|(_, digest)| digest)).await?;
+            self.store_log_part(&part, digest.map(|(_, digest)| digest)).await?;
             crash_point!("backup.log-stored").await;
             self.note_archive_end();
             pace.copied(part.bytes()).await;
@@ -393,7 +393,7 @@ impl<'c> Archiver<'c> {
         Ok(())
     }
 
-    async fn store_part(&mut self, part: &LogPart, state_digest: Option<[u8; 16]>) -> Result<(), Problem> {
+    async fn store_log_part(&mut self, part: &LogPart, state_digest: Option<[u8; 16]>) -> Result<(), Problem> {
         let last = part.last();
         let time = part.time().or(self.end.as_ref().map(|end| end.time));
         let file = LogFile {

@@ -28,7 +28,7 @@ use super::due::Schedule;
 use crate::backups::Backups;
 
 /// The name under which the engine keeps the snapshot of a backup, so that the backup can resume.
-const VIEW_NAME: &str = "scheduled";
+const RESUMABLE_SNAPSHOT_NAME: &str = "scheduled";
 
 /// Makes and continues the backups of this node.
 pub(super) struct BackupCopier<'c> {
@@ -70,7 +70,7 @@ impl<'c> BackupCopier<'c> {
         let mut kept = None;
         if !std::mem::take(&mut self.has_lost_view) {
             self.may_resume = true;
-            let view = shard.engine.kept_views().keep(VIEW_NAME).await;
+            let view = shard.engine.kept_views().keep(RESUMABLE_SNAPSHOT_NAME).await;
             let warn = |error: &EngineError| tracing::warn!(%error, "this backup cannot be continued if it is interrupted");
             kept = view.inspect_err(warn).ok().map(Arc::from);
         }
@@ -95,7 +95,7 @@ impl<'c> BackupCopier<'c> {
             self.release_view().await;
             return Ok(None);
         }
-        let view = self.backups.shard.engine.kept_views().open(VIEW_NAME).await;
+        let view = self.backups.shard.engine.kept_views().open(RESUMABLE_SNAPSHOT_NAME).await;
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
             let (newest, unfinished) = schedule.newest(self.backup_time()).await?;
@@ -148,7 +148,7 @@ impl<'c> BackupCopier<'c> {
             state_digest: export.state().digest,
             disk_bytes: size_of(&shard.engine.usage().unwrap_or_default(), &Family::STATE),
             root_key: Some(export.root_key().to_owned()),
-            kept_state: is_kept.then(|| VIEW_NAME.to_owned()),
+            kept_state: is_kept.then(|| RESUMABLE_SNAPSHOT_NAME.to_owned()),
         };
         Ok((export, source))
     }
@@ -204,7 +204,7 @@ impl<'c> BackupCopier<'c> {
 
     async fn release_view(&mut self) {
         self.may_resume = false;
-        if let Err(error) = self.backups.shard.engine.kept_views().release(VIEW_NAME).await {
+        if let Err(error) = self.backups.shard.engine.kept_views().release(RESUMABLE_SNAPSHOT_NAME).await {
             tracing::warn!(%error, "the state that was kept for a backup takes disk space for another day");
         }
     }

@@ -23,7 +23,7 @@ const EXAMINED_FILES: usize = if cfg!(test) { 2 } else { sizes::EXAMINED_FILES }
 /// were wrong.
 const FUTURE_BACKUP_MS_MAX: u64 = 300_000;
 /// How often all files of the log archive are listed, to find lost ones.
-const RELIST_PAUSE: Duration = Duration::from_secs(86_400);
+const FULL_LISTING_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// What is known about the next full backup.
 pub(super) enum NextBackup {
@@ -238,7 +238,7 @@ impl<'p> Schedule<'p> {
         let archive = &LogArchive::new(self.place, self.cluster);
         let mut found = None;
         if let Some(until) = &until
-            && log.listed.is_some_and(|listed| listed.elapsed() < RELIST_PAUSE)
+            && log.listed.is_some_and(|listed| listed.elapsed() < FULL_LISTING_INTERVAL)
         {
             found = Some(ContiguousLogSuffix::after(
                 until.last,
@@ -437,7 +437,7 @@ mod tests {
         std::fs::remove_file(&old).unwrap();
         archive_entry(&place, 4, &key).await;
         assert_eq!(why(&mut schedule).await, None);
-        *schedule.log.as_mut().unwrap().listed.as_mut().unwrap() -= RELIST_PAUSE;
+        *schedule.log.as_mut().unwrap().listed.as_mut().unwrap() -= FULL_LISTING_INTERVAL;
         assert_eq!(why(&mut schedule).await, Some(DueReason::Gap));
 
         // A gap among the new files is found at once.

@@ -36,7 +36,7 @@ const DELETION_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The pause before a failed backup is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// How long the cluster may take to record a backup.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKUP_RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes a full backup whenever one is due, while this node archives the log.
 pub async fn make_full_backups(backups: Arc<Backups>) {
@@ -221,7 +221,7 @@ async fn record_backup(calls: &Calls, manifest: &Manifest) {
             size_bytes: manifest.bytes(),
         }),
     };
-    let call = Call::internal(RECORD_TIMEOUT);
+    let call = Call::internal(BACKUP_RECORD_TIMEOUT);
     if let Err(failure) = Box::pin(router::route(calls, &step, &call, None)).await {
         tracing::warn!(
             name = manifest.name,

@@ -16,7 +16,7 @@ const REMOVALS_PER_WRITE: usize = 2;
 const CLEANUPS_MAX: usize = URGENT_LOG_ENTRIES_MAX * CHANGES_PER_ENTRY;
 /// The cap on the number of items that cleanup must catch up on. It bounds how long clients are
 /// slowed down after cleanup has not run for a long time.
-const DEBT_MAX: usize = 100_000;
+const CLEANUP_BACKLOG_MAX: usize = 100_000;
 
 /// Computes the size of the next cleanup step.
 pub(super) struct CleanupPacer {
@@ -49,7 +49,7 @@ impl CleanupPacer {
     pub(super) fn begin_step(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
         let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_WRITE));
-        self.owed = self.owed.saturating_add(more).min(DEBT_MAX);
+        self.owed = self.owed.saturating_add(more).min(CLEANUP_BACKLOG_MAX);
         self.entries = more
             .div_ceil(STEP_ITEMS_MAX)
             .min(2 * self.entries)

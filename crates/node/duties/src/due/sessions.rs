@@ -65,7 +65,7 @@ fn expiry_request(due: &DueSession) -> Request {
         place: due.key.item.place.clone(),
         deadline: due.key.deadline,
     };
-    item_cleanup::request(due.realm, &due.key.item.account, operation, "")
+    item_cleanup::internal_request(due.realm, &due.key.item.account, operation, "")
 }
 
 /// Executes the expiry requests of one log entry.

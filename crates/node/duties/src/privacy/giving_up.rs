@@ -20,7 +20,7 @@ const ROTATE_HINT: &str = "`holdfast key rotate --root-key-lost` saves them unde
 
 /// Replaces the data keys that were wrapped by a lost root key. Returns the generation of the new
 /// keys.
-pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure> {
+pub async fn replace_lost_keys(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure> {
     let shard = &writer.shard;
     let (term, mut stored) = (proposal::leader_term(shard)?, shard.read_applied(keys::read)?);
     if stored.value.giving_up {

@@ -23,7 +23,7 @@ use super::Privacy;
 use crate::runner::Task;
 
 /// How long a leader that cannot unwrap the data keys waits for another member to take over.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The rows for a new cluster's encryption keys. They hold keys only if this node has a root key.
 pub(crate) async fn initial_keys(shard: &Shard) -> Result<Mutation, Failure> {
@@ -41,7 +41,7 @@ pub(crate) async fn initial_keys(shard: &Shard) -> Result<Mutation, Failure> {
 }
 
 async fn propose_first_keys(shard: &Shard, stored: &mut Keys) -> Result<(), Failure> {
-    let proposed = propose(shard, stored, &v1::RotateKeysRequest::default()).await;
+    let proposed = propose_next_keys(shard, stored, &v1::RotateKeysRequest::default()).await;
     let why = proposed
         .as_ref()
         .err()
@@ -60,7 +60,7 @@ pub(super) fn key_error(why: String) -> Failure {
 
 /// Puts the next generation of data keys into `stored.proposed`, wrapped by the newest root key.
 /// `wanted` says which keys to replace.
-async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysRequest) -> Result<(), Failure> {
+async fn propose_next_keys(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysRequest) -> Result<(), Failure> {
     let root = shard.keys.root().map_err(key_error)?;
     stored.generation += 1;
     let mut all = stored.keys.clone();
@@ -126,7 +126,7 @@ pub async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> Result<
             format!("the leader's root key does not open the present keys, so nothing was changed: {why}");
         return Err(Failure::new(Reason::RootKeyMissing, why));
     }
-    propose(&writer.shard, &mut stored.value, request).await?;
+    propose_next_keys(&writer.shard, &mut stored.value, request).await?;
     store_keys(writer, &stored, term).await
 }
 
@@ -177,7 +177,7 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
             reached!("keys.leadership-handed-over");
             if shard
                 .group
-                .transfer_leadership(Some(other), &[], Instant::now() + TRANSFER_TIMEOUT)
+                .transfer_leadership(Some(other), &[], Instant::now() + LEADER_TRANSFER_TIMEOUT)
                 .await
                 .is_ok()
             {

@@ -17,7 +17,7 @@ use holdfast_types::Feature;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::{Privacy, Stage, advance};
+use super::{Privacy, Stage, update_erasure_stages};
 use crate::LOG_CLOCK_TICK;
 use crate::backups::read_key;
 
@@ -29,7 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 const LEDGER_INTERVALS_PER_BACKUP_CHECK: u32 = 20;
 
 /// Copies the ledger periodically while this node leads, if a backup location is configured for it.
-pub async fn run(privacy: Arc<Privacy>) {
+pub async fn copy_periodically(privacy: Arc<Privacy>) {
     let config = &privacy.shard.node.config;
     let Some(name) = config.ledger_place() else { return };
     let interval = config.ledger_interval();
@@ -141,7 +141,7 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
         crash_point!("erasure.ledger-stored").await;
     }
     let has_level = shard.has(Feature::RequestsInLedger);
-    let noted = advance(&privacy.writer, |stages| {
+    let noted = update_erasure_stages(&privacy.writer, |stages| {
         if let Ok(last) = copied {
             stages.recorded = stages.recorded.max(last);
             stages.is_kept |= has_level;
@@ -237,7 +237,7 @@ async fn mark_erasures_final(privacy: &Privacy, place: &Place, stages: &Stages) 
         let is_waiting = stages.clean > stages.settled;
         return found.doubt.filter(|_| is_waiting).map_or(Ok(()), Err);
     }
-    let stored = advance(&privacy.writer, |stages| stages.settled = settled).await;
+    let stored = update_erasure_stages(&privacy.writer, |stages| stages.settled = settled).await;
     stored
         .map(drop)
         .map_err(|failure| Status::from(failure).message().to_owned())

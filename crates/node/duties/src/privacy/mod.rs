@@ -36,7 +36,7 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 
 /// The age at which an erasure that is still in some member's files raises an alarm.
-const LATE_ERASURE_MS: u64 = 3 * 86_400_000;
+const ERASURE_ALARM_AGE_MS: u64 = 3 * 86_400_000;
 
 /// The shared state of the privacy tasks: their progress, and what blocks them.
 pub struct Privacy {
@@ -172,7 +172,7 @@ impl Privacy {
         metrics::gauge!(ERASURE_UNCLEAN_SECONDS).set(Duration::from_millis(age_ms).as_secs_f64());
         let mut obstacles = self.erasure_blockers();
         obstacles.remove(&Stage::Final);
-        if let Some(oldest) = oldest.filter(|_| age_ms > LATE_ERASURE_MS) {
+        if let Some(oldest) = oldest.filter(|_| age_ms > ERASURE_ALARM_AGE_MS) {
             let first = format!(
                 "what was erased at {} is still in the files of a member",
                 time_text(oldest)
@@ -222,7 +222,7 @@ impl Privacy {
 
 /// Updates the stored record of how far the erasures have progressed. Returns the log index of the
 /// updated state.
-pub async fn advance(writer: &Writer, change: impl Fn(&mut Stages)) -> Result<u64, Failure> {
+pub async fn update_erasure_stages(writer: &Writer, change: impl Fn(&mut Stages)) -> Result<u64, Failure> {
     let changed = writer.change("the stages of erasures", ReadFreshness::Applied, |view| {
         let mut stages =
             schema::ledger::stages(&**view).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;

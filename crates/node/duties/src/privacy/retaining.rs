@@ -41,7 +41,7 @@ pub struct RetentionEffects {
 
 /// Scans the accounts after `after`, until it has found `found_max` accounts that have expired or
 /// have expired attributes.
-pub fn find(
+pub fn find_expired_accounts(
     rows: &RowView,
     rules: &Retention,
     safe_time: Millis,
@@ -152,7 +152,7 @@ fn next_step(
     row.value = progress;
     let request = |(account, change)| {
         reached!("retention.applied");
-        item_cleanup::request(number, &account, Operation::Privacy(change), "")
+        item_cleanup::internal_request(number, &account, Operation::Privacy(change), "")
     };
     Ok(Some(ScanStep {
         mutation: guarded_mutation(&row, &realm),

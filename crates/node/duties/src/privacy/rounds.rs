@@ -13,7 +13,7 @@ use holdfast_storage::schema::ledger::{self, Order};
 use holdfast_storage::schema::redaction::{self, Progress};
 use holdfast_wire::v1;
 
-use super::{Privacy, Stage, advance};
+use super::{Privacy, Stage, update_erasure_stages};
 use crate::LOG_CLOCK_TICK;
 use crate::runner::{ScanStep, Task};
 
@@ -42,7 +42,7 @@ pub async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> 
     {
         return Ok(());
     }
-    advance(&privacy.writer, |stages| stages.begun = stages.begun.max(number)).await?;
+    update_erasure_stages(&privacy.writer, |stages| stages.begun = stages.begun.max(number)).await?;
     loop {
         let rows_are_left = task
             .read(move |input| {
@@ -66,7 +66,7 @@ pub async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> 
         number,
         log_index: shard.group.applied_index(),
     };
-    let ordered = advance(&privacy.writer, |stages| {
+    let ordered = update_erasure_stages(&privacy.writer, |stages| {
         if stages.order().number < number {
             // Drop the compaction requests whose erased data is gone from all backups, except the
             // newest. That one is needed to notice if an older backup reappears.
@@ -120,7 +120,7 @@ pub async fn mark_compacted_erasures(privacy: &Privacy) -> Result<(), Failure> {
     privacy.set_erasure_blocker(Stage::Clean, (!late.is_empty()).then(|| late.join("; ")));
     let clean = members.iter().map(clean_of).min().unwrap_or(0).min(ordered);
     if clean > stages.clean {
-        advance(&privacy.writer, |stages| stages.clean = stages.clean.max(clean)).await?;
+        update_erasure_stages(&privacy.writer, |stages| stages.clean = stages.clean.max(clean)).await?;
         reached!("erasure.clean");
         tracing::info!(
             number = clean,

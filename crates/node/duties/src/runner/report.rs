@@ -19,7 +19,7 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(300);
 const STALL_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// A task's status shows temporary errors only once they have lasted this long, because each node
 /// start and each election causes some.
-const TRANSIENT_GRACE: Duration = Duration::from_secs(10);
+const TRANSIENT_ERROR_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct TaskReport {
@@ -87,7 +87,7 @@ impl TaskReport {
         }
         let first = self.failing.map_or(now, |(first, _)| first);
         self.is_shown &= self.failing.is_some();
-        if !is_temporary || now - first >= TRANSIENT_GRACE {
+        if !is_temporary || now - first >= TRANSIENT_ERROR_GRACE {
             (self.last_error, self.is_shown) = (Some((why, time)), true);
         }
         self.failing = Some((first, now));
@@ -169,7 +169,7 @@ mod tests {
             fail(&mut report, Reason::ClockSkew, "clock"),
             (false, "disk".into())
         );
-        sleep(TRANSIENT_GRACE).await;
+        sleep(TRANSIENT_ERROR_GRACE).await;
         assert_eq!(
             fail(&mut report, Reason::ClockSkew, "clock"),
             (true, "clock".into())

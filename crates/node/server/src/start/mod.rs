@@ -58,26 +58,26 @@ use tokio::time::Instant;
 use self::ports::{Listeners, Servers, serve};
 
 /// How long a shutdown waits for another node to take over leadership.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a shutdown waits for clients to disconnect. A client that watches this node's health,
 /// or has not sent anything yet, uses all of this time.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const CLIENT_DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for work in progress.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a shutdown waits until the last records of the audit log are stored.
-const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
+const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for the other nodes' connections to close.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The final log archiving ends at the latest this long after the shutdown began. The earlier
 /// shutdown steps take at most 21 s, and the later ones 4 s. The systemd unit and the Helm chart
 /// allow 60 s in all.
 const ARCHIVE_DEADLINE: Duration = Duration::from_secs(50);
 /// How long a shutdown waits for the last traces to be sent to the collector.
-const TRACES_TIMEOUT: Duration = Duration::from_secs(2);
+const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a read replica measures its staleness, in milliseconds. A read that tolerates one
 /// second of staleness then needs no round trip to the leader, however far away that is.
-const REPLICA_PROBE_MS: u64 = 250;
+const STALENESS_PROBE_INTERVAL_MS: u64 = 250;
 
 /// A running node.
 ///
@@ -134,7 +134,7 @@ pub async fn start(
     }
     let joined = Box::pin(bootstrap::wait_until_joined(observer.members.clone()));
     background.push(tokio::spawn(observer.node.fatal.clone().guard("joining", joined)));
-    background.push(tokio::spawn(log_leaders(observer.shard.clone())));
+    background.push(tokio::spawn(log_leader_changes(observer.shard.clone())));
     let node = observer.node.id();
     metrics::gauge!(UP_INFO, "version" => env!("CARGO_PKG_VERSION"), "node" => node.to_string()).set(1);
     tracing::info!(
@@ -246,14 +246,14 @@ impl NodeHandle {
     pub async fn shutdown(&self) {
         let (observer, began) = (&self.observer, Instant::now());
         if observer.node.fatal.reason().is_none() {
-            try_step_down(&observer.shard, began + TRANSFER_TIMEOUT).await;
+            try_step_down(&observer.shard, began + LEADER_TRANSFER_TIMEOUT).await;
             crash_point!("stop.handed-over").await;
         }
         observer.node.lifecycle.advance(Phase::Stopping);
         if observer.node.fatal.reason().is_none() {
             // Clients that do not disconnect (a watch stream, a dead client) keep their connections
             // until the end of the shutdown.
-            let staying = wait_for_servers(take_tasks(&self.public), DISCONNECT_TIMEOUT).await;
+            let staying = wait_for_servers(take_tasks(&self.public), CLIENT_DISCONNECT_TIMEOUT).await;
             add_tasks(&self.public, staying);
             let left = observer.node.tasks.idle(Deadline::after(DRAIN_TIMEOUT)).await;
             crash_point!("stop.drained").await;
@@ -264,7 +264,7 @@ impl NodeHandle {
                     "some requests did not finish in time; their callers see an unknown outcome"
                 );
             }
-            drop(tokio::time::timeout(AUDIT_TIMEOUT, audit::flush(&observer.calls)).await);
+            drop(tokio::time::timeout(AUDIT_FLUSH_TIMEOUT, audit::flush(&observer.calls)).await);
         }
         observer.node.lifecycle.advance(Phase::Stopped);
         for task in take_tasks(&self.background) {
@@ -274,7 +274,7 @@ impl NodeHandle {
         crash_point!("stop.left-the-group").await;
         let mut servers = take_tasks(&self.public);
         servers.extend(take_tasks(&self.internal));
-        for server in wait_for_servers(servers, CLOSE_TIMEOUT).await {
+        for server in wait_for_servers(servers, PEER_CLOSE_TIMEOUT).await {
             server.abort();
         }
         if observer.node.fatal.reason().is_none() {
@@ -287,7 +287,7 @@ impl NodeHandle {
             .await;
         }
         if let Some(exporter) = &observer.calls.exporter {
-            exporter.finish(TRACES_TIMEOUT).await;
+            exporter.finish(TRACE_FLUSH_TIMEOUT).await;
         }
         tracing::info!(node = observer.node.id(), "the node has stopped");
     }
@@ -322,7 +322,7 @@ fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
         location: config.location(),
         compresses_between_regions: config.cluster.compress_between_regions,
         staleness_probe_ms: match config.node.read_replica {
-            true => REPLICA_PROBE_MS,
+            true => STALENESS_PROBE_INTERVAL_MS,
             false => usual.staleness_probe_ms,
         },
         tls: tls.and_then(Tls::for_peers),
@@ -357,7 +357,7 @@ async fn stop_when_fatal(node: Arc<Node>) {
 }
 
 /// Logs the leader and its term whenever they change.
-async fn log_leaders(shard: Arc<Shard>) {
+async fn log_leader_changes(shard: Arc<Shard>) {
     let mut leadership = shard.group.leadership();
     let mut known = None;
     loop {

@@ -21,7 +21,7 @@ use holdfast_wire::status::{OutcomeView, Problem, Reason};
 const KEPT_AFTER_ACCOUNT_PURGE_TEXT: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
 const KEPT_AFTER_REALM_PURGE_TEXT: &str =
     "the realm's name, the ids of its accounts, and who changed which fields when";
-const ROLES: &[Role] = &[Role::Support];
+const RECEIPT_ROLES: &[Role] = &[Role::Support];
 
 /// The purged account or realm that a receipt is about.
 pub(super) struct ReceiptSubject {
@@ -61,14 +61,14 @@ impl SubjectLookup<'_> {
     }
 
     fn newest_realm(&self) -> Result<KnownRealm, Failure> {
-        KnownRealm::find(self.shard, self.view, (self.realm, None), (self.caller, ROLES))
+        KnownRealm::find(self.shard, self.view, (self.realm, None), (self.caller, RECEIPT_ROLES))
     }
 
     /// The purged realms with this name, oldest first. Empty if the caller lacks the role to see
     /// them.
     fn purged_realms(&self) -> Result<Vec<PurgedRealm>, Failure> {
         match rules::enforced_rules(self.shard)? {
-            Some(rules) if !rules.value.allow(self.caller.as_str(), None, ROLES) => Ok(Vec::new()),
+            Some(rules) if !rules.value.allow(self.caller.as_str(), None, RECEIPT_ROLES) => Ok(Vec::new()),
             _ => purged_realm::named(&**self.view, self.realm)
                 .map_err(|error| self.shard.stop_on_unreadable_row(&error)),
         }

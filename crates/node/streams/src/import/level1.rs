@@ -27,7 +27,7 @@ use crate::Streams;
 /// This many are executed before the results are returned.
 const SERIAL_ITEMS_PER_CALL: usize = 8;
 /// Maximum number of items in progress. Each of them is a call of its own for the leader.
-pub(super) const WINDOW_MAX: usize = 256;
+pub(super) const ITEMS_IN_PROGRESS_MAX: usize = 256;
 
 impl Import<'_> {
     /// Starts items that are sent separately.

@@ -74,7 +74,7 @@ pub(super) async fn send_purges(
         };
         let purges = found
             .into_iter()
-            .map(|(id, former)| to_change(&realm.id, id, former, subscription.include_accounts));
+            .map(|(id, former)| purge_change_message(&realm.id, id, former, subscription.include_accounts));
         let message = v1::WatchAccountsResponse {
             changes: purges.collect(),
             cursor: cursor.encode(&subscription.filter),
@@ -139,7 +139,7 @@ fn purged_error(realm: &PurgedRealm, result: &str) -> Failure {
         .into()
 }
 
-fn to_change(realm: &RealmId, id: AccountId, former: FormerAccount, with_account: bool) -> v1::AccountChange {
+fn purge_change_message(realm: &RealmId, id: AccountId, former: FormerAccount, with_account: bool) -> v1::AccountChange {
     let time = Millis(former.purge_time_ms);
     let tombstone = Account {
         deletion: Some(Deletion {

@@ -41,7 +41,7 @@ impl DisclosureQuotas {
         now: Instant,
     ) -> Result<(), Duration> {
         let mut new = name_hashes(accounts);
-        self.with_caller(caller, now, |seen| {
+        self.with_seen_accounts(caller, now, |seen| {
             new.retain(|account| !seen.accounts.contains(account));
             if !new.is_empty() && seen.accounts.len() + new.len() > limit {
                 return Err(seen.until - now);
@@ -54,7 +54,7 @@ impl DisclosureQuotas {
     /// Reserves one account of the caller's daily limit for a write. The error is as for
     /// [`Self::take`].
     pub(super) fn reserve(&self, caller: &str, limit: usize, now: Instant) -> Result<Reservation, Duration> {
-        self.with_caller(caller, now, |seen| {
+        self.with_seen_accounts(caller, now, |seen| {
             match seen.accounts.len() + Arc::strong_count(&seen.changing) <= limit {
                 true => Ok(seen.changing.clone()),
                 false => Err(seen.until - now),
@@ -64,10 +64,10 @@ impl DisclosureQuotas {
 
     /// Adds these accounts to the caller's count, even if that exceeds the limit.
     pub(super) fn count_accounts(&self, caller: &str, accounts: &[&str], now: Instant) {
-        self.with_caller(caller, now, |seen| seen.accounts.extend(name_hashes(accounts)));
+        self.with_seen_accounts(caller, now, |seen| seen.accounts.extend(name_hashes(accounts)));
     }
 
-    fn with_caller<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut SeenAccounts) -> T) -> T {
+    fn with_seen_accounts<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut SeenAccounts) -> T) -> T {
         let mut callers = self.0.lock();
         callers.retain(|_, seen| seen.until > now);
         change(callers.entry(caller.to_owned()).or_insert_with(|| SeenAccounts {
