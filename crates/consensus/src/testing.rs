@@ -28,14 +28,14 @@ where
         let fatal = FatalSink::new();
         let writer = LogWriter::start(engine.clone(), fatal.clone());
         // The log cache has size 0, so that every entry is read back from the engine.
-        let log = LogStore::open(engine.clone(), writer, shard, 0).map_err(read_failed)?;
+        let log = LogStore::open(engine.clone(), writer, shard, 0).map_err(storage_read_error)?;
         let (machine, _) =
-            StateMachine::open(engine, shard, log.clone(), 1 << 20, fatal).map_err(read_failed)?;
+            StateMachine::open(engine, shard, log.clone(), 1 << 20, fatal).map_err(storage_read_error)?;
         Ok((guard, log, machine))
     }
 }
 
-fn read_failed(error: std::io::Error) -> StorageError<TypeConfig> {
+fn storage_read_error(error: std::io::Error) -> StorageError<TypeConfig> {
     StorageError::from_io_error(openraft::ErrorSubject::Logs, openraft::ErrorVerb::Read, error)
 }
 

@@ -85,7 +85,7 @@ pub(crate) fn entries_trace_parent(entries: &[LogEntry]) -> String {
 }
 
 /// Logs the changes that have arrived at `node`.
-pub(crate) fn log_arrival(node: NodeId, entries: &[LogEntry]) {
+pub(crate) fn log_received_entries(node: NodeId, entries: &[LogEntry]) {
     if !tracing::enabled!(tracing::Level::DEBUG) {
         return;
     }

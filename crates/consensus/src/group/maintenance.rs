@@ -25,7 +25,7 @@ use crate::log::change_count::ChangeCount;
 use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
 use crate::members::quorum::{is_majority, members_heard_since, probe};
-use crate::members::{best_successor, caught_up, quorum_timeout};
+use crate::members::{best_successor, caught_up_members, quorum_timeout};
 use crate::metric_definitions::{
     LEADER_CHANGES_TOTAL, RAFT_IS_LEADER, RAFT_SLOW_DISK_HANDOVERS_TOTAL, RAFT_TERM,
 };
@@ -243,7 +243,7 @@ impl Maintenance {
                 }
                 return;
             }
-            *self.peers.caught_up.lock() = caught_up(&metrics, quorum_timeout(&self.peers));
+            *self.peers.caught_up.lock() = caught_up_members(&metrics, quorum_timeout(&self.peers));
             self.snapshot_and_purge_log(&metrics, &mut purges).await;
             applied.release_view();
             self.note_own_log_position(&metrics);
@@ -414,7 +414,7 @@ impl Maintenance {
         handed_over_at: &mut Option<Instant>,
     ) {
         let limit = Duration::from_millis(self.config.election_timeout_ms_max);
-        let stuck = self.writer.sync_age().is_some_and(|age| age > limit);
+        let stuck = self.writer.current_sync_duration().is_some_and(|age| age > limit);
         let recently = handed_over_at.is_some_and(|at| at.elapsed() < limit);
         if !stuck || recently {
             return;

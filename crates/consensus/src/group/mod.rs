@@ -529,7 +529,7 @@ impl Group {
                 .iter()
                 .map(|voters| voters.iter().copied().collect())
                 .collect(),
-            sync_age_ms: self.inner.writer.sync_age().map(millis),
+            sync_age_ms: self.inner.writer.current_sync_duration().map(millis),
             log_requests: self.inner.writer.pending_requests(),
             readers: self.inner.barrier.waiting_reader_count(),
             recovered: *self.inner.recovered.borrow(),

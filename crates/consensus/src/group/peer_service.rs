@@ -39,7 +39,7 @@ use crate::reads::leader_rounds::{FollowerReadRounds, FollowerVote};
 use crate::reads::leader_state::LeaderError;
 use crate::runtime::{stopped, timeout};
 use crate::snapshot::SnapshotData;
-use crate::snapshot::incoming::{SILENCE_MAX, next_part};
+use crate::snapshot::incoming::{SENDER_SILENCE_TIMEOUT, next_part};
 use crate::trace;
 use crate::type_config::{Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -235,7 +235,7 @@ impl PeerService {
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Status> {
         match self.inner.fatal.unless_failed(work).await {
-            Some(answer) => answer.map_err(raft_stopped),
+            Some(answer) => answer.map_err(raft_stopped_status),
             None => Err(failed_status(self.inner.fatal.reason())),
         }
     }
@@ -318,7 +318,7 @@ impl PeerService {
         let ttl = Duration::from_millis(u64::from(deadline_ms));
         let result = match timeout(ttl, self.inner.rounds.join_with_vote(vouched)).await {
             Ok(Ok(id)) => {
-                self.inner.peers.commit_notices.expedite(id.index);
+                self.inner.peers.commit_notices.send_undelayed_through(id.index);
                 Kind::ReadLogId(convert::log_id_to_wire(&id))
             }
             Ok(Err(LeaderError::NotLeader(leader))) => Kind::NotLeader(wire::NotLeader {
@@ -354,7 +354,7 @@ impl PeerService {
 
     /// The last row of an offered snapshot that this node already has, so that the transfer can
     /// resume.
-    async fn answer_offer(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
+    async fn answer_snapshot_offer(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
         let peers = &self.inner.peers;
         // Reject a deposed leader's snapshot: accepting it would delete the rows already received
         // from the new leader.
@@ -410,7 +410,7 @@ fn dry_run_status(error: LocalDryRunError) -> Status {
     }
 }
 
-fn raft_stopped(error: impl std::fmt::Display) -> Status {
+fn raft_stopped_status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("Raft has stopped on this node: {error}"))
 }
 
@@ -427,14 +427,14 @@ impl peer_service_server::PeerService for PeerService {
         self.check_header(first.header.take(), "stream_append")?;
         let first = convert::append_from_wire(first)?;
         let node = self.inner.peers.config.node_id;
-        trace::log_arrival(node, &first.entries);
+        trace::log_received_entries(node, &first.entries);
         // A request that does not decode ends the stream. Raft answers all requests before it, and
         // none after it.
         let rest = requests.scan((), move |(), request| {
             let request = request.and_then(convert::append_from_wire);
             futures::future::ready(match request {
                 Ok(request) => {
-                    trace::log_arrival(node, &request.entries);
+                    trace::log_received_entries(node, &request.entries);
                     Some(request)
                 }
                 Err(status) => {
@@ -448,7 +448,7 @@ impl peer_service_server::PeerService for PeerService {
             .inner
             .raft
             .stream_append(requests)
-            .map(|result| result.map(convert::append_reply_to_wire).map_err(raft_stopped))
+            .map(|result| result.map(convert::append_reply_to_wire).map_err(raft_stopped_status))
             .boxed();
         // Raft may have produced a reply before the node failed. The reply must not be sent after
         // the failure.
@@ -556,7 +556,7 @@ impl peer_service_server::PeerService for PeerService {
         // snapshot that was received.
         let busy = applied.incoming.is_busy();
         let last_row = match offer.filter(|_| !busy) {
-            Some(offer) => self.answer_offer(offer).await?,
+            Some(offer) => self.answer_snapshot_offer(offer).await?,
             None => None,
         };
         let (steps, received_bytes, installed_bytes) = applied.incoming.progress.read();
@@ -640,7 +640,7 @@ impl peer_service_server::PeerService for PeerService {
                 rehearsal.execute(&entry).map_err(dry_run_status)?;
             }
             tokio::task::yield_now().await;
-            let message = timeout(SILENCE_MAX, requests.message()).await;
+            let message = timeout(SENDER_SILENCE_TIMEOUT, requests.message()).await;
             next = message.map_err(|_| Status::deadline_exceeded("the sender stopped sending entries"))??;
         }
         reached!("peer.rehearsed");

@@ -20,7 +20,7 @@ use crate::network::peers::ChannelKind;
 use crate::runtime::{timeout, timeout_at};
 
 /// Number of bytes of entries that are read at a time.
-const READ_BYTES: usize = 1 << 20;
+const DRY_RUN_READ_BYTES: usize = 1 << 20;
 /// How long a voter may take for a dry run of log entries. A dead connection ends it much earlier.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -127,7 +127,7 @@ impl Group {
         let (mut next, end) = (applied + 1, self.inner.applied.next_index());
         // If the log cannot be read, the node stops, and the stream ends early.
         let requests = std::iter::from_fn(move || {
-            let entries = (next < end).then(|| log.read(next, end, READ_BYTES))?.ok()?;
+            let entries = (next < end).then(|| log.read(next, end, DRY_RUN_READ_BYTES))?.ok()?;
             next = entries.last()?.log_id.index + 1;
             Some(wire::RehearseRequest {
                 header: header.take(),
@@ -164,7 +164,7 @@ impl Group {
             let entries = self
                 .inner
                 .log
-                .read(rehearsal.digest().index + 1, last + 1, READ_BYTES);
+                .read(rehearsal.digest().index + 1, last + 1, DRY_RUN_READ_BYTES);
             let entries = entries.map_err(|error| failed(&error))?;
             if entries.is_empty() {
                 break;

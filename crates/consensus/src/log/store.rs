@@ -29,9 +29,9 @@ use crate::runtime::yield_to_others;
 use crate::type_config::{LogEntry, LogId, Payload, TypeConfig, Vote};
 
 /// The maximum number of bytes in one log read for replication or for the state machine.
-const REQUEST_BYTES_MAX: usize = 1 << 20;
+const LOG_READ_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of entries that the state machine reads ahead.
-const APPLY_ENTRIES_MAX: u64 = 256;
+const READ_AHEAD_ENTRIES_MAX: u64 = 256;
 /// The average size of a change is computed only from at least this many changes or bytes.
 const SAMPLE_CHANGES_MIN: u64 = 1_000;
 const SAMPLE_BYTES_MIN: usize = 8 << 20;
@@ -260,7 +260,7 @@ impl LogStore {
         {}
         if ahead.is_empty() {
             *ahead = self
-                .read(stub.index, stub.index + APPLY_ENTRIES_MAX, REQUEST_BYTES_MAX)?
+                .read(stub.index, stub.index + READ_AHEAD_ENTRIES_MAX, LOG_READ_BYTES_MAX)?
                 .into();
         }
         let entry = ahead.pop_front().filter(|entry| entry.log_id == stub);
@@ -421,7 +421,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     /// at `start` has been purged, this returns none, so that openraft sends a heartbeat instead of
     /// a log with a gap.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        let entries = self.read(start, end, REQUEST_BYTES_MAX)?;
+        let entries = self.read(start, end, LOG_READ_BYTES_MAX)?;
         if entries.first().is_none_or(|first| first.log_id.index == start) {
             return Ok(entries);
         }
@@ -448,7 +448,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
                     // thread.
                     yield_to_others().await;
                 }
-                let read = store.read(next, end.min(next + APPLY_ENTRIES_MAX), REQUEST_BYTES_MAX)?;
+                let read = store.read(next, end.min(next + READ_AHEAD_ENTRIES_MAX), LOG_READ_BYTES_MAX)?;
                 ready.extend(read.into_iter().map(LogEntry::into_stub));
             }
             Ok(ready.pop_front().map(|entry: LogEntry| {

@@ -239,7 +239,7 @@ impl LogWriter {
     }
 
     /// Duration of the running write and sync so far, including the wait for a stalled engine.
-    pub(crate) fn sync_age(&self) -> Option<Duration> {
+    pub(crate) fn current_sync_duration(&self) -> Option<Duration> {
         self.busy_since.lock().map(|started| started.elapsed())
     }
 }

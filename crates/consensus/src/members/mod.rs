@@ -558,7 +558,7 @@ fn check_expected_membership(
 
 /// The other members that are close to the end of the log and have answered this leader in the last
 /// `within`.
-pub(crate) fn caught_up(metrics: &RaftMetrics<TypeConfig>, within: Duration) -> Vec<NodeId> {
+pub(crate) fn caught_up_members(metrics: &RaftMetrics<TypeConfig>, within: Duration) -> Vec<NodeId> {
     let (Some(replication), Some(since)) = (&metrics.replication, Instant::now().checked_sub(within)) else {
         return Vec::new();
     };

@@ -38,7 +38,7 @@ pub(crate) struct CommitNotices {
 impl CommitNotices {
     /// Sends commit notifications without delay until the members know that the entry at `index` is
     /// committed.
-    pub(crate) fn expedite(&self, index: u64) {
+    pub(crate) fn send_undelayed_through(&self, index: u64) {
         self.awaited.send_if_modified(|awaited| {
             let is_higher = index > *awaited;
             *awaited = index.max(*awaited);
@@ -48,8 +48,8 @@ impl CommitNotices {
 
     /// Delays the commit notifications among the requests for a member. `requests` are those after
     /// `first`.
-    pub(crate) fn delay<S: Stream<Item = Request>>(&self, first: &Request, requests: S) -> DelayedStream<S> {
-        DelayedStream {
+    pub(crate) fn delay<S: Stream<Item = Request>>(&self, first: &Request, requests: S) -> CoalescedRequests<S> {
+        CoalescedRequests {
             requests: requests.fuse(),
             awaited: self.awaited.subscribe(),
             announced: commit_index(first),
@@ -60,7 +60,7 @@ impl CommitNotices {
 
 /// The replication requests for one member, without the commit notifications that a later request
 /// has made redundant.
-pub(crate) struct DelayedStream<S> {
+pub(crate) struct CoalescedRequests<S> {
     requests: Fuse<S>,
     awaited: watch::Receiver<u64>,
     /// The commit index in the last request that was sent.
@@ -74,7 +74,7 @@ struct PendingNotice {
     due: BoxFuture<'static, ()>,
 }
 
-impl<S: Stream<Item = Request> + Unpin> DelayedStream<S> {
+impl<S: Stream<Item = Request> + Unpin> CoalescedRequests<S> {
     /// Holds back a commit notification. If it replaces an earlier notification, the earlier
     /// deadline still applies.
     fn defer_notice(&mut self, notice: Request) {
@@ -109,7 +109,7 @@ impl<S: Stream<Item = Request> + Unpin> DelayedStream<S> {
     }
 }
 
-impl<S: Stream<Item = Request> + Unpin> Stream for DelayedStream<S> {
+impl<S: Stream<Item = Request> + Unpin> Stream for CoalescedRequests<S> {
     type Item = Request;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Request>> {
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    type SentRequests = DelayedStream<mpsc::UnboundedReceiver<Request>>;
+    type SentRequests = CoalescedRequests<mpsc::UnboundedReceiver<Request>>;
 
     /// A stream whose member has the entries up to 5, and knows that 3 is committed. The notice
     /// that 4 is committed comes next.
@@ -206,9 +206,9 @@ mod tests {
     async fn only_a_notice_that_a_read_needs_is_sent_at_once() {
         let notices = CommitNotices::default();
         let (raft, mut sent) = stream(&notices);
-        notices.expedite(3);
+        notices.send_undelayed_through(3);
         assert_eq!(ready_request(&mut sent), None);
-        notices.expedite(4);
+        notices.send_undelayed_through(4);
         assert_eq!(ready_request(&mut sent), Some((0, 4)));
         raft.unbounded_send(request(5, 5, 5)).unwrap();
         assert_eq!(ready_request(&mut sent), None);
@@ -217,8 +217,8 @@ mod tests {
     #[tokio::test]
     async fn a_read_may_ask_before_the_notice_exists() {
         let notices = CommitNotices::default();
-        notices.expedite(4);
-        notices.expedite(2);
+        notices.send_undelayed_through(4);
+        notices.send_undelayed_through(2);
         let (_raft, mut sent) = stream(&notices);
         assert_eq!(ready_request(&mut sent), Some((0, 4)));
     }

@@ -53,7 +53,7 @@ impl Network {
                 reached!("network.heartbeat-answered-late");
                 Ok(Ok(matched))
             }
-            (_, None) => Err(self.timed_out(RPCTypes::AppendEntries, patience)),
+            (_, None) => Err(self.timeout_error(RPCTypes::AppendEntries, patience)),
         }
     }
 

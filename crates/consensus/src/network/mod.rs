@@ -141,11 +141,11 @@ impl Network {
         match timeout(ttl, answer).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.error(&status)),
-            Err(_) => Err(self.timed_out(action, ttl)),
+            Err(_) => Err(self.timeout_error(action, ttl)),
         }
     }
 
-    fn timed_out(&self, action: RPCTypes, ttl: Duration) -> RpcError {
+    fn timeout_error(&self, action: RPCTypes, ttl: Duration) -> RpcError {
         RPCError::Timeout(Timeout {
             action,
             id: self.peers.config.node_id,
@@ -254,7 +254,7 @@ impl Network {
         };
         reached!("network.replication-unanswered");
         self.peers.disconnect(&self.address(), ChannelKind::Replication);
-        Err(self.timed_out(RPCTypes::AppendEntries, limit))
+        Err(self.timeout_error(RPCTypes::AppendEntries, limit))
     }
 
     async fn replicate<S>(&self, mut input: S) -> Result<BoxStream<'static, AppendResult>, RpcError>
@@ -374,7 +374,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let mut client = self.client()?;
         let check = || match self.peers.restraint.allows_pre_vote(rpc.vote.leader_id.term) {
             true => Ok(()),
-            false => Err(self.timed_out(RPCTypes::Vote, ttl)),
+            false => Err(self.timeout_error(RPCTypes::Vote, ttl)),
         };
         check()?;
         let reply = self.call(RPCTypes::Vote, ttl, client.pre_vote(request)).await?;

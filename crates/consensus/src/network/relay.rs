@@ -25,7 +25,7 @@ use crate::status::SnapshotStep;
 use crate::type_config::Vote;
 
 /// How often the sender reports its progress to the leader.
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a member that relays a snapshot may take to apply the log up to the leader's snapshot.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -76,7 +76,7 @@ impl Network {
                 tracing::info!(node = self.target, sender, "a near member has sent the snapshot");
                 return Ok(reply);
             } else if report.installing {
-                deliveries.note_heard(self.target);
+                deliveries.note_progress_reply(self.target);
                 deliveries.note_installing(self.target, report.share);
             } else if report.sent_bytes > sent_bytes {
                 deliveries.note_sent(self.target, report.sent_bytes - sent_bytes, report.share);
@@ -114,11 +114,11 @@ pub(crate) async fn relay_snapshot_for_leader(
         return Err(Status::internal("an incoming snapshot cannot be forwarded"));
     };
     let network = factory.network(receiver, addresses, ChannelKind::Snapshot);
-    let transfer = async move { network.deliver(&vote, &snapshot.meta, view).await }.boxed();
+    let transfer = async move { network.send_until_installed(&vote, &snapshot.meta, view).await }.boxed();
     let state = Some((transfer, RelayGuard(peers.clone(), receiver)));
     let replies = futures::stream::unfold(state, move |state| async move {
         let (mut transfer, relaying) = state?;
-        match timeout(REPORT_INTERVAL, &mut transfer).await {
+        match timeout(PROGRESS_REPORT_INTERVAL, &mut transfer).await {
             Ok(ended) => Some((ended.map(|reply| final_relay_reply(reply, &vote)), None)),
             Err(_) => Some((Ok(relaying.progress()), Some((transfer, relaying)))),
         }

@@ -23,9 +23,9 @@ const QUEUED_REQUESTS_MAX: usize = 64;
 pub(crate) struct RequestStream<Q, A> {
     questions: mpsc::Sender<Q>,
     answers: Responses<A>,
-    /// The send times of the unanswered requests. Callers keep this list short: they send again
-    /// only after an answer, or close the stream once it has been [silent](Self::silent_for) for
-    /// too long.
+    /// The send times of the unanswered requests. The list stays short, because callers either wait
+    /// for an answer before they send again, or close the stream once [`Self::oldest_request_age`]
+    /// is too high.
     owed: VecDeque<Instant>,
 }
 
@@ -69,7 +69,7 @@ impl<Q: Send + 'static, A> RequestStream<Q, A> {
     }
 
     /// How long the oldest unanswered request has waited.
-    pub(crate) fn silent_for(&self) -> Duration {
+    pub(crate) fn oldest_request_age(&self) -> Duration {
         self.owed.front().map_or(Duration::ZERO, Instant::elapsed)
     }
 

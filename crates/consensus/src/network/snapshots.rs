@@ -33,7 +33,7 @@ use crate::snapshot::stream::chunk_bytes;
 use crate::type_config::{Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 /// How often the progress of a snapshot is checked.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before the next attempt to send the same snapshot.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -111,12 +111,12 @@ impl Network {
                 }
             }
         }
-        self.deliver(vote, meta, view).await
+        self.send_until_installed(vote, meta, view).await
     }
 
     /// Sends a snapshot, and resumes it after failures until the member has installed it or only a
     /// new snapshot can succeed. `None`: the member has installed it, but its answer was lost.
-    pub(super) async fn deliver(
+    pub(super) async fn send_until_installed(
         &self,
         vote: &Vote,
         meta: &SnapshotMeta,
@@ -230,9 +230,9 @@ impl Network {
         let mut install = InstallProgress::begin();
         loop {
             if broken.is_some() {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep(PROGRESS_POLL_INTERVAL).await;
             } else {
-                match timeout(POLL_INTERVAL, &mut answer).await {
+                match timeout(PROGRESS_POLL_INTERVAL, &mut answer).await {
                     Ok(Ok(response)) => return Ok(Some(response.into_inner())),
                     Ok(Err(status)) => broken = Some(status),
                     Err(_) => {}
@@ -334,7 +334,7 @@ impl Network {
             Err(status) => status.code() == Code::Unimplemented,
         };
         if answers {
-            self.peers.deliveries.note_heard(self.target);
+            self.peers.deliveries.note_progress_reply(self.target);
         }
         reply
     }

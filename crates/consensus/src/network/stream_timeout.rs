@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const LINK_BYTES_PER_SECOND: u32 = 50_000;
 /// The maximum factor by which timeouts can raise the allowed transfer time. A link that needs more
 /// would be saturated by heartbeats alone.
-const MULTIPLIER_MAX: u32 = 16;
+const TRANSFER_TIME_FACTOR_MAX: u32 = 16;
 /// Only requests of at least this size adjust the timeout, because smaller ones say nothing about
 /// the speed of a link.
 const SAMPLE_BYTES_MIN: usize = 16 << 10;
@@ -85,7 +85,7 @@ impl PendingRequests {
         if bytes >= SAMPLE_BYTES_MIN {
             self.slowness
                 .0
-                .store(MULTIPLIER_MAX.min(2 * slowness), Ordering::Relaxed);
+                .store(TRANSFER_TIME_FACTOR_MAX.min(2 * slowness), Ordering::Relaxed);
         }
         Some(limit)
     }

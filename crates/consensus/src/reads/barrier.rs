@@ -57,7 +57,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// rest is left for retries.
 const ATTEMPT_TIMEOUT_DIVISOR: u32 = 4;
 /// Maximum number of remembered ReadIndex rounds whose index is not applied yet.
-const ROUNDS_KEPT_MAX: usize = 64;
+const UNAPPLIED_ROUNDS_MAX: usize = 64;
 
 struct Reader {
     deadline: Instant,
@@ -100,7 +100,7 @@ impl RoundHistory {
         while self.0.back().is_some_and(|(_, last)| *last >= index) {
             self.0.pop_back();
         }
-        if self.0.len() == ROUNDS_KEPT_MAX {
+        if self.0.len() == UNAPPLIED_ROUNDS_MAX {
             self.0.remove(1);
         }
         self.0.push_back((began, index));
@@ -615,7 +615,7 @@ mod tests {
                 "round {number}"
             );
         }
-        assert_eq!(points.0.len(), ROUNDS_KEPT_MAX);
+        assert_eq!(points.0.len(), UNAPPLIED_ROUNDS_MAX);
         let newest = points.newest_applied_round_start(1_006).unwrap();
         assert!(newest > began(900), "what is applied is forgotten");
         assert_eq!(points.0.len(), 1);

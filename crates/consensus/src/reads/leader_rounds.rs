@@ -272,7 +272,7 @@ impl Voter {
         if self
             .stream
             .as_ref()
-            .is_some_and(|stream| stream.silent_for() > silence_max)
+            .is_some_and(|stream| stream.oldest_request_age() > silence_max)
         {
             reached!("barrier.silent-stream-closed");
             self.stream = None;

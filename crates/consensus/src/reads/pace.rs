@@ -12,7 +12,7 @@ use crate::reads::leader_rounds::CONCURRENT_READ_ROUNDS;
 /// The interval between two ReadIndex rounds on a member that is far from the leader.
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of rounds in progress. It is enough for any distance on Earth.
-const ROUNDS_MAX: usize = 48;
+const ROUNDS_IN_FLIGHT_MAX: usize = 48;
 
 /// Paces a member's read rounds by its measured round-trip time to the leader.
 #[derive(Debug, Default, Clone, Copy)]
@@ -37,7 +37,7 @@ impl RoundPacer {
     /// The maximum number of ReadIndex rounds that may be in flight now.
     pub(super) fn concurrent_rounds_max(&self) -> usize {
         match self.round_interval() {
-            Some(spacing) => (self.round_trip().div_duration_f64(spacing) as usize + 2).min(ROUNDS_MAX),
+            Some(spacing) => (self.round_trip().div_duration_f64(spacing) as usize + 2).min(ROUNDS_IN_FLIGHT_MAX),
             None => CONCURRENT_READ_ROUNDS,
         }
     }
@@ -64,6 +64,6 @@ mod tests {
         };
         assert_eq!(after([1, 900, 900]), (2, None));
         assert_eq!(after([155, 170, 400]), (17, Some(ROUND_INTERVAL)));
-        assert_eq!(after([5_000; 3]), (ROUNDS_MAX, Some(ROUND_INTERVAL)));
+        assert_eq!(after([5_000; 3]), (ROUNDS_IN_FLIGHT_MAX, Some(ROUND_INTERVAL)));
     }
 }

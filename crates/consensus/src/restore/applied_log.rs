@@ -18,7 +18,7 @@ use crate::status::LogPosition;
 use crate::type_config::{LogEntry, Payload};
 
 /// Number of bytes to read before yielding to other tasks.
-const READ_BYTES: usize = 1 << 20;
+const BYTES_PER_YIELD: usize = 1 << 20;
 
 /// The applied entries of this node's log.
 #[derive(Clone)]
@@ -56,7 +56,7 @@ impl AppliedLog {
         // The entry before the first one is read as well, for its term.
         let mut next = from.saturating_sub(1);
         while next < end && bytes < bytes_max {
-            let read = self.log.read(next, end, READ_BYTES)?;
+            let read = self.log.read(next, end, BYTES_PER_YIELD)?;
             let (Some(first), Some(last)) = (read.first(), read.last()) else {
                 break;
             };
@@ -182,13 +182,13 @@ mod tests {
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(1).open().unwrap());
         let writer = LogWriter::start(engine.clone(), FatalSink::new());
         let mut log = LogStore::open(engine, writer, ShardId(0), 1 << 20).unwrap();
-        let large = EncodedCommand(Bytes::from(vec![0; READ_BYTES]));
+        let large = EncodedCommand(Bytes::from(vec![0; BYTES_PER_YIELD]));
         let entry = |index| LogEntry::new(log_id(1, index), Payload::Normal(large.clone()));
         log.append((0..6).map(entry), IOFlushed::noop()).await.unwrap();
         let applied = Applied::empty();
         applied.advance_to(5);
         let reader = AppliedLog::new(log, applied);
-        let asked = 2 * READ_BYTES;
+        let asked = 2 * BYTES_PER_YIELD;
         for from in [0, 1, 2] {
             let part = reader.read(from, asked).await.unwrap().unwrap();
             assert_eq!((part.first(), part.last().index), (from, from + 1));

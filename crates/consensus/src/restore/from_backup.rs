@@ -339,7 +339,7 @@ impl RowLoader {
         for family in Family::STATE {
             engine.staging().clear(family).await?;
         }
-        staging::check_room(&**engine, disk_bytes).await??;
+        staging::check_disk_space(&**engine, disk_bytes).await??;
         let stager = Stager::resume(engine.clone(), source).await?;
         Ok(RowLoader {
             after: stager.last_row(),

@@ -134,7 +134,7 @@ impl Replay {
         digest: Option<[u8; 16]>,
     ) -> Result<(), ReplayError> {
         let end = stored.last().and_then(|last| entry::decode(last).ok());
-        let mut entries = self.decode_next(previous_term, stored)?;
+        let mut entries = self.decode_next_entries(previous_term, stored)?;
         // Ignore the digest of an archive file that ends before the entries replayed so far.
         let is_new = |index| index == self.last.index && index > self.compared;
         let digest = digest.filter(|_| end.is_some_and(|end| is_new(end.log_id.index)));
@@ -194,7 +194,7 @@ impl Replay {
     }
 
     /// Decodes the entries that come next, and checks that they continue the same log.
-    fn decode_next(&mut self, previous_term: u64, stored: Vec<Bytes>) -> Result<Vec<LogEntry>, ReplayError> {
+    fn decode_next_entries(&mut self, previous_term: u64, stored: Vec<Bytes>) -> Result<Vec<LogEntry>, ReplayError> {
         let mut term = previous_term;
         let mut entries = Vec::with_capacity(stored.len());
         for bytes in stored {

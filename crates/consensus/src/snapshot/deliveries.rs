@@ -22,7 +22,7 @@ use crate::status::{SnapshotStatus, SnapshotStep};
 const DURATION_BEFORE_ESTIMATE: Duration = Duration::from_secs(2);
 /// If a member has been silent for this long, its status no longer shows the snapshot transfer. The
 /// transfer may still succeed, because the member may be restarting.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const RECEIVER_SILENCE_MAX: Duration = Duration::from_secs(20);
 /// A member's refusal of a snapshot is forgotten after this time. The leader offers the snapshot
 /// again every second.
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5);
@@ -82,7 +82,7 @@ impl SnapshotTransfers {
     }
 
     /// Notes that the member answered a progress request.
-    pub(crate) fn note_heard(&self, node: NodeId) {
+    pub(crate) fn note_progress_reply(&self, node: NodeId) {
         if let Some(delivery) = self.lock().get_mut(&node) {
             delivery.heard_at = Instant::now();
         }
@@ -173,7 +173,7 @@ impl SnapshotTransfers {
         let deliveries = self.lock();
         let delivery = deliveries
             .get(&node)
-            .filter(|delivery| !delivery.installed && now.duration_since(delivery.heard_at) < SILENCE_MAX)?;
+            .filter(|delivery| !delivery.installed && now.duration_since(delivery.heard_at) < RECEIVER_SILENCE_MAX)?;
         Some(SnapshotStatus {
             step: delivery.step,
             sent_bytes: delivery.sent_bytes,
@@ -278,14 +278,14 @@ mod tests {
         let deliveries = SnapshotTransfers::default();
         deliveries.note_start(4, 700);
         deliveries.note_sent(4, 1_000, 1.0);
-        let later = Instant::now() + SILENCE_MAX;
+        let later = Instant::now() + RECEIVER_SILENCE_MAX;
         assert_eq!(deliveries.status_at(4, later), None);
         assert_eq!(
             deliveries.log_retention_points(|_| None, 0, IDLE_TIMEOUT),
             BTreeMap::from([(4, 700)]),
             "it may complete the installation after a restart"
         );
-        deliveries.note_heard(4);
+        deliveries.note_progress_reply(4);
         assert!(deliveries.status(4).is_some());
     }
 }

@@ -21,13 +21,13 @@ use tonic::Status;
 
 use crate::disk::codec::{self, StagedTableMetadata};
 use crate::runtime::timeout;
-use crate::snapshot::staging::{Stager, check_room};
+use crate::snapshot::staging::{Stager, check_disk_space};
 use crate::snapshot::stream::{ChunkVerifier, chunk_bytes, row_key_to_wire};
 use crate::snapshot::{Progress, SnapshotData};
 
 /// A node stops receiving a snapshot, or log entries for a dry run, if the sender is silent for
 /// this long.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(20);
+pub(crate) const SENDER_SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The lock on the staged table files. It also gives access to their [`Stager`], if one exists.
 pub(crate) type StagerGuard = OwnedMutexGuard<Option<Stager>>;
@@ -71,7 +71,7 @@ impl IncomingSnapshot {
     ) -> Result<Option<wire::RowPlace>, Status> {
         let source = snapshot_source_id(offer.term, offer.last_index);
         let mut turn = self.lock_stager()?;
-        let room = check_room(&*self.engine, offer.disk_bytes)
+        let room = check_disk_space(&*self.engine, offer.disk_bytes)
             .await
             .map_err(staging_status)?;
         if room.is_err() || turn.as_ref().is_none_or(|stager| stager.source() != source) {
@@ -96,7 +96,7 @@ impl IncomingSnapshot {
             close_stager(&mut turn).await.map_err(staging_status)?;
             match begin {
                 StagingStart::Offered(disk_bytes) => {
-                    if let Err(no_room) = check_room(&*engine, disk_bytes).await.map_err(staging_status)? {
+                    if let Err(no_room) = check_disk_space(&*engine, disk_bytes).await.map_err(staging_status)? {
                         // Delete the tables staged by an earlier attempt, so that they do not keep
                         // the disk full.
                         engine.staging().discard(0).await.map_err(staging_status)?;
@@ -231,7 +231,7 @@ fn staging_status(error: EngineError) -> Status {
 pub(crate) async fn next_part(
     chunks: &mut (impl Stream<Item = Result<wire::SnapshotChunk, Status>> + Unpin),
 ) -> Result<Option<Part>, Status> {
-    match timeout(SILENCE_MAX, chunks.try_next()).await {
+    match timeout(SENDER_SILENCE_TIMEOUT, chunks.try_next()).await {
         Ok(Ok(Some(chunk))) => match chunk.part {
             Some(part) => Ok(Some(part)),
             None => Err(Status::invalid_argument(

@@ -93,9 +93,9 @@ impl OutgoingSnapshot {
 
 /// What [`read_chunks`] returns: the next chunks, the fraction of all rows read so far, and the
 /// reader for the rest.
-type ReadResult = Result<(Vec<Part>, f64, Chunks), EngineError>;
+type ChunkReadResult = Result<(Vec<Part>, f64, Chunks), EngineError>;
 
-fn read_chunks(mut chunks: Chunks) -> BoxFuture<'static, ReadResult> {
+fn read_chunks(mut chunks: Chunks) -> BoxFuture<'static, ChunkReadResult> {
     run_blocking(move || {
         let parts = std::iter::from_fn(|| chunks.next_chunk().transpose());
         let parts = parts.take(CHUNKS_PER_SCAN).collect::<Result<_, _>>()?;
@@ -106,7 +106,7 @@ fn read_chunks(mut chunks: Chunks) -> BoxFuture<'static, ReadResult> {
 /// The messages of one attempt.
 pub(crate) struct SendAttempt {
     ready: VecDeque<Part>,
-    reading: Option<BoxFuture<'static, ReadResult>>,
+    reading: Option<BoxFuture<'static, ChunkReadResult>>,
     share: Option<f64>,
     sent: Arc<Mutex<SentRows>>,
 }

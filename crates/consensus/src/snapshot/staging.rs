@@ -160,7 +160,7 @@ pub struct NotEnoughDiskSpace {
 
 /// Checks that the disk has `needed_bytes` free for a snapshot or a backup. Staged tables count as
 /// free space, because they are either reused or deleted first.
-pub(crate) async fn check_room(
+pub(crate) async fn check_disk_space(
     engine: &dyn Engine,
     needed_bytes: u64,
 ) -> Result<Result<(), NotEnoughDiskSpace>, EngineError> {
@@ -306,8 +306,8 @@ mod tests {
         let row = (Bytes::from("key"), Bytes::from(vec![0; 2 << 20]));
         stager.add(Family::Account, vec![row]).await.unwrap();
         stager.finish().await.unwrap();
-        assert_eq!(check_room(&*engine, 3 << 20).await.unwrap(), Ok(()));
-        let refused = check_room(&*engine, 5 << 20).await.unwrap().unwrap_err();
+        assert_eq!(check_disk_space(&*engine, 3 << 20).await.unwrap(), Ok(()));
+        let refused = check_disk_space(&*engine, 5 << 20).await.unwrap().unwrap_err();
         let told = refused.to_string();
         assert!(
             told.contains("needs 5 MiB") && told.contains("only 3 MiB"),

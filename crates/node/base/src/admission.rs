@@ -25,8 +25,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireEr
 use crate::failure::Failure;
 use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 
-/// All imports together may use `1 / IMPORT_DIVISOR` of the memory budget.
-const IMPORT_DIVISOR: u32 = 4;
+/// All imports together may use `1 / IMPORT_MEMORY_DIVISOR` of the memory budget.
+const IMPORT_MEMORY_DIVISOR: u32 = 4;
 /// Responses that are still being built may use `1 / PARTIAL_RESPONSE_DIVISOR` of the memory
 /// budget. They do not get all of it, because encoding copies them.
 const PARTIAL_RESPONSE_DIVISOR: u32 = 2;
@@ -124,7 +124,7 @@ impl Admission {
             watches: Arc::new(Semaphore::new(limits.max_watches)),
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
-            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_DIVISOR) as usize)),
+            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_MEMORY_DIVISOR) as usize)),
             drafts: Arc::new(Semaphore::new(
                 (kibibytes_max / PARTIAL_RESPONSE_DIVISOR) as usize,
             )),
@@ -164,7 +164,7 @@ impl Admission {
     /// Reserves memory for more items of an admitted import. `None`: not enough is free.
     pub fn try_reserve_for_import(&self, bytes: usize) -> Option<Permit> {
         let kibibytes = self.cost_kib(bytes);
-        let part = kibibytes.min(self.kibibytes_max / IMPORT_DIVISOR);
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_MEMORY_DIVISOR);
         let part = self.imports.clone().try_acquire_many_owned(part).ok()?;
         let bytes = self.kibibytes.clone().try_acquire_many_owned(kibibytes).ok()?;
         Some(Permit {
@@ -180,7 +180,7 @@ impl Admission {
     pub async fn reserve_for_import(&self, bytes: usize) -> Permit {
         let kibibytes = self.cost_kib(bytes);
         let unclosed = "the semaphores are never closed";
-        let part = kibibytes.min(self.kibibytes_max / IMPORT_DIVISOR);
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_MEMORY_DIVISOR);
         let part = self
             .imports
             .clone()
@@ -227,7 +227,7 @@ impl Admission {
 
     /// Waits until a read may fetch this many rows from disk. The read must not already hold such a
     /// permit, or it could deadlock.
-    pub async fn wait_to_fetch(&self, rows: usize) -> SemaphorePermit<'_> {
+    pub async fn acquire_fetch_permit(&self, rows: usize) -> SemaphorePermit<'_> {
         let rows = u32::try_from(rows.min(FETCHED_ROWS_MIN)).unwrap_or(u32::MAX);
         let permit = self.fetched_rows.acquire_many(rows).await;
         permit.expect("the semaphores are never closed")

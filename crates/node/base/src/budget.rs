@@ -30,9 +30,9 @@ pub use crate::host::yield_cpu;
 use crate::host::{self, Threads};
 use crate::lifecycle::TaskTracker;
 
-/// The fraction of the cores that exports may use while the node serves requests. Sending their
-/// rows costs more CPU time outside the steps, and delays requests before their latency is
-/// measured.
+/// The fraction of the cores that exports may use while the node serves requests. The cap is needed
+/// because sending exported rows costs CPU time outside the throttled steps, and that delay does
+/// not show in the measured request latency.
 const EXPORT_CORE_RATIO: f64 = 0.25;
 
 tokio::task_local! {
@@ -138,9 +138,9 @@ impl Budget {
         if matches!(priority, Priority::Low | Priority::Normal) {
             return self.threads.run(priority, state, compute).await;
         }
-        // A spawned task waits for the throttle. If the caller waited itself and was no longer
-        // polled, it would block all steps that are queued behind it. Dropping the handle cancels
-        // the task.
+        // Wait for the throttle in a spawned task. If the caller waited itself and its future were
+        // no longer polled, it would block all steps queued behind it. Dropping the task's handle
+        // cancels the task.
         let budget = self.clone();
         let step = async move {
             let throttle = if priority == Priority::Scheduled {

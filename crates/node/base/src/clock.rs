@@ -24,9 +24,10 @@ use tokio::time::Instant;
 use super::steady_time::STEP_MS_MAX;
 use crate::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS};
 
-/// How long after its expiry an item or code may still be served, in milliseconds. This covers the
-/// interval between two ticks of the log clock, and the usual skew between two nodes.
-pub const EXPIRY_LATE_MS_MAX: u64 = 1_000;
+/// How long an item or a one-time code may still be served after its expiry, in milliseconds. This
+/// allows for the interval between two updates of the cluster's replicated clock, and for the usual
+/// clock skew between nodes.
+pub const EXPIRY_GRACE_MS_MAX: u64 = 1_000;
 
 /// The operating system's clock.
 #[derive(Debug, Clone, Copy, Default)]
@@ -79,9 +80,9 @@ impl ClockGuard {
             _ if 2 * agreeing == 1 + ahead_ms.len() => return,
             _ => {
                 ahead_ms.sort_unstable();
-                // With an even number of peers, the median is the middle offset that is nearer to
-                // zero. So one peer's wrong clock cannot make a node with a correct clock give up
-                // leadership.
+                // With an even number of peers there are two middle offsets. Use the one nearer to
+                // zero as the median, so that one peer's wrong clock cannot make a correct node
+                // give up leadership.
                 let upper = ahead_ms[ahead_ms.len() / 2];
                 let lower = ahead_ms[(ahead_ms.len() - 1) / 2];
                 -(if upper.abs() < lower.abs() { upper } else { lower })
@@ -92,7 +93,8 @@ impl ClockGuard {
         metrics::gauge!(CLOCK_OFFSET_SECONDS).set(offset as f64 / 1_000.0);
     }
 
-    /// Whether this node may timestamp a log entry at `now` when the log clock shows `log_clock`.
+    /// Whether this node may give a log entry the timestamp `now`. `log_clock` is the timestamp of
+    /// the newest entry.
     pub fn may_timestamp_entry(&self, now: Millis, log_clock: Millis) -> bool {
         let believed = match self.last_confirmation() {
             None => now <= log_clock.plus(STEP_MS_MAX),

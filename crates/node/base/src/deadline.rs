@@ -29,7 +29,8 @@ impl Deadline {
         given.map_or_else(|| Self::after(default), |given| Self::of_caller(given, most))
     }
 
-    /// Like [`Self::of_call`], for a caller whose timeout is `given`.
+    /// Like [`Self::of_call`], but takes the caller's timeout as `given` instead of parsing it from
+    /// the metadata.
     pub fn of_caller(given: Duration, most: Duration) -> Self {
         Self::after(given.saturating_sub(response_margin(given)).min(most))
     }

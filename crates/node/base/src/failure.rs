@@ -36,9 +36,9 @@ impl Failure {
         Self::no_leader("this node is not a member of a cluster; send the request to a member")
     }
 
-    /// Converts the failure for the client of a public call. `has_request_id`: an earlier call with
-    /// the same ID may have executed the request, so most failures can only say that *this* call
-    /// had no effect.
+    /// Converts the failure for the client of a public call. If the call has a request ID, an
+    /// earlier call with that ID may have executed the request. Then most failures can promise only
+    /// that *this* call had no effect.
     ///
     /// Some reasons are internal, and concern forwarding to the leader. For a client they become
     /// [`Reason::NoLeader`].

@@ -74,9 +74,9 @@ impl Lifecycle {
         self.phase.subscribe()
     }
 
-    /// Waits until the node should tell its connected clients to leave: when a drain begins, or
-    /// when the node stops. During a drain it returns after `again` at the latest, so that clients
-    /// that have connected since are told, too.
+    /// Waits until the node should tell its clients to disconnect: when a drain begins, or when the
+    /// node stops. During a drain, this returns after the duration `again` at the latest, so that
+    /// newly connected clients are told too.
     pub async fn clients_should_leave(&self, again: Duration) {
         if self.phase() == Phase::Draining {
             // Clients should disconnect whether the timeout expires or the node stops, so ignore

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::trace::new_span_id;
 
 /// The most stage spans of one request. Only batches and long series of retries have more.
-const SPANS_MAX: usize = 100;
+const STAGE_SPANS_MAX: usize = 100;
 
 /// What a request does or waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +116,7 @@ impl StageSpans {
     /// Begins the next span, and returns its ID. `None`: there are too many.
     fn begin_span(&mut self, stage: Stage, now: Instant) -> Option<u64> {
         self.end_current_span(now);
-        if self.ended.len() >= SPANS_MAX {
+        if self.ended.len() >= STAGE_SPANS_MAX {
             self.left_out += 1;
             return None;
         }
@@ -282,12 +282,12 @@ mod tests {
     async fn the_steps_of_an_exported_request_follow_each_other() {
         let timeline = Timeline::starting_in(Stage::Prepare, Instant::now(), true);
         let forwarding = timeline.clone().scope(async { enter(Stage::Forward) }).await;
-        for _ in 0..SPANS_MAX {
+        for _ in 0..STAGE_SPANS_MAX {
             timeline.enter(Stage::Latch);
         }
         assert_eq!(timeline.enter(Stage::Commit), None, "too many steps");
         let stage_spans = timeline.take_stage_spans().unwrap();
-        assert_eq!((stage_spans.ended.len(), stage_spans.left_out), (SPANS_MAX, 3));
+        assert_eq!((stage_spans.ended.len(), stage_spans.left_out), (STAGE_SPANS_MAX, 3));
         assert_eq!(
             (stage_spans.ended[0].stage, stage_spans.ended[1].stage),
             (Stage::Prepare, Stage::Forward)

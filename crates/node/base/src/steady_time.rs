@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 /// The largest difference from the wall clocks that the steady time follows, in milliseconds.
 pub const STEP_MS_MAX: u64 = 60_000;
-/// After the wall clocks were set back, the steady time slows down by `1 / SLEW_DIVISOR` until they
-/// catch up. So a small step back extends a lifetime by at most that fraction. Forward steps may
+/// After the wall clocks were set back, the steady time runs slower by `1 / SLEW_DIVISOR` until
+/// they catch up. So a small step back extends a TTL by at most that fraction. Forward steps may
 /// accumulate at the same rate.
 const SLEW_DIVISOR: u64 = 100;
 
@@ -48,8 +48,8 @@ impl SteadyTimeReading {
         self.apart_ms.min(0).unsigned_abs()
     }
 
-    /// Whether an outage of unknown length followed the last log entry. That entry's time (the log
-    /// clock) then cannot tell what has expired.
+    /// Whether the cluster was down for an unknown time after its last log entry. If so, that
+    /// entry's timestamp cannot be used to decide what has expired.
     pub fn is_after_outage(self) -> bool {
         !self.is_witnessed && self.apart_ms > 0
     }
@@ -159,8 +159,9 @@ impl SteadyTime {
         *known = (log != Stamp(0)).then_some(anchor);
     }
 
-    /// Advances this clock to `passed`, a time that is known to be in the past. `is_now` says that
-    /// it is another member's current time. After such a report, later ones are ignored.
+    /// Advances the steady time to `passed`, a timestamp that is known not to be in the future.
+    /// `is_now` is `true` if `passed` is another member's current time. After such a call, later
+    /// calls are ignored.
     pub fn record_lower_bound(&self, passed: Stamp, is_now: bool, log: Stamp) {
         let mut known = self.0.lock();
         let mut anchor = TimeAnchor::reuse_or_new(*known, log);
@@ -174,8 +175,8 @@ impl SteadyTime {
         *known = Some(anchor);
     }
 
-    /// How long the steady time has not followed the wall clocks, and the log clock when that
-    /// began.
+    /// For how long the steady time has differed from the wall clocks, and the log timestamp at
+    /// which the difference began.
     pub fn drift_duration_and_start(&self, log: Stamp) -> (Duration, Stamp) {
         let since = TimeAnchor::reuse_or_new(*self.0.lock(), log).apart_since;
         since.map_or((Duration::ZERO, log), |(at, stamp)| (at.elapsed(), stamp))

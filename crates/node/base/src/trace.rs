@@ -22,7 +22,7 @@ const TRACESTATE: &str = "tracestate";
 const SAMPLING_UNDECIDED: &str = "holdfast=undecided";
 
 /// A `traceparent` of version 00: the version, the trace ID, the parent and the flags.
-const TRACEPARENT_SHAPE: &str = "vv-tttttttttttttttttttttttttttttttt-pppppppppppppppp-ff";
+const TRACEPARENT_TEMPLATE: &str = "vv-tttttttttttttttttttttttttttttttt-pppppppppppppppp-ff";
 
 /// The flag "sampled": the trace is exported.
 const SAMPLED_FLAG: u8 = 0b01;
@@ -112,13 +112,13 @@ impl TraceContext {
     /// Parses version 00, or the part of a later version that version 00 defines. Also returns the
     /// digits of the caller's span ID.
     fn parse_traceparent(text: &str) -> Option<(Self, &str)> {
-        let (known, rest) = text.split_at_checked(TRACEPARENT_SHAPE.len())?;
+        let (known, rest) = text.split_at_checked(TRACEPARENT_TEMPLATE.len())?;
         // Branch-free, so that the compiler vectorizes it. This runs for every call.
         let fits = |(byte, shape): (&u8, &u8)| {
             let is_digit = (byte.wrapping_sub(b'0') < 10) | (byte.wrapping_sub(b'a') < 6);
             ((*shape == b'-') & (*byte == b'-')) | ((*shape != b'-') & is_digit)
         };
-        let pairs = known.as_bytes().iter().zip(TRACEPARENT_SHAPE.as_bytes());
+        let pairs = known.as_bytes().iter().zip(TRACEPARENT_TEMPLATE.as_bytes());
         if !pairs.fold(true, |all, pair| all & fits(pair)) {
             return None;
         }
@@ -149,10 +149,9 @@ impl TraceContext {
         self.is_generated.then(|| self.to_header())
     }
 
-    /// The `traceparent` for the node to which this one forwards the request. `span_id`: the span
-    /// of the forwarding. If this node traces the request but has no span for this forwarding, the
-    /// other node is told to export none either. Otherwise an import would have a span for each
-    /// account.
+    /// The `traceparent` header for forwarding the request to another node. `span_id` is the span
+    /// that covers the forwarding. If the request is traced but `span_id` is `None`, the "sampled"
+    /// flag is cleared. Otherwise an import would export a span for each account.
     pub fn traceparent_for_forwarding(&self, span_id: Option<u64>) -> String {
         match (self.span, span_id) {
             (None, _) => self.to_header(),
@@ -164,7 +163,7 @@ impl TraceContext {
     /// Formats a `traceparent` by hand: this runs for every call, and `format!` is several times
     /// slower.
     fn format_header(&self, parent: u64, flags: u8) -> String {
-        let mut header = String::with_capacity(TRACEPARENT_SHAPE.len());
+        let mut header = String::with_capacity(TRACEPARENT_TEMPLATE.len());
         header.extend(["00-", &self.trace_id]);
         for (number, digits) in [(parent, 16), (flags.into(), 2)] {
             header.push('-');

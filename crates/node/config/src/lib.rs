@@ -340,9 +340,9 @@ impl LimitsSection {
         self.cache_bytes() / 4
     }
 
-    /// The combined size of the row cache and the lookup cache. A hit in them costs a tenth of a
-    /// read from the engine's cache. They get a quarter of a large budget, and of a small one
-    /// enough for the sessions in use.
+    /// The combined size of the row cache and the lookup cache, in bytes. A hit in either costs a
+    /// tenth of a read from the engine's cache. They get about a quarter of a large memory budget.
+    /// With a small budget, they get enough for the active sessions.
     fn cache_bytes(&self) -> usize {
         let budget = self.budget_bytes();
         (budget.saturating_sub(192 << 20) / 4).max((budget / 6).min(32 << 20))
@@ -719,8 +719,8 @@ impl Config {
         members.any(|member| member.id == self.node.id)
     }
 
-    /// Which of two clusters with the same ID the operator has chosen to keep, by the bootstrap's
-    /// name in `cluster.keep_founding`.
+    /// The bootstrap name in `cluster.keep_founding`. With it, an operator chooses which of two
+    /// clusters with the same ID to keep.
     pub fn bootstrap_to_keep(&self) -> Option<u64> {
         u64::from_str_radix(self.cluster.keep_founding.as_ref()?, 16).ok()
     }
@@ -732,8 +732,9 @@ impl Config {
         self.cluster.join.iter().any(is_other)
     }
 
-    /// Where others reach this node: at its entry in `cluster.initial_members`, or else at
-    /// `node.host` and its ports. `None`: it listens on all addresses, and names none.
+    /// The addresses at which others reach this node: its entry in `cluster.initial_members`, or
+    /// else `node.host` with its ports. `None` if the node listens on a wildcard address and has no
+    /// host name.
     pub fn own_addresses(&self) -> Option<PeerAddresses> {
         let mut members = self.cluster.initial_members.iter();
         if let Some(me) = members.find(|member| member.id == self.node.id) {

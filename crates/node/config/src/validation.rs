@@ -10,10 +10,10 @@ use super::{Config, ConfigProblem};
 
 /// The highest value of a setting in MiB: 16 TiB. It catches sizes that were given in bytes by
 /// mistake.
-const MIB_MAX: u64 = 16 * 1024 * 1024;
+const SIZE_SETTING_MIB_MAX: u64 = 16 * 1024 * 1024;
 
-/// This limit catches typing errors. More threads than cores are of no use, and few machines have
-/// more cores than this.
+/// The maximum of `limits.worker_threads`, which catches typing errors. More threads than cores are
+/// of no use, and few machines have more cores than this.
 const WORKER_THREADS_MAX: usize = 1_024;
 
 /// The highest value of a time in `[automation]`: a year. It catches times that were given in
@@ -36,7 +36,7 @@ impl Config {
         self.validate_zones(&mut problems);
         self.validate_joining(&mut problems);
         self.validate_listeners(&mut problems);
-        self.validate_numbers(&mut problems);
+        self.validate_numeric_settings(&mut problems);
         self.validate_upper_bounds(&mut problems);
         self.validate_automation(&mut problems);
         self.validate_audit(&mut problems);
@@ -145,7 +145,7 @@ impl Config {
         }
         for kind in AuditKind::ALL {
             let (days, mib) = self.audit.limits(kind);
-            for (unit, value, most) in [("days", days, AUDIT_DAYS_MAX), ("mib", mib, MIB_MAX)] {
+            for (unit, value, most) in [("days", days, AUDIT_DAYS_MAX), ("mib", mib, SIZE_SETTING_MIB_MAX)] {
                 if !(1..=most).contains(&value) {
                     let field = format!("audit.{}_{unit}", kind.name().to_ascii_lowercase());
                     problems.add(field, format!("must be from 1 to {most}, is {value}"));
@@ -154,7 +154,7 @@ impl Config {
         }
     }
 
-    fn validate_numbers(&self, problems: &mut Problems) {
+    fn validate_numeric_settings(&self, problems: &mut Problems) {
         let raft = &self.raft;
         if raft.heartbeat_ms == 0 {
             problems.add("raft.heartbeat_ms", "must be at least 1");
@@ -224,10 +224,10 @@ impl Config {
             ("disk.reserve_mib", disk.reserve_mib),
             ("disk.ballast_mib", disk.ballast_mib),
         ] {
-            if mib > MIB_MAX {
+            if mib > SIZE_SETTING_MIB_MAX {
                 problems.add(
                     field,
-                    format!("must be at most {MIB_MAX} (16 TiB), is {mib}; the unit is MiB, not bytes"),
+                    format!("must be at most {SIZE_SETTING_MIB_MAX} (16 TiB), is {mib}; the unit is MiB, not bytes"),
                 );
             }
         }

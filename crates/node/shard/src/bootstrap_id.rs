@@ -96,8 +96,8 @@ impl Shard {
     /// Marks the backup location as belonging to this cluster, by its bootstrap ID. Does nothing if
     /// the node has not joined a cluster.
     pub async fn reserve_location(&self, place: &Place) -> Result<(), BackupError> {
-        // The caller has checked this already, but then waited for the erasure ledger. The
-        // reservation may have changed in the meantime.
+        // Check again, because the reservation may have changed while the caller waited for the
+        // erasure ledger.
         if self.check_location(place).await? {
             return Ok(());
         }
@@ -108,8 +108,8 @@ impl Shard {
         self.check_location(place).await.map(drop)
     }
 
-    /// The two clusters that were bootstrapped with the same ID, if this node belongs to the later
-    /// cluster and no operator has chosen to keep it.
+    /// Describes the conflict if an older cluster has the same cluster ID, and no operator has
+    /// chosen to keep this node's cluster.
     pub fn later_bootstrap(&self) -> Option<ClusterIdConflict> {
         let two = self.group.conflict_with_older_cluster()?;
         (self.node.config.bootstrap_to_keep() != Some(two.own.name)).then_some(two)

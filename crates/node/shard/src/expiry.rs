@@ -7,15 +7,15 @@
 use std::time::Duration;
 
 use holdfast_markers::{planted, reached};
-use holdfast_node_base::clock::EXPIRY_LATE_MS_MAX;
+use holdfast_node_base::clock::EXPIRY_GRACE_MS_MAX;
 use holdfast_node_base::failure::Failure;
 use holdfast_types::Millis;
 
 use crate::rows::FreshRows;
 
-/// A read stops waiting for the log clock and retries after this long, because this node's clock
-/// may be the wrong one.
-const LOG_CLOCK_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a read waits for the log clock (the cluster's replicated time) to reach an item's
+/// expiry. The read then retries, because this node's own clock may be wrong.
+const LOG_CLOCK_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl FreshRows<'_> {
     /// The time against which the expiry of items is checked. A response must also pass
@@ -29,21 +29,22 @@ impl FreshRows<'_> {
         })
     }
 
-    /// A response with an item that expires at or before this time must wait for the log clock.
-    /// `None`: the read is stale, and never waits.
+    /// The latest expiry time for which a read must wait until the log clock (the cluster's
+    /// replicated time) has reached it. `None` for a stale read, which never waits.
     pub fn expiry_wait_threshold(&self) -> Option<Millis> {
         (!self.is_stale).then(|| self.expiry_cutoff())
     }
 
-    /// Whether a response whose earliest expiry is `end` may be sent. If not, this has waited for
-    /// the log clock, and the caller must read again, because the item may have been renewed.
+    /// Whether a response may be sent whose first item to expire does so at `end`. On `false`, the
+    /// call has waited for the log clock, and the caller must read again, because the item may have
+    /// been renewed.
     pub async fn may_serve_expiring_items(&self, end: Option<Millis>) -> Result<bool, Failure> {
         let Some(end) = end.filter(|end| Some(*end) <= self.expiry_wait_threshold()) else {
             return Ok(true);
         };
         reached!("reads.log-clock-waited-for");
         self.reserve_response_memory(0)?;
-        let give_up = self.deadline.at_most(LOG_CLOCK_TIMEOUT).at();
+        let give_up = self.deadline.at_most(LOG_CLOCK_WAIT_TIMEOUT).at();
         if self.shard.group.wait_log_clock(end, give_up).await.is_err() && self.deadline.has_passed() {
             return Err(Failure::no_leader("no leader confirmed in time what has expired"));
         }
@@ -55,7 +56,7 @@ impl FreshRows<'_> {
         if planted!("expiry-by-stale-clock") {
             return Millis(0);
         }
-        self.now().minus(EXPIRY_LATE_MS_MAX)
+        self.now().minus(EXPIRY_GRACE_MS_MAX)
     }
 
     /// This node's estimate of the cluster's time. The log clock is a little behind it.

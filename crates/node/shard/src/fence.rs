@@ -1,5 +1,5 @@
-//! Whether a restore has fenced this cluster: replaced it, and stopped its writes. `fence` in
-//! `holdfast-node-duties` detects that.
+//! Tracks whether this cluster is *fenced*: a cluster restored from its backup has replaced it, so
+//! it must accept no writes. `fence` in `holdfast-node-duties` detects that.
 
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
@@ -28,8 +28,8 @@ impl Shard {
         Ok(stored.or_else(|| self.fence.lock().successor.clone()))
     }
 
-    /// The ID of the restored cluster that has replaced this one, as [`Self::successor_cluster_in`]
-    /// finds it on the applied rows. If a row cannot be read, the node stops.
+    /// The ID of the restored cluster that has replaced this one, if any. This is
+    /// [`Self::successor_cluster_in`] on the applied state. An unreadable row stops the node.
     pub fn successor(&self) -> Option<String> {
         self.successor_cluster_in(&*self.group.view()).ok().flatten()
     }

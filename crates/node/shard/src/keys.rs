@@ -16,15 +16,15 @@ pub struct UnwrappedKeys {
     pub ring: Arc<Keyring>,
     root: Option<RootKeys>,
     cluster_id: String,
-    /// The seeds of receipt keys. A proposed key has the ID of the current one, so `ring` cannot
-    /// hold both.
+    /// The unwrapped seeds of the keys that sign erasure receipts. They are kept apart from `ring`,
+    /// because a proposed key has the same ID as the current one.
     receipt_seeds: Mutex<Vec<DataKey>>,
-    state: Mutex<KeyProgress>,
+    state: Mutex<KeyUnwrapStatus>,
 }
 
 /// This node's progress in unwrapping the newest keys.
 #[derive(Debug, Clone, Default)]
-pub struct KeyProgress {
+pub struct KeyUnwrapStatus {
     /// The newest key generation that this node has fully unwrapped.
     pub generation: u64,
     /// Why the node cannot unwrap a newer generation of data keys.
@@ -35,7 +35,7 @@ pub struct KeyProgress {
     token_warning: Option<String>,
 }
 
-impl KeyProgress {
+impl KeyUnwrapStatus {
     /// The most urgent error or warning about the encryption keys, for the operator.
     pub fn most_urgent_warning(self) -> Option<String> {
         self.problem.or(self.failed_check).or(self.token_warning)
@@ -54,7 +54,7 @@ impl UnwrappedKeys {
     }
 
     /// The current progress in unwrapping keys.
-    pub fn progress(&self) -> KeyProgress {
+    pub fn progress(&self) -> KeyUnwrapStatus {
         self.state.lock().clone()
     }
 
@@ -157,7 +157,7 @@ impl UnwrappedKeys {
         }
         self.ring
             .get(key_id)
-            .ok_or_else(|| locked_error(&EngineError::Locked { key_id }))
+            .ok_or_else(|| missing_key_error(&EngineError::Locked { key_id }))
     }
 
     /// The key with which this cluster signs receipts.
@@ -181,12 +181,12 @@ impl UnwrappedKeys {
         let seeds = self.receipt_seeds.lock().clone();
         let mut keys = seeds.into_iter().rev().map(|seed| ReceiptKey::new(maker, seed));
         keys.find(|key| key.verifier_key() == stored.verifier_key)
-            .ok_or_else(|| locked_error(&EngineError::Locked { key_id: RECEIPT_KEY }))
+            .ok_or_else(|| missing_key_error(&EngineError::Locked { key_id: RECEIPT_KEY }))
     }
 }
 
 /// The failure of a call that needs a key which is not unwrapped. The row is not damaged.
-pub(super) fn locked_error(error: &EngineError) -> Failure {
+pub(super) fn missing_key_error(error: &EngineError) -> Failure {
     let why = format!("{error}; use another node, and see the alarm ROOT_KEY_UNAVAILABLE if this lasts");
     Failure::new(Reason::NodeNotServing, why)
 }

@@ -178,7 +178,7 @@ impl Shard {
     pub fn stop_on_unreadable_row(&self, error: &(impl Display + Any)) -> Failure {
         if let Some(locked @ EngineError::Locked { .. }) = (error as &dyn Any).downcast_ref() {
             reached!("keys.row-is-locked");
-            return keys::locked_error(locked);
+            return keys::missing_key_error(locked);
         }
         reached!("core.row-not-readable");
         self.node

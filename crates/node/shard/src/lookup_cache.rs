@@ -24,15 +24,15 @@ use crate::Shard;
 use crate::rows::FreshRows;
 
 /// How often the cache is cleared, because a stale entry may still hold erased data.
-const CLEAR_INTERVAL: Duration = Duration::from_secs(60);
+const CACHE_CLEAR_INTERVAL: Duration = Duration::from_secs(60);
 /// How many entries are freed before yielding to other tasks.
 const ENTRIES_FREED_PER_YIELD: usize = 128;
 /// Memory used by a cache entry besides the bytes of its key and its response.
-const OVERHEAD_BYTES: usize = size_of::<CacheEntry>() + 224;
+const ENTRY_OVERHEAD_BYTES: usize = size_of::<CacheEntry>() + 224;
 /// Larger responses are not cached, because each would evict many others.
 const RESPONSE_BYTES_MAX: usize = 4 << 10;
 /// The number of the field `consistency_token` in [`LookupItemResponse`].
-const TOKEN_FIELD: u32 = 4;
+const CONSISTENCY_TOKEN_FIELD: u32 = 4;
 /// The number of the field `check_time`.
 const CHECK_TIME_FIELD: u32 = 7;
 
@@ -50,8 +50,8 @@ struct CacheEntry {
     answer: Vec<u8>,
     /// Whether the item is a session.
     has_session: bool,
-    /// Whether the cached response omits the session's ID, as responses do until the upgrade is
-    /// finalized.
+    /// Whether the cached response omits the session's ID. Responses omit it until the cluster is
+    /// upgraded to a feature level that stores it.
     lacks_id: bool,
     end: Option<Millis>,
     rows: ReadFootprint,
@@ -78,15 +78,15 @@ pub struct CallFields {
 impl CallFields {
     /// Encodes the fields.
     pub fn new(token: &Bytes, check_time: &Timestamp) -> Self {
-        let token_bytes = encoding::bytes::encoded_len(TOKEN_FIELD, token);
+        let token_bytes = encoding::bytes::encoded_len(CONSISTENCY_TOKEN_FIELD, token);
         let time_bytes = encoding::message::encoded_len(CHECK_TIME_FIELD, check_time);
         let mut both = Vec::with_capacity(token_bytes + time_bytes);
-        encoding::bytes::encode(TOKEN_FIELD, token, &mut both);
+        encoding::bytes::encode(CONSISTENCY_TOKEN_FIELD, token, &mut both);
         encoding::message::encode(CHECK_TIME_FIELD, check_time, &mut both);
         CallFields { both, token_bytes }
     }
 
-    /// Only a session has a check time.
+    /// The encoded fields. The check time is included only if the item is a session.
     fn encoded(&self, has_session: bool) -> &[u8] {
         match has_session {
             true => &self.both,
@@ -101,7 +101,7 @@ pub struct LookupCache(Cache<CacheKey<ItemPlace>, Arc<CacheEntry>, EntryWeigher,
 impl LookupCache {
     /// Creates a cache of about `bytes`.
     pub(crate) fn new(bytes: usize) -> Self {
-        let (expected, hasher) = (bytes / (3 * OVERHEAD_BYTES), RandomState::default());
+        let (expected, hasher) = (bytes / (3 * ENTRY_OVERHEAD_BYTES), RandomState::default());
         LookupCache(Cache::with(
             expected,
             bytes as u64,
@@ -155,7 +155,7 @@ impl LookupCache {
             end: end.filter(|_| !planted!("lookup-outlives-its-item")),
             rows,
             realm: fresh.realm_stamp(),
-            bytes: OVERHEAD_BYTES + place.collection.len() + place.key.len() + bytes,
+            bytes: ENTRY_OVERHEAD_BYTES + place.collection.len() + place.key.len() + bytes,
         };
         self.0
             .insert(CacheKey(fresh.realm().number, place.clone()), Arc::new(entry));
@@ -165,7 +165,7 @@ impl LookupCache {
 /// Clears the cache periodically, as long as the node runs.
 pub async fn clear_periodically(shard: Arc<Shard>) {
     loop {
-        tokio::time::sleep(CLEAR_INTERVAL).await;
+        tokio::time::sleep(CACHE_CLEAR_INTERVAL).await;
         // In chunks, because freeing a large cache at once would block all lookups.
         let mut entries = shard.lookups.0.drain();
         while entries.by_ref().take(ENTRIES_FREED_PER_YIELD).count() > 0 {

@@ -31,7 +31,7 @@ const BARRIER_RETRY_WINDOW: Duration = Duration::from_secs(8);
 /// The pause between two attempts of a read barrier. A change of leadership ends it early.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a read waits for another member to confirm this replica's state digest.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+const STATE_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The error message of a read whose barrier timed out.
 pub const BARRIER_TIMED_OUT: &str = "no leader confirmed the read in time";
@@ -46,8 +46,9 @@ tokio::task_local! {
     static BATCH_BARRIER: Cell<Option<BarrierResult>>;
 }
 
-/// Runs a read with the result of a barrier that began after the read arrived. The read's first
-/// view reuses that result. A later view passes a new barrier, because it needs newer rows.
+/// Runs `read` with `passed`, the result of a read barrier that began after the read arrived. The
+/// read's first view reuses this result. Any later view waits for a new barrier, because it needs
+/// newer rows.
 pub fn after_barrier<F: Future>(passed: Option<BarrierResult>, read: F) -> impl Future<Output = F::Output> {
     BATCH_BARRIER.scope(Cell::new(passed), read)
 }
@@ -102,7 +103,7 @@ pub async fn wait_confirmed(shard: &Shard, deadline: Deadline) -> Result<(), Fai
     if shard.group.is_state_confirmed() {
         return shard.require_serving();
     }
-    let give_up = deadline.at_most(CONFIRMATION_TIMEOUT);
+    let give_up = deadline.at_most(STATE_CONFIRMATION_TIMEOUT);
     let waited = Box::pin(shard.group.wait_state_confirmed(give_up.at())).await;
     shard.require_serving()?;
     waited.map_err(|_| {

@@ -28,7 +28,7 @@ use crate::reads::{FreshView, fresh_view};
 use crate::{Shard, realms};
 
 /// The most row data that one response retains, in bytes.
-const RETAINED_BYTES_MAX: usize = 4 << 20;
+const RETAINED_ROW_BYTES_MAX: usize = 4 << 20;
 
 /// A realm's rows, as fresh as a call requires.
 pub struct FreshRows<'s> {
@@ -69,7 +69,7 @@ pub async fn fresh_rows<'s>(
     })
 }
 
-fn detail_for_mask(mask: Option<&ReadMask>) -> AccountDecodeLevel {
+fn decode_level_for_mask(mask: Option<&ReadMask>) -> AccountDecodeLevel {
     match mask.is_some_and(ReadMask::selects_attributes) {
         true => AccountDecodeLevel::Whole,
         false => AccountDecodeLevel::WithoutAttributes,
@@ -80,7 +80,7 @@ impl FreshRows<'_> {
     /// Sets the read mask of the response, so that attributes are decoded only if it selects them.
     /// `None`: the response has no accounts.
     pub fn with_read_mask(self, mask: Option<&ReadMask>) -> Self {
-        let detail = detail_for_mask(mask);
+        let detail = decode_level_for_mask(mask);
         FreshRows { detail, ..self }
     }
 
@@ -144,14 +144,14 @@ impl FreshRows<'_> {
     pub fn rows_for(&self, view: Arc<dyn View>, mask: Option<&ReadMask>) -> RowView {
         self.shard
             .rows(view, self.realm.clone())
-            .with_detail(detail_for_mask(mask))
+            .with_detail(decode_level_for_mask(mask))
     }
 
     /// Runs `read`, fetching rows from disk as needed. `read` may run several times, and early runs
     /// see uncached rows as absent, so it must have no side effects.
     pub async fn read<T>(&self, read: impl Fn(&RowView) -> Result<T, EngineError>) -> Result<T, Failure> {
         let mut readings = [Reading::for_read_request(RowExpectation::Present)];
-        self.run_readings(&mut readings, |_, rows| read(rows)).await?;
+        self.run_reads_with_fetch(&mut readings, |_, rows| read(rows)).await?;
         self.result(&mut readings[0])
     }
 
@@ -166,7 +166,7 @@ impl FreshRows<'_> {
             .iter()
             .map(|_| Reading::for_read_request(RowExpectation::Present))
             .collect();
-        self.run_readings(&mut readings, |at, rows| read(rows, &items[at]))
+        self.run_reads_with_fetch(&mut readings, |at, rows| read(rows, &items[at]))
             .await?;
         readings.iter_mut().map(|reading| self.result(reading)).collect()
     }
@@ -184,14 +184,14 @@ impl FreshRows<'_> {
 
     /// Reserves memory for the retained rows plus `more` bytes, before the call waits.
     pub(super) fn reserve_response_memory(&self, more: usize) -> Result<(), Failure> {
-        let bytes = self.kept.load(Ordering::Relaxed).min(RETAINED_BYTES_MAX) + more;
+        let bytes = self.kept.load(Ordering::Relaxed).min(RETAINED_ROW_BYTES_MAX) + more;
         self.shard
             .node
             .admission
             .grow_reservation(&mut self.draft.lock(), bytes)
     }
 
-    async fn run_readings<T>(
+    async fn run_reads_with_fetch<T>(
         &self,
         readings: &mut [Reading<T>],
         read: impl Fn(usize, &RowView) -> T,
@@ -201,7 +201,8 @@ impl FreshRows<'_> {
             reading.compute(&self.view, |rows| read(at, rows));
         }
         let bytes = |readings: &[Reading<T>]| readings.iter().map(Reading::bytes).sum();
-        // A fetch yields to other tasks, but reads of the page cache do not, and more may follow.
+        // Yield after a full batch that was served from the OS page cache. Unlike a disk fetch,
+        // such reads do not yield by themselves, and more batches may follow.
         let must_yield = readings.len() == reading::FETCH_BATCH
             && !readings.iter().all(Reading::had_cached_rows)
             && !readings.iter().any(Reading::has_unfetched_rows);
@@ -229,7 +230,7 @@ impl FreshRows<'_> {
         if missing > 0 {
             self.reserve_response_memory(bytes)?;
             let completed = async {
-                let _permit = self.shard.node.admission.wait_to_fetch(missing).await;
+                let _permit = self.shard.node.admission.acquire_fetch_permit(missing).await;
                 reading::fetch(&*self.view, readings).await?;
                 reading::complete(&self.view, readings, read).await
             };

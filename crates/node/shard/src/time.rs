@@ -46,8 +46,8 @@ impl Shard {
     /// compared its clock with its peers'.
     pub fn advance_time(&self) {
         let (wall, log) = (self.quorum_confirmed_time(), self.group.state().stamp);
-        // The bootstrap time is a trusted lower bound on the current time. So a restored cluster
-        // does not mistake the age of its data for a clock jump.
+        // The cluster's bootstrap time is a trusted lower bound on the current time. With it, a
+        // restored cluster does not mistake the age of its backup for a clock jump.
         if let Some(founding) = self.group.bootstrap_id().filter(|one| Some(one.time) <= wall) {
             let founded = log.era().at(founding.time);
             self.node.steady_time.record_lower_bound(founded, false, log);
@@ -55,7 +55,8 @@ impl Shard {
         self.node.steady_time.advance(wall, log);
     }
 
-    /// The sum of the log clock's unconfirmed jumps in this view, in milliseconds.
+    /// The total of the jumps in the cluster's time that are not confirmed yet, in milliseconds, as
+    /// stored in this view.
     pub fn unconfirmed_ms(&self, view: &dyn View) -> Result<u64, Failure> {
         let record = schema::clock::read(view).map_err(|error| self.stop_on_unreadable_row(&error))?;
         Ok(record.value.unconfirmed_ms)
@@ -76,7 +77,8 @@ impl Shard {
         (reading.time, doubt)
     }
 
-    /// The log clock of a view minus its unconfirmed jumps. Irreversible actions use this time.
+    /// A conservative time for irreversible actions: the view's log clock (the newest entry's
+    /// timestamp), minus all clock jumps that are not confirmed yet.
     pub fn safe_time(&self, view: &dyn View) -> Result<Millis, Failure> {
         let log = self.machine_state_in(view)?.stamp;
         let (_, doubt) = self.time_estimate(log, self.unconfirmed_ms(view)?);

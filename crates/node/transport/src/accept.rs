@@ -124,8 +124,8 @@ pub(super) struct Connection {
     stream: WriteCoalescingIo<TcpStream>,
     pub(super) port: &'static str,
     silence: Duration,
-    /// The idle deadline: the connection is closed then unless data arrives. The timer may be set
-    /// to an earlier time, and is moved to this one when it fires.
+    /// The time at which the connection is closed unless data arrives. The timer may be set
+    /// earlier, and is reset to this time when it fires.
     pub(super) due: Instant,
     timer: Pin<Box<Sleep>>,
     pub(super) calls: WaitingCalls,

@@ -30,7 +30,7 @@ pub use self::holder::MemoryCharge;
 use self::holder::{MemoryHolder, Size};
 pub(super) use self::pool::{ConnectionBuffers, Pool};
 use self::request_body::RequestBody;
-pub(super) use self::request_body::WINDOW_BYTES;
+pub(super) use self::request_body::CLIENT_HTTP2_WINDOW_BYTES;
 pub(super) use self::response_body::charge_response;
 use super::connect_protocol::is_served_as_grpc;
 use super::ready_connection::ClientInfo;
@@ -81,7 +81,7 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let buffers = buffers_of(request.extensions()).clone();
+        let buffers = connection_buffers(request.extensions()).clone();
         buffers.heads.reset();
         let bytes_max = self.message_bytes_max;
         let protocol = if bytes_max.is_none() || is_served_as_grpc(&request) {
@@ -97,7 +97,7 @@ where
     }
 }
 
-fn buffers_of(extensions: &Extensions) -> &Arc<ConnectionBuffers> {
+fn connection_buffers(extensions: &Extensions) -> &Arc<ConnectionBuffers> {
     let client = extensions.get::<ClientInfo>();
     &client.expect("each request comes over a connection").buffers
 }
@@ -110,7 +110,7 @@ pub struct ResponseBacklog(Arc<MemoryHolder>);
 impl ResponseBacklog {
     /// Creates the backlog for the call with these extensions.
     pub fn of(extensions: &Extensions) -> Self {
-        ResponseBacklog(MemoryHolder::new(buffers_of(extensions)))
+        ResponseBacklog(MemoryHolder::new(connection_buffers(extensions)))
     }
 
     /// Charges a response to the memory pool until the returned guard is dropped. `None`: the pool

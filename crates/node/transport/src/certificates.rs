@@ -10,8 +10,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Expiry;
 
-/// The expiry alarm is raised when the remaining validity falls to the whole period divided by
-/// this. cert-manager and SPIRE renew certificates before that.
+/// The expiry alarm is raised when `1 / EXPIRY_WARNING_DIVISOR` of a certificate's validity period
+/// is left. cert-manager and SPIRE renew certificates before that.
 pub(super) const EXPIRY_WARNING_DIVISOR: u32 = 4;
 /// The alarm for a node's certificate is raised at most 30 days before its expiry.
 const EXPIRY_WARNING_S_MAX: i64 = 30 * 86_400;
@@ -125,7 +125,7 @@ impl Certificates {
     }
 
     /// Whether one of these certificates has the same key as one of the `others`, or has signed it.
-    pub(super) fn signs_or_matches(&self, others: &Certificates) -> bool {
+    pub(super) fn signs_or_shares_key_with(&self, others: &Certificates) -> bool {
         fn parsed(all: &Certificates) -> impl Iterator<Item = X509Certificate<'_>> {
             all.chain
                 .iter()

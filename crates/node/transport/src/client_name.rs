@@ -13,14 +13,15 @@ use x509_parser::asn1_rs::Any;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 const NO_NAME_ERROR: &str = "must have a DNS name, a URI, an email or IP address, or a common name";
-const AMBIGUOUS_ERROR: &str = "has a common name that other holders may share; give it a name of its own, or set \
+const AMBIGUOUS_NAME_ERROR: &str = "has a common name that other holders may share; give it a name of its own, or set \
                          tls.client_name = \"upn\" for certificates from Active Directory";
 /// The OID of a user principal name in Active Directory.
 const UPN_OID: &str = "1.3.6.1.4.1.311.20.2.3";
 
 /// The name of the holder of this certificate: the alphabetically first of its DNS names. If it has
-/// none, its URIs, email addresses, IP addresses and common name are tried in this order. `first`
-/// may put another kind before these. An error says why there is no usable name.
+/// none, its URIs, email addresses, IP addresses and common name are tried in this order. The
+/// setting `first` may give another kind of name precedence. An error says why there is no usable
+/// name.
 ///
 /// Many certificates have `peer_name` or a name of the loopback interface. So those count only if
 /// nothing else identifies the holder.
@@ -98,7 +99,7 @@ fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Res
     let common = all.next().and_then(|name| name.as_str().ok());
     // In Active Directory, a common name is unique only in its container.
     if all.next().is_some() || principal_name(&certificate).is_some() {
-        return Err(AMBIGUOUS_ERROR);
+        return Err(AMBIGUOUS_NAME_ERROR);
     }
     let local = local.or(shared.into_iter().min());
     let common = common.filter(|name| local.is_none() || !is_local(name));
@@ -209,7 +210,7 @@ mod tests {
                 .extend(has_principal.then_some(principal));
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
             let name = |first| client_name(certificate.der(), PEER, first);
-            assert_eq!(name(ClientName::Dns), Err(AMBIGUOUS_ERROR));
+            assert_eq!(name(ClientName::Dns), Err(AMBIGUOUS_NAME_ERROR));
             assert_eq!(
                 name(ClientName::Upn).ok().as_deref(),
                 has_principal.then_some("UPN=ann.lee@corp.example")

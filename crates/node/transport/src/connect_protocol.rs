@@ -35,7 +35,7 @@ const TIMEOUT_HEADER: &str = "connect-timeout-ms";
 /// The optional header with the version of the Connect protocol.
 const VERSION_HEADER: &str = "connect-protocol-version";
 /// The most time that a request body may take to arrive, whatever its caller's timeout.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The idle timeout while the body of a refused request is drained.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of gRPC's message prefix (flag and length), in bytes.
@@ -129,10 +129,10 @@ where
     let began = Instant::now();
     let time_left = call
         .limit
-        .map_or(ARRIVAL_TIMEOUT, |limit| limit.min(ARRIVAL_TIMEOUT));
+        .map_or(REQUEST_BODY_TIMEOUT, |limit| limit.min(REQUEST_BODY_TIMEOUT));
     let message = match timeout(time_left, read_body(&mut body, bytes_max)).await {
         Ok(body) => body.and_then(|body| call.to_message(body)),
-        Err(_) => Err(incomplete_request()),
+        Err(_) => Err(incomplete_request_error()),
     };
     let message = match message {
         Ok(message) => message,
@@ -158,7 +158,7 @@ where
 async fn drain_body(mut body: Body, version: Version) {
     if version < Version::HTTP_2 {
         let rest = async { while let Ok(Some(Ok(_))) = timeout(DRAIN_IDLE_TIMEOUT, body.frame()).await {} };
-        drop(timeout(ARRIVAL_TIMEOUT, rest).await);
+        drop(timeout(REQUEST_BODY_TIMEOUT, rest).await);
     }
 }
 
@@ -168,7 +168,7 @@ async fn read_body(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> 
     let mut kept = BytesMut::with_capacity(announced.min(bytes_max));
     let mut too_large = false;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|status| Problem::of_status(&status).unwrap_or_else(incomplete_request))?;
+        let frame = frame.map_err(|status| Problem::of_status(&status).unwrap_or_else(incomplete_request_error))?;
         let Ok(data) = frame.into_data() else { continue };
         too_large |= kept.len() + data.len() > bytes_max;
         if too_large {
@@ -185,7 +185,7 @@ async fn read_body(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> 
 
 /// The error for a request that has not arrived completely, because its caller was too slow or has
 /// disconnected. This call did nothing, but an earlier one with the same request ID may have.
-fn incomplete_request() -> Problem {
+fn incomplete_request_error() -> Problem {
     let why = "the request did not arrive completely; send it again";
     Problem::new(Reason::DeadlineExceeded, why).of_request_id()
 }
@@ -345,7 +345,7 @@ impl ConnectCall {
             Codec::Protobuf => Ok(message),
         };
         match written {
-            Ok(written) => content_response(self.codec, written),
+            Ok(written) => response_with_body(self.codec, written),
             Err(problem) => error_response(&problem.to_status()),
         }
     }
@@ -415,7 +415,7 @@ fn http_status(code: Code) -> StatusCode {
     StatusCode::from_u16(json::http_status(code)).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-fn content_response(codec: Codec, content: Bytes) -> Response<Body> {
+fn response_with_body(codec: Codec, content: Bytes) -> Response<Body> {
     let mut response = Response::new(Body::new(Full::new(content)));
     response
         .headers_mut()
@@ -425,7 +425,7 @@ fn content_response(codec: Codec, content: Bytes) -> Response<Body> {
 
 /// The response for a call that failed. Errors are always JSON.
 pub(super) fn error_response(status: &Status) -> Response<Body> {
-    let mut response = content_response(Codec::Json, json::error(status).into());
+    let mut response = response_with_body(Codec::Json, json::error(status).into());
     *response.status_mut() = http_status(status.code());
     let pushback = status.metadata().get("grpc-retry-pushback-ms");
     if let Some(ms) = pushback.and_then(|ms| ms.to_str().ok()?.parse::<u64>().ok()) {

@@ -62,7 +62,7 @@ fn asset(media_type: &'static str, content: &'static str) -> Response {
     (page_headers(media_type), content).into_response()
 }
 
-/// What the page shows: the response of GetOverview as JSON.
+/// The data that the console page shows: the response of `GetOverview` as JSON.
 async fn overview(probe: &impl Probe, with_history: bool) -> Response {
     match probe.overview(with_history).await {
         Ok(json) => (page_headers("application/json"), json).into_response(),

@@ -160,10 +160,9 @@ impl axum::serve::Listener for Handshakes {
     }
 }
 
-/// New connections for one of several servers that use the same port in turn. A server accepts
-/// connections until it drops this stream. Then the next server continues, also with the handshakes
-/// that have begun.
-pub(super) fn shared_incoming(
+/// A stream of new connections, for one of several servers that use the same port in turn. When a
+/// server drops its stream, the next server takes over, including the handshakes in progress.
+pub(super) fn shared_connection_stream(
     handshakes: Arc<Mutex<Handshakes>>,
 ) -> impl Stream<Item = io::Result<ReadyConnection>> + Send + 'static {
     futures::stream::unfold(handshakes, async |handshakes| {
@@ -220,8 +219,9 @@ async fn linger_and_close(mut connection: Connection) -> io::Result<()> {
     Ok(())
 }
 
-/// A SETTINGS frame, with which every server begins, and a GOAWAY frame with the error
-/// INADEQUATE_SECURITY. gRPC clients do not retry after it (RFC 9113, 6.5, 6.8 and 7).
+/// The reply to a plaintext HTTP/2 client: the mandatory `SETTINGS` frame, then a `GOAWAY` frame
+/// with the error `INADEQUATE_SECURITY`. gRPC clients do not retry after it (RFC 9113, 6.5, 6.8 and
+/// 7).
 fn http2_refusal() -> Vec<u8> {
     let length = 8 + TLS_NEEDED.len() as u8;
     let settings: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];

@@ -1,8 +1,8 @@
 //! `grpc.health.v1`, for load balancers and for clients that check a node before they call it.
 //!
-//! tonic-health provides the messages. Its service is not used: it reports SERVING for the whole
+//! tonic-health provides the messages. Its service is not used: it reports `SERVING` for the whole
 //! node before any state is set, and it ends the watch of an unknown name. The protocol requires
-//! SERVICE_UNKNOWN and an open watch.
+//! `SERVICE_UNKNOWN` and an open watch.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ enum HealthState {
     Over,
 }
 
-/// Whether clients should use this node. The answer is no until it is set.
+/// The status that the gRPC health service reports. It is "not serving" until it is set.
 #[derive(Debug, Clone)]
 pub struct Health {
     state: Arc<watch::Sender<HealthState>>,

@@ -40,8 +40,8 @@ pub(super) struct TlsConnection {
     pub(super) security: PortTls,
     /// The TLS configuration that last accepted the client's certificate. A reload drops it.
     pub(super) checked_by: Weak<PortConfig>,
-    /// The next expiry of a CA certificate on which the check of the client's certificate may
-    /// depend.
+    /// When the client's certificate must be verified again: the next expiry of a CA certificate
+    /// that it may depend on.
     pub(super) checked_until: Option<UnixTime>,
     pub(super) began: UnixTime,
 }

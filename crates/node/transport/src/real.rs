@@ -24,9 +24,9 @@ use tonic::{Extensions, Request, Status};
 use tower_layer::{Identity as Plain, Stack};
 
 use super::accept::{Connections, IdleTimeouts};
-use super::buffers::{AccountingLayer, Pool, WINDOW_BYTES};
+use super::buffers::{AccountingLayer, Pool, CLIENT_HTTP2_WINDOW_BYTES};
 use super::connect_protocol::ConnectLayer;
-use super::handshake::{Handshakes, PortTls, shared_incoming};
+use super::handshake::{Handshakes, PortTls, shared_connection_stream};
 use super::ready_connection::ClientInfo;
 use super::tls::Audience;
 use super::tonic_errors::TonicErrorsLayer;
@@ -53,7 +53,7 @@ const METRICS_IDLE_TIMEOUTS: IdleTimeouts = IdleTimeouts {
 const BIND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Approximate maximum age of a client's connection.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(1_800);
-/// How often clients that connect to a draining node are sent GOAWAY.
+/// How often a draining node sends HTTP/2 `GOAWAY` to newly connected clients.
 const GOAWAY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The HTTP/2 stream window for other nodes. At a round trip of 150 ms, it allows 110 MB per
@@ -165,7 +165,7 @@ pub fn peer_server() -> Server<PortLayers> {
 /// A server for clients, which accepts gRPC and the Connect protocol. `message_bytes_max` limits
 /// their messages.
 pub fn public_server(message_bytes_max: usize) -> Server<PortLayers> {
-    server_builder(Some(message_bytes_max)).initial_connection_window_size(WINDOW_BYTES)
+    server_builder(Some(message_bytes_max)).initial_connection_window_size(CLIENT_HTTP2_WINDOW_BYTES)
 }
 
 fn server_builder(message_bytes_max: Option<usize>) -> Server<PortLayers> {
@@ -228,7 +228,7 @@ pub async fn serve_clients(
                 drop(accepts);
             }
         };
-        let incoming = shared_incoming(handshakes.clone());
+        let incoming = shared_connection_stream(handshakes.clone());
         servers.spawn(router.clone().serve_with_incoming_shutdown(incoming, until));
         // The next server starts as soon as this one stops accepting. This one continues to serve
         // its connections.
@@ -313,10 +313,10 @@ pub fn caller_certificate(extensions: &Extensions) -> Option<Arc<PeerCertificate
 
 /// Allows only callers with a node's certificate to call `service`. Without TLS, the network itself
 /// is trusted.
-pub fn require_peer_certificate<S>(service: S, tls: Option<&Tls>) -> InterceptedService<S, PeerCheck> {
+pub fn require_peer_certificate<S>(service: S, tls: Option<&Tls>) -> InterceptedService<S, PeerCertificateCheck> {
     InterceptedService::new(
         service,
-        PeerCheck {
+        PeerCertificateCheck {
             peer_name: tls.map(|tls| tls.peer_name().to_owned()),
         },
     )
@@ -324,11 +324,11 @@ pub fn require_peer_certificate<S>(service: S, tls: Option<&Tls>) -> Intercepted
 
 /// Checks that a caller on the peer port is a node.
 #[derive(Clone)]
-pub struct PeerCheck {
+pub struct PeerCertificateCheck {
     peer_name: Option<String>,
 }
 
-impl Interceptor for PeerCheck {
+impl Interceptor for PeerCertificateCheck {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         match &self.peer_name {
             Some(name) if !has_dns_name(request.extensions(), name) => Err(Status::permission_denied(

@@ -42,7 +42,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a message is retried while the collector is unreachable. It may just be restarting.
 const RETRY_WINDOW: Duration = Duration::from_secs(30);
 /// The pause before the first retry. It doubles each time.
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The minimum time between two warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -150,7 +150,7 @@ fn client(endpoint: &Endpoint) -> TraceServiceClient<Channel> {
 
 /// Collects the requests for the next message. `None`: the node is shutting down, and the queue is
 /// empty.
-async fn next_requests(queue: &mut mpsc::Receiver<RequestSpans>) -> Option<Vec<RequestSpans>> {
+async fn next_span_batch(queue: &mut mpsc::Receiver<RequestSpans>) -> Option<Vec<RequestSpans>> {
     let first = queue.recv().await?;
     let due = Instant::now() + BATCH_WINDOW;
     let mut spans = first.count();
@@ -191,7 +191,7 @@ struct ExportTask {
 
 impl ExportTask {
     async fn run(mut self, mut queue: mpsc::Receiver<RequestSpans>) {
-        while let Some(requests) = next_requests(&mut queue).await {
+        while let Some(requests) = next_span_batch(&mut queue).await {
             self.send_with_retries(&requests).await;
         }
     }
@@ -201,7 +201,7 @@ impl ExportTask {
         let spans: usize = requests.iter().map(RequestSpans::count).sum();
         let message = otlp::export_request(&self.resource, requests);
         let give_up = Instant::now() + RETRY_WINDOW;
-        let mut pause = BACKOFF_MIN;
+        let mut pause = RETRY_BACKOFF_MIN;
         loop {
             let status = match self.send(message.clone()).await {
                 Ok(response) => return self.handle_response(response),
@@ -289,8 +289,8 @@ mod tests {
         assert_eq!(exporter.dropped.0.load(Ordering::Relaxed), 3 * spans);
         exporter.finish(Duration::ZERO).await;
         exporter.send(sample_forwarded_spans());
-        assert_eq!(next_requests(&mut requests).await.unwrap().len(), 2);
-        assert!(next_requests(&mut requests).await.is_none(), "the node stops");
+        assert_eq!(next_span_batch(&mut requests).await.unwrap().len(), 2);
+        assert!(next_span_batch(&mut requests).await.is_none(), "the node stops");
     }
 
     #[test]

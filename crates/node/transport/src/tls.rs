@@ -137,7 +137,7 @@ impl LoadedCertificates {
             _ => None,
         };
         if let (Some(nodes), Some(clients)) = (&authority, &client_authority)
-            && nodes.signs_or_matches(clients)
+            && nodes.signs_or_shares_key_with(clients)
         {
             return Err(format!(
                 "{} could make certificates for nodes, because {} has or has signed it; use a separate CA",
@@ -276,9 +276,9 @@ impl Tls {
         self.0.in_use.read().clone()
     }
 
-    /// Reloads the files, and uses them for new connections if they have changed. Files may be
-    /// replaced one after the other. So they are used only after two consecutive reads agree, or
-    /// `at_once` if an operator asks for it.
+    /// Rereads the certificate files, and uses changed ones for new connections. The files may be
+    /// replaced one at a time, so a change is used only after two consecutive reads agree.
+    /// `at_once` skips that wait, for an operator's request.
     pub async fn reload(&self, at_once: bool) -> CertificateReload {
         let tls = self.clone();
         // Runs on a thread for blocking work, because a network file system may hang.
@@ -416,8 +416,8 @@ impl Tls {
         expiries.into_iter().flatten().collect()
     }
 
-    /// A warning if no client CA is currently valid. Such a CA file is loaded anyway, because the
-    /// file that it replaces may have a CA that must no longer be trusted.
+    /// A warning if no client CA certificate is currently valid. Such a CA file is loaded anyway,
+    /// because the previous file may contain a CA that must no longer be trusted.
     pub fn no_valid_client_ca_warning(&self) -> Option<String> {
         let in_use = self.current_certificates();
         let file = in_use.client_authority.as_ref()?;

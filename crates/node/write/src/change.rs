@@ -28,9 +28,9 @@ pub enum ReadFreshness {
     /// The locally applied rows. A leader that was deposed without noticing may have stale rows,
     /// but it cannot commit either.
     Applied,
-    /// The rows reflect all acknowledged writes, as a read barrier ensures. A response that writes
-    /// nothing, such as an etag mismatch, needs this. This mode is for changes that callers
-    /// request, so it refuses to write if a restore has fenced the cluster.
+    /// The rows include all acknowledged writes, after a read barrier. A response that writes
+    /// nothing, such as an etag mismatch, needs this freshness. This mode serves callers' requests,
+    /// so it also refuses to write if a restored cluster has replaced this one.
     Acknowledged(Deadline),
 }
 

@@ -29,8 +29,8 @@ use super::{Writer, proposal};
 
 type InventoryScan = Shared<BoxFuture<'static, Result<CollectionsInUse, Failure>>>;
 
-/// The scans of a realm's stored items whose results no call has used yet, each with the revision
-/// of its realm.
+/// The running or finished scans of each realm's stored items, with the realm's revision. A scan is
+/// kept until a call has used its result.
 #[derive(Default)]
 pub(super) struct InventoryScans(Mutex<BTreeMap<RealmNumber, (u64, InventoryScan)>>);
 
@@ -45,9 +45,9 @@ pub async fn check(
 ) -> Result<(), Failure> {
     const IMMUTABLE_RULE_ERROR: &str = "cannot change while the collection is declared; choose a new name, or drop \
         the collection and declare it again once it has no items";
-    const ITEMS_LEFT_ERROR: &str = "needs a collection without items, but a dropped one of this name still has some; \
+    const LEFTOVER_ITEMS_ERROR: &str = "needs a collection without items, but a dropped one of this name still has some; \
         choose a new name, or declare it as it was and delete them";
-    const NO_EXPIRY_ERROR: &str =
+    const UNEXPIRING_ITEMS_ERROR: &str =
         "cannot be withdrawn or dropped while items may never expire; delete them first";
     let refuse =
         |name, field, why| Err(Rejection::Invalid(vec![collection_violation(name, field, why)]).into());
@@ -69,7 +69,7 @@ pub async fn check(
             Some(before) if before.unique_keys != rules.unique_keys => {
                 return refuse(name, "unique_keys", IMMUTABLE_RULE_ERROR);
             }
-            None if has_own(name) && !of_realm => return refuse(name, "owner", ITEMS_LEFT_ERROR),
+            None if has_own(name) && !of_realm => return refuse(name, "owner", LEFTOVER_ITEMS_ERROR),
             None if rules.unique_keys || of_realm => new.push((name, rules)),
             _ => {}
         }
@@ -84,7 +84,7 @@ pub async fn check(
     let is_withdrawn =
         |name: &&String| is_declared(&realm.config, name) && !is_declared(after, name) && has_own(name);
     if let Some(name) = realm.config.collections.keys().find(is_withdrawn) {
-        return refuse(name, "no_personal_data", NO_EXPIRY_ERROR);
+        return refuse(name, "no_personal_data", UNEXPIRING_ITEMS_ERROR);
     }
     if new.is_empty() {
         return Ok(());
@@ -100,11 +100,11 @@ pub async fn check(
     let census = census?;
     new.into_iter()
         .try_for_each(|(name, rules)| match rules.of_realm.is_some() {
-            true if census.used.contains(name) => refuse(name, "owner", ITEMS_LEFT_ERROR),
+            true if census.used.contains(name) => refuse(name, "owner", LEFTOVER_ITEMS_ERROR),
             false if rules.sessions && census.unstamped.contains(name) => {
-                refuse(name, "sessions", ITEMS_LEFT_ERROR)
+                refuse(name, "sessions", LEFTOVER_ITEMS_ERROR)
             }
-            false if census.unclaimed.contains(name) => refuse(name, "unique_keys", ITEMS_LEFT_ERROR),
+            false if census.unclaimed.contains(name) => refuse(name, "unique_keys", LEFTOVER_ITEMS_ERROR),
             _ => Ok(()),
         })
 }

@@ -9,7 +9,7 @@ use holdfast_accounts::{
     View as _,
 };
 use holdfast_markers::planted;
-use holdfast_node_base::clock::EXPIRY_LATE_MS_MAX;
+use holdfast_node_base::clock::EXPIRY_GRACE_MS_MAX;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::EVALUATIONS_TOTAL;
 use holdfast_node_shard::node::Node;
@@ -23,7 +23,7 @@ use holdfast_wire::status::{Problem, Reason};
 use crate::jobs::{Answer, Done};
 
 /// How many times a request is evaluated before it fails because of contention.
-pub(crate) const EVALUATIONS_MAX: u32 = 6;
+pub(crate) const EVALUATION_ATTEMPTS_MAX: u32 = 6;
 
 /// Why the evaluation of a request produced no planned writes.
 pub(crate) enum NoPlanReason {
@@ -34,12 +34,12 @@ pub(crate) enum NoPlanReason {
     Inconsistent(String),
 }
 
-/// The stamp at which a request is evaluated, given the newest stamp `last`. The log clock stalls
-/// during an outage. The first request afterwards advances it, so that it uses nothing that expired
-/// during the outage. Its entry has a later stamp, so the log clock agrees once the entry is
-/// applied.
-pub(crate) fn current_stamp(last: Stamp, wall: Millis) -> Stamp {
-    let is_behind = last.millis().plus(EXPIRY_LATE_MS_MAX) < wall;
+/// The timestamp at which a request is evaluated. It is normally `last`, the newest timestamp in
+/// the log. After an outage, `last` lags behind `wall`, so the timestamp is advanced. Otherwise the
+/// request could use data that expired during the outage. The request's log entry gets a later
+/// timestamp still, so the log clock catches up when the entry is applied.
+pub(crate) fn evaluation_stamp(last: Stamp, wall: Millis) -> Stamp {
+    let is_behind = last.millis().plus(EXPIRY_GRACE_MS_MAX) < wall;
     if is_behind && !planted!("expiry-by-stale-clock") {
         last.next(wall)
     } else {
@@ -113,7 +113,7 @@ pub(crate) fn require_rights(
             let problem = Problem::new(Reason::LimitExceeded, why.clone()).violation("name", why);
             problem.fact("what", what).fact("limit", limit).fact("actual", actual).into()
         }),
-        RequiredRight::MergeItems(name) => collections::require_to_merge(shard, caller, realm, name),
+        RequiredRight::MergeItems(name) => collections::require_merge_access(shard, caller, realm, name),
     })
 }
 
@@ -141,8 +141,8 @@ pub(crate) fn require_disk_space_for(node: &Node, request: &Request) -> Result<(
 }
 
 /// The answer to a request whose plan is applied at `index`.
-pub(crate) fn applied_answer(plan: Plan, request: &Request, index: u64) -> Result<Done, Failure> {
-    let (revision, action, items) = outcome_parts(plan.outcome, request)?;
+pub(crate) fn answer_from_applied_plan(plan: Plan, request: &Request, index: u64) -> Result<Done, Failure> {
+    let (revision, action, items) = split_outcome(plan.outcome, request)?;
     let account = plan.account_after.ok_or_else(|| {
         Failure::new(
             Reason::Internal,
@@ -162,7 +162,7 @@ pub(crate) fn applied_answer(plan: Plan, request: &Request, index: u64) -> Resul
 }
 
 /// Splits an outcome into the account's revision and the results of an import or a transaction.
-fn outcome_parts(
+fn split_outcome(
     outcome: Outcome,
     request: &Request,
 ) -> Result<(u64, Option<accounts::ImportAction>, ItemStepResults), Problem> {
@@ -185,7 +185,7 @@ fn replayed_answer(
     | Outcome::Transacted { account, .. }
     | Outcome::Refused { account, .. }) = &record.outcome;
     let id = account.clone();
-    let (revision, action, items) = match outcome_parts(record.outcome, request) {
+    let (revision, action, items) = match split_outcome(record.outcome, request) {
         Ok(parts) => parts,
         Err(refused) => return failed(refused),
     };
@@ -257,7 +257,7 @@ pub(crate) fn contention_error() -> Failure {
     )
 }
 
-/// The metric label for an answer from [`applied_answer`].
+/// The metric label for an answer from [`answer_from_applied_plan`].
 pub(crate) fn outcome_label(answer: &Answer) -> &'static str {
     match answer {
         Ok(_) => "applied",

@@ -32,7 +32,7 @@ use super::jobs::Answer;
 
 /// Whether entries also carry their individual mutations, so that every replica can verify that
 /// they were evaluated on the right rows.
-pub(super) const IS_VERIFIED: bool = cfg!(any(madsim, debug_assertions));
+pub(super) const REPLICAS_VERIFY_EVALUATIONS: bool = cfg!(any(madsim, debug_assertions));
 /// An evaluation older than this is redone, because the timestamps that it writes are outdated.
 const EVALUATION_TTL_MS: u64 = 1_000;
 
@@ -42,8 +42,8 @@ pub(super) struct Evaluator {
     pub(super) term: u64,
     pub(super) wall: Millis,
     doubt: ClockUncertainty,
-    /// The stored sum of unconfirmed clock jumps, in milliseconds. It is safe to cache: a log entry
-    /// that changes it also invalidates the sequencer's entries in flight.
+    /// The stored total of unconfirmed clock jumps, in milliseconds. Caching it is safe, because a
+    /// log entry that changes it also invalidates all entries in flight.
     recorded_doubt_ms: u64,
     applied: Arc<dyn View>,
     /// The applied rows, overlaid with the proposed ones.
@@ -134,7 +134,7 @@ fn realm_owned_item<'r>(request: &'r Request, realm: &Realm) -> Option<&'r ItemP
 }
 
 /// A realm, and the cached flag that says whether it has ever had an account.
-type RealmRules = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
+type RealmWithAccountFlag = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
 
 impl Evaluator {
     /// The applied state, overlaid with the entries in flight. `tip` is the state after those
@@ -165,7 +165,7 @@ impl Evaluator {
     /// Refreshes the time that the following evaluations use.
     pub(super) fn read_clock(&mut self) {
         (self.wall, self.doubt) = self.shard.time_estimate(self.state.stamp, self.recorded_doubt_ms);
-        let stamp = evaluation::current_stamp(self.state.stamp, self.wall);
+        let stamp = evaluation::evaluation_stamp(self.state.stamp, self.wall);
         self.has_moved_clock |= stamp != self.state.stamp;
         self.state.stamp = stamp;
     }
@@ -174,7 +174,7 @@ impl Evaluator {
     pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<EvaluationResult>]) {
         for (request, reading) in requests.iter().zip(readings) {
             yield_cpu();
-            if !self.prefetch_realm_items(request, reading) && !self.misses_login_rows(request, reading) {
+            if !self.prefetch_realm_items(request, reading) && !self.probe_for_uncached_login_rows(request, reading) {
                 reading.compute(&self.applied, |rows| {
                     self.evaluate(request, self.rules(request.realm), rows)
                 });
@@ -182,10 +182,10 @@ impl Evaluator {
         }
     }
 
-    /// Prefetches the rows of a request that writes or expires items owned by a realm and not by an
-    /// account, without evaluating it. All such requests update the realm's one inventory row, so
-    /// the sequencer would evaluate them again anyway. Returns `false` if the request must be
-    /// evaluated normally, which also reports any read error.
+    /// Prefetches the rows for a request that writes or expires realm-owned items, without
+    /// evaluating the request. An evaluation now would be wasted: all such requests update the same
+    /// inventory row, so the sequencer must evaluate them again. Returns `false` if the request
+    /// needs a normal evaluation, which also reports any read error.
     fn prefetch_realm_items(&self, request: &Request, reading: &mut Reading<EvaluationResult>) -> bool {
         let expired = match &request.operation {
             Operation::Expire(step) => &step.entries[..],
@@ -210,7 +210,7 @@ impl Evaluator {
     /// Requests all rows that a login needs at once, unless `reading` has already run. Returns
     /// whether any is uncached. An evaluation would stop at each uncached row, and so fetch them
     /// one by one.
-    fn misses_login_rows(&self, request: &Request, reading: &mut Reading<EvaluationResult>) -> bool {
+    fn probe_for_uncached_login_rows(&self, request: &Request, reading: &mut Reading<EvaluationResult>) -> bool {
         let (Operation::RecordLogin(login), true) = (&request.operation, reading.is_new()) else {
             return false;
         };
@@ -272,7 +272,7 @@ impl Evaluator {
         Ok(())
     }
 
-    fn inputs(&self, rules: &Result<RealmRules, Failure>) -> EvaluationInputs {
+    fn inputs(&self, rules: &Result<RealmWithAccountFlag, Failure>) -> EvaluationInputs {
         let log_clock = self.state.stamp.millis();
         EvaluationInputs {
             term: self.term,
@@ -287,7 +287,7 @@ impl Evaluator {
     fn evaluate(
         &self,
         request: &Request,
-        rules: Result<RealmRules, Failure>,
+        rules: Result<RealmWithAccountFlag, Failure>,
         rows: Arc<dyn View>,
     ) -> EvaluationResult {
         let inputs = self.inputs(&rules);
@@ -329,7 +329,7 @@ impl Evaluator {
             Ok(plan) => plan,
             Err(no_plan) => return Ok(Err(no_plan)),
         };
-        let encode = if IS_VERIFIED { encode_plan } else { encode_changes };
+        let encode = if REPLICAS_VERIFY_EVALUATIONS { encode_plan } else { encode_changes };
         // Prefetches the usage rows, so that the sequencer finds them in memory when it updates
         // them.
         for payer in plan.growth.keys() {
@@ -347,20 +347,20 @@ impl Evaluator {
             valid_until: plan.valid_until,
             mutation: encode(rows, &plan)?,
             rights: std::mem::take(&mut plan.rights),
-            answer: evaluation::applied_answer(plan, request, 0),
+            answer: evaluation::answer_from_applied_plan(plan, request, 0),
         }))
     }
 
     /// The realm, including changes that are proposed but not yet applied.
-    fn rules(&self, number: RealmNumber) -> Result<RealmRules, Failure> {
+    fn rules(&self, number: RealmNumber) -> Result<RealmWithAccountFlag, Failure> {
         let shard = &*self.shard;
         let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
         let is_changed = self
             .view
             .proposed(Family::Meta, &schema::realm::key(number))
             .is_some();
-        // A proposed change may never commit. So it must not update the realm cache, or the cached
-        // flag that the realm has had an account: both outlive the log entries in flight.
+        // A proposed change of the realm may never commit. So it must not reach the realm cache or
+        // the cached "has had an account" flag, which both outlive the entries in flight.
         let realm = if is_changed {
             let realm = schema::realm::read(&*self.view, number).map_err(unreadable)?;
             realm.map(Arc::new)

@@ -33,13 +33,13 @@ use crate::proposal::{ProposalOutcome, proposal_outcome};
 use crate::{Writer, proposal};
 
 /// How long a request waits for the members' reports. Each member is polled every two seconds.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const LEVEL_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An upgrade becomes final only if each member has reported within this time. A member that is
 /// down may be about to go back to the earlier release.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
+const LEVEL_REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 /// The timeout of one automatic attempt to raise the level.
-const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
+const LEVEL_RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What each other member has last reported about its release.
 #[derive(Debug, Default)]
@@ -80,12 +80,12 @@ pub async fn ensure_feature(writer: &Writer, feature: Feature, deadline: Deadlin
     let level = feature.level();
     require_initial_feature(&writer.shard, feature)?;
     // These rare steps are boxed, so that they do not enlarge the future of every change.
-    Box::pin(wait_for_support(writer, level, Duration::MAX, deadline)).await?;
+    Box::pin(wait_for_level_support(writer, level, Duration::MAX, deadline)).await?;
     Box::pin(raise(&writer.shard, level, deadline)).await
 }
 
-/// Whether the cluster has this feature, or gets it on first use. Until an upgrade is finalized,
-/// the cluster gets no level that the previous release lacks.
+/// Whether the feature is enabled, or will be enabled on first use. During an upgrade that is not
+/// finalized, no feature is enabled that the previous release lacks.
 pub fn is_available(shard: &Shard, feature: Feature) -> bool {
     shard.has(feature) || initial_level(shard).is_ok_and(|created| feature.is_available_at(created))
 }
@@ -102,8 +102,9 @@ pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadli
     require_initial_feature(shard, feature)
 }
 
-/// Fails unless the cluster was created with this feature. Before the bootstrap is complete, a new
-/// cluster looks like one of the first release, so that case gets its own error.
+/// Fails unless the feature level that the cluster was created with allows this feature. An
+/// incomplete bootstrap gets its own error, because until then a new cluster looks like one created
+/// by the first release.
 fn require_initial_feature(shard: &Shard, feature: Feature) -> Result<(), Failure> {
     if !realms::is_bootstrapped(shard, &*shard.group.view())? {
         return Err(realms::not_bootstrapped());
@@ -119,7 +120,7 @@ pub async fn finalize(writer: &Writer, deadline: Deadline) -> Result<u32, Failur
     if level >= FEATURE_LEVEL {
         return Ok(level);
     }
-    wait_for_support(writer, FEATURE_LEVEL, REPORT_AGE_MAX, deadline).await?;
+    wait_for_level_support(writer, FEATURE_LEVEL, LEVEL_REPORT_AGE_MAX, deadline).await?;
     raise(&writer.shard, FEATURE_LEVEL, deadline).await?;
     Ok(FEATURE_LEVEL)
 }
@@ -131,11 +132,11 @@ pub async fn finalize_if_due(writer: &Writer) -> Result<(), Failure> {
         Some(pending) => pending.left == Some(Duration::ZERO),
         None => {
             let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
-            !is_final && members_below_level(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
+            !is_final && members_below_level(writer, FEATURE_LEVEL, LEVEL_REPORT_AGE_MAX).is_empty()
         }
     };
     if is_due {
-        raise(&writer.shard, FEATURE_LEVEL, Deadline::after(RAISE_TIMEOUT)).await?;
+        raise(&writer.shard, FEATURE_LEVEL, Deadline::after(LEVEL_RAISE_TIMEOUT)).await?;
     }
     Ok(())
 }
@@ -159,7 +160,7 @@ pub fn pending(writer: &Writer) -> Option<PendingUpgrade> {
     }
     let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
     let is_possible =
-        !wait.is_zero() && members_below_level(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
+        !wait.is_zero() && members_below_level(writer, FEATURE_LEVEL, LEVEL_REPORT_AGE_MAX).is_empty();
     Some(PendingUpgrade {
         level: FEATURE_LEVEL,
         left: is_possible.then(|| wait.saturating_sub(shortest_uptime(writer))),
@@ -182,14 +183,14 @@ fn initial_level(shard: &Shard) -> Result<u32, Failure> {
 
 /// Waits until all members have reported that they support this level. Reports that are older than
 /// `age_max` do not count.
-async fn wait_for_support(
+async fn wait_for_level_support(
     writer: &Writer,
     level: u32,
     age_max: Duration,
     deadline: Deadline,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let give_up = deadline.at_most(REPORT_TIMEOUT);
+    let give_up = deadline.at_most(LEVEL_REPORT_TIMEOUT);
     loop {
         let lacking = members_below_level(writer, level, age_max);
         if lacking.is_empty() {
@@ -199,7 +200,7 @@ async fn wait_for_support(
         // member may have been upgraded since an earlier report.
         let is_certain = lacking.values().flatten().any(|report| report.at > began);
         if is_certain || give_up.remaining() < POLL_INTERVAL {
-            return Err(unfinished_error(&lacking));
+            return Err(upgrade_unfinished_error(&lacking));
         }
         // Triggers an early poll of the other members, which report their feature levels.
         writer.shard.group.request_state_comparison();
@@ -225,7 +226,7 @@ fn members_below_level(
         .collect()
 }
 
-fn unfinished_error(lacking: &BTreeMap<NodeId, Option<LevelReport>>) -> Failure {
+fn upgrade_unfinished_error(lacking: &BTreeMap<NodeId, Option<LevelReport>>) -> Failure {
     let old = lacking.iter().filter(|(_, report)| report.is_some());
     let old: Vec<String> = old.map(|(node, _)| node.to_string()).collect();
     let all: Vec<String> = lacking.keys().map(ToString::to_string).collect();
@@ -235,7 +236,7 @@ fn unfinished_error(lacking: &BTreeMap<NodeId, Option<LevelReport>>) -> Failure 
              then try again",
             all.join(", ")
         );
-        Problem::new(Reason::UpgradeUnfinished, message).retry_after(REPORT_TIMEOUT)
+        Problem::new(Reason::UpgradeUnfinished, message).retry_after(LEVEL_REPORT_TIMEOUT)
     } else {
         let message = format!(
             "members {} run a release that does not support this; finish the upgrade, then try again",

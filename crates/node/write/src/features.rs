@@ -26,10 +26,10 @@ pub fn required_by_operation(operation: &Operation) -> Feature {
         _ if operation.kept_session().is_some() => Feature::Sessions,
         Operation::Mirror(_) => Feature::Moves,
         _ if operation.moves() => Feature::Moves,
-        Operation::Create(account) => account_feature(account),
+        Operation::Create(account) => required_by_new_account(account),
         Operation::Import {
             account, mode, edit, ..
-        } => account_feature(account).max(newest([
+        } => required_by_new_account(account).max(newest([
             (*mode == ImportMode::Patch, Feature::PatchingImports),
             (*edit != ImportEdit::default(), Feature::Undo),
         ])),
@@ -37,7 +37,7 @@ pub fn required_by_operation(operation: &Operation) -> Feature {
             let has_life = !past.legal_holds.is_empty()
                 || !past.restriction_actors.is_empty()
                 || past.merged_into.is_some();
-            account_feature(account).max(newest([(has_life, Feature::Lifecycle)]))
+            required_by_new_account(account).max(newest([(has_life, Feature::Lifecycle)]))
         }
         Operation::Update(update) => newest([(!update.restriction_terms.is_empty(), Feature::Lifecycle)]),
         Operation::Delete { .. } | Operation::Undelete { .. } | Operation::Purge { .. } => Feature::Accounts,
@@ -52,43 +52,43 @@ pub fn required_by_operation(operation: &Operation) -> Feature {
             Lifecycle::AddRestriction(NewRestriction { etag: Some(_), .. })
             | Lifecycle::RemoveRestriction { etag: Some(_), .. },
         ) => Feature::Undo,
-        Operation::AddCredential { new, .. } => credential_feature(&new.value),
-        Operation::ReplaceCredential(new) => new.value.as_ref().map_or(Feature::Logins, credential_feature),
+        Operation::AddCredential { new, .. } => required_by_credential(&new.value),
+        Operation::ReplaceCredential(new) => new.value.as_ref().map_or(Feature::Logins, required_by_credential),
         Operation::RevokeCredential { .. } => Feature::Logins,
         Operation::RecordLogin(login) if login.password.is_some() || login.session.is_some() => {
             let of_session = login
                 .session
                 .as_deref()
                 .filter(|_| login.succeeded)
-                .map(transaction_feature);
+                .map(required_by_transaction);
             of_session.unwrap_or(Feature::Accounts).max(Feature::WholeLogins)
         }
         Operation::RecordLogin(login) => login
             .used
             .as_ref()
-            .map_or(Feature::Logins, |used| credential_use_feature(used.what)),
+            .map_or(Feature::Logins, |used| required_by_credential_use(used.what)),
         Operation::Identifier(IdentifierOperation::CreateCode(new)) if new.purpose != CodePurpose::Verify => {
             Feature::CodePurposes
         }
         Operation::Identifier(_) => Feature::IdentifierLife,
         Operation::Lifecycle(_) => Feature::Lifecycle,
-        Operation::Transact(transaction) => transaction_feature(transaction),
+        Operation::Transact(transaction) => required_by_transaction(transaction),
         Operation::Tidy(_) => Feature::Items,
         Operation::Expire(_) => Feature::RealmItems,
         Operation::Privacy(_) => Feature::Consent,
     }
 }
 
-fn account_feature(account: &NewAccount) -> Feature {
+fn required_by_new_account(account: &NewAccount) -> Feature {
     let own = newest([(!account.restriction_terms.is_empty(), Feature::Lifecycle)]);
     let credentials = account
         .credentials
         .iter()
-        .map(|one| credential_feature(&one.new.value));
+        .map(|one| required_by_credential(&one.new.value));
     credentials.fold(own, Feature::max)
 }
 
-fn credential_feature(value: &CredentialValue) -> Feature {
+fn required_by_credential(value: &CredentialValue) -> Feature {
     match value {
         CredentialValue::Passkey(passkey) if *passkey.details != PasskeyDetails::default() => {
             Feature::WholePasskeys
@@ -97,7 +97,7 @@ fn credential_feature(value: &CredentialValue) -> Feature {
     }
 }
 
-fn credential_use_feature(what: ConsumedLoginProof) -> Feature {
+fn required_by_credential_use(what: ConsumedLoginProof) -> Feature {
     match what {
         ConsumedLoginProof::Passkey {
             backup_state,
@@ -111,10 +111,10 @@ fn credential_use_feature(what: ConsumedLoginProof) -> Feature {
     }
 }
 
-/// The feature that a transaction needs. Earlier releases cannot read the request records of some
-/// transactions, or recognise their retries. A step in a realm-owned collection needs no newer
-/// feature than the collection itself.
-fn transaction_feature(transaction: &Transaction) -> Feature {
+/// The feature that all members must support before this transaction is proposed. For some
+/// transactions, earlier releases cannot read the stored request record or recognise a retry. A
+/// step in a realm-owned collection needs no newer feature than the collection itself.
+fn required_by_transaction(transaction: &Transaction) -> Feature {
     let of_step = |step: &ItemStep| {
         let compares_value = matches!(step.condition, ItemCondition::Value(_));
         let of_action = step.action.feature(step.path, transaction.by_key);
@@ -133,7 +133,7 @@ fn transaction_feature(transaction: &Transaction) -> Feature {
             Feature::RealmItems,
         ),
     ]);
-    let parts = parts().map(|part| transaction_feature(&part.transaction));
+    let parts = parts().map(|part| required_by_transaction(&part.transaction));
     transaction
         .steps
         .iter()

@@ -23,8 +23,9 @@ use crate::preparation::SpeculativeEvaluations;
 /// The result of a successful request.
 #[derive(Debug, Clone)]
 pub struct Done {
-    /// The account as it is now. If an earlier call executed the same request, the account may have
-    /// changed since. If only items have changed, it may lack its personal data.
+    /// The account's current state. For a retry of an executed request, it includes any later
+    /// changes. If the request changed only the account's items, the personal data fields may be
+    /// empty.
     pub account: Account,
     /// The account's revision after the change of this request.
     pub revision: u64,

@@ -54,7 +54,7 @@ use self::feature_level::ReportedLevels;
 pub use self::jobs::{Answer, Done};
 use self::jobs::{Job, ProposalState};
 use self::level1::latches::Latches;
-use self::preparation::RowMemory;
+use self::preparation::QueuedRowBudget;
 use self::queue::{Queue, QueueItem};
 
 /// The write path of the shard. It is active while this node leads.
@@ -66,7 +66,7 @@ pub struct Writer {
     /// The feature levels that the other members support.
     pub reported_levels: ReportedLevels,
     queue: Queue,
-    row_memory: RowMemory,
+    row_memory: QueuedRowBudget,
     latches: Latches,
     scans: declarations::InventoryScans,
     items_written: AtomicU64,
@@ -80,7 +80,7 @@ impl Writer {
             shard: shard.clone(),
             reported_levels: ReportedLevels::default(),
             queue: Queue::new(),
-            row_memory: RowMemory::new(),
+            row_memory: QueuedRowBudget::new(),
             latches: Latches::new(),
             scans: declarations::InventoryScans::default(),
             items_written: AtomicU64::new(0),
@@ -158,8 +158,7 @@ async fn submit_job(
     let items = transactions
         .flat_map(Transaction::all_steps)
         .filter(|step| step.writes());
-    // Count requests that extend a sliding lifetime like item writes, because they also create work
-    // for the expiry task.
+    // Count a session renewal as an item write, because it also creates work for the expiry task.
     let slides = requests
         .iter()
         .filter(|request| request.operation.extends_session());

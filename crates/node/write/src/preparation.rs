@@ -1,5 +1,6 @@
-//! Does the sequencer's disk reads for it: before a job is queued, and after the sequencer has
-//! deferred the job because a row was not in memory.
+//! Reads rows from disk on behalf of the sequencer, which must never wait for the disk. This
+//! happens before a job is queued, and again if the sequencer defers the job because a row is not
+//! in memory.
 
 use std::sync::Arc;
 
@@ -20,21 +21,21 @@ use super::queue::QueueItem;
 
 /// The memory limit for the rows held by all queued requests. Their evaluations take up to twice as
 /// much.
-const ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// How many jobs may exceed [`ROW_BYTES_MAX`] at a time.
+const QUEUED_ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// How many jobs may exceed [`QUEUED_ROW_BYTES_MAX`] at a time.
 const OVER_LIMIT_JOBS_MAX: usize = 8;
 
 /// Limits the memory for rows held by queued requests. Admission does not cover it, because a small
 /// request may read a record of a MiB.
-pub(super) struct RowMemory {
+pub(super) struct QueuedRowBudget {
     bytes: Arc<Semaphore>,
     over_limit_jobs: Arc<Semaphore>,
 }
 
-impl RowMemory {
+impl QueuedRowBudget {
     pub(super) fn new() -> Self {
-        RowMemory {
-            bytes: Arc::new(Semaphore::new(ROW_BYTES_MAX)),
+        QueuedRowBudget {
+            bytes: Arc::new(Semaphore::new(QUEUED_ROW_BYTES_MAX)),
             over_limit_jobs: Arc::new(Semaphore::new(OVER_LIMIT_JOBS_MAX)),
         }
     }
@@ -113,13 +114,13 @@ pub(super) async fn enqueue(writer: &Writer, mut rows: Box<RawMutation>) {
         Ok(()) => writer.queue.push(QueueItem::RawMutation(rows)),
         Err(error) => {
             writer.shard.stop_on_unreadable_row(&error);
-            rows.finish(Err(unreadable_error()));
+            rows.finish(Err(unreadable_rows_error()));
         }
     }
 }
 
 /// The outcome of a mutation whose rows cannot be read.
-pub(super) fn unreadable_error() -> ProposeError {
+pub(super) fn unreadable_rows_error() -> ProposeError {
     let why = "this node cannot read its state and is stopping".into();
     ProposeError::Unknown { why }
 }

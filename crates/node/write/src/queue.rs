@@ -90,7 +90,7 @@ impl Queue {
     }
 
     /// Records how many changes are evaluated, but not yet proposed.
-    pub(crate) fn note_evaluated(&self, changes: usize) {
+    pub(crate) fn set_unproposed_count(&self, changes: usize) {
         self.evaluated.store(changes, Ordering::Relaxed);
     }
 
@@ -124,7 +124,7 @@ pub(crate) struct QueueReceiver {
     single: mpsc::UnboundedReceiver<TimedItem>,
     imports: mpsc::UnboundedReceiver<TimedItem>,
     length: Arc<AtomicUsize>,
-    /// How many writes other than imports are dequeued before the next import items.
+    /// How many non-import writes may still be dequeued before the next import items.
     others_due: usize,
 }
 
@@ -228,7 +228,7 @@ mod tests {
         }
         assert_eq!(order, ["0", "10", "11", "2", "12", "4"]);
         assert_eq!(queue.waiting(), 0);
-        queue.note_evaluated(9);
+        queue.set_unproposed_count(9);
         assert_eq!(queue.waiting(), 9);
         queue.push(job(&[20], &create));
         assert!(receiver.next().await.is_some());

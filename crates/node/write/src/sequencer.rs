@@ -63,7 +63,7 @@ const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The longest time that the sequencer pauses for a separate log entry. Without a quorum, that
 /// entry never commits, and the sequencer must resume to refuse requests.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const SEQUENCER_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// An evaluated item, with the answers that it gets if its entry is applied.
 enum EvaluatedItem {
@@ -107,11 +107,11 @@ pub async fn run(writer: Arc<Writer>) {
         let held = held.map(|entry| chain.delayed_until(entry).unwrap_or_else(Instant::now));
         let event = tokio::select! {
             biased;
-            () = term_ended(&mut leadership, term), if length > 0 => SequencerEvent::ChainOver,
+            () = wait_for_term_end(&mut leadership, term), if length > 0 => SequencerEvent::ChainOver,
             is_applied = chain.next_outcome(evaluated), if length > 0 => SequencerEvent::Settled { is_applied },
             Some(pause) = pauses.recv(), if wanted.is_none() => SequencerEvent::PauseWanted(pause),
             waiting = queue.next(), if has_room => SequencerEvent::QueueItem(waiting),
-            () = quorum_lost(&writer.shard), if length > 0 => SequencerEvent::ChainOver,
+            () = wait_for_quorum_loss(&writer.shard), if length > 0 => SequencerEvent::ChainOver,
             Some(()) = OptionFuture::from(held.map(sleep_until)) => SequencerEvent::HoldOver,
         };
         let is_over = match event {
@@ -132,9 +132,9 @@ pub async fn run(writer: Arc<Writer>) {
             }
             SequencerEvent::QueueItem(None) => return,
             SequencerEvent::QueueItem(Some(first)) => {
-                // Count this write as pending. While writes are pending, the leader proposes fewer
-                // clock ticks, each of which would invalidate the entry being built.
-                writer.queue.note_evaluated(evaluated + 1);
+                // Count this write as pending, so that the leader proposes fewer entries that only
+                // advance the clock. Each of those would invalidate the entry being built.
+                writer.queue.set_unproposed_count(evaluated + 1);
                 // Yields, so that other tasks can add to the queue first.
                 tokio::task::yield_now().await;
                 next = fill_entry(&writer, &mut chain, next.take(), first, &mut queue).await;
@@ -154,7 +154,7 @@ pub async fn run(writer: Arc<Writer>) {
         }
         writer
             .queue
-            .note_evaluated(next.as_ref().map_or(0, Entry::evaluations));
+            .set_unproposed_count(next.as_ref().map_or(0, Entry::evaluations));
         if let Some(wanted) = wanted.take_if(|_| next.is_none() && chain.outcomes.is_empty()) {
             pause_sequencer(wanted).await;
         }
@@ -167,11 +167,11 @@ async fn pause_sequencer(wanted: PauseRequest) {
     let (guard, resumed) = oneshot::channel();
     // If the task that asked for the pause has given up, the guard is dropped at once.
     drop(wanted.send(guard));
-    drop(tokio::time::timeout(PAUSE_MAX, resumed).await);
+    drop(tokio::time::timeout(SEQUENCER_PAUSE_MAX, resumed).await);
 }
 
 /// Waits until the term is over.
-async fn term_ended(leadership: &mut watch::Receiver<Leadership>, term: u64) {
+async fn wait_for_term_end(leadership: &mut watch::Receiver<Leadership>, term: u64) {
     let ended = leadership.wait_for(|now| now.term != term).await.is_err();
     if ended {
         // The group has stopped, which ends the entries in flight, too.
@@ -179,10 +179,10 @@ async fn term_ended(leadership: &mut watch::Receiver<Leadership>, term: u64) {
     }
 }
 
-/// Waits until no quorum has confirmed this leader for a while. Then requests must no longer wait
-/// for the entries in flight, which may never be committed. Raft refuses an entry with these
-/// requests at once, so their callers learn that they had no effect.
-async fn quorum_lost(shard: &Shard) {
+/// Waits until no quorum has confirmed this leader for a while. The entries in flight may then
+/// never commit, so queued requests must stop waiting for them. Raft refuses those requests at
+/// once, so their callers learn that nothing happened.
+async fn wait_for_quorum_loss(shard: &Shard) {
     while shard.group.confirmed_leader().is_some() {
         tokio::time::sleep(QUORUM_CHECK_INTERVAL).await;
     }
@@ -225,7 +225,7 @@ fn begin_entry<'c>(writer: &'c Arc<Writer>, chain: &mut InFlightEntries) -> Resu
 /// Requeues the items of an entry that was not proposed.
 fn requeue_entry(writer: &Writer, entry: Entry<'_>) {
     reached!("sequencer.entry-given-up");
-    for prepared in entry.into_prepared() {
+    for prepared in entry.into_evaluated_items() {
         match prepared {
             EvaluatedItem::Job { job, .. } => {
                 job.progress.mark_waiting();
@@ -251,13 +251,14 @@ async fn propose_to_raft(writer: &Arc<Writer>, chain: &mut InFlightEntries, entr
     if prepared.is_empty() {
         return;
     }
-    // If the digest differs, the answers depend on entries in flight, or an entry with an unknown
-    // outcome was applied after their evaluation. In the second case, the entry proposed here has
-    // no effect, and its requests are evaluated again.
+    // An entry that writes nothing can be answered without a proposal, but only if it was evaluated
+    // on the applied state. A different digest means that its answers depend on entries in flight,
+    // or that an entry with an unknown outcome was applied after the evaluation. In the second
+    // case, the proposed entry has no effect, and its requests are evaluated again.
     let changes_nothing = !has_moved_clock && prepared.iter().all(EvaluatedItem::writes_nothing);
     if changes_nothing && writer.shard.group.state().digest == base {
         EvaluatedItem::enter_stage(&prepared, Stage::Confirm);
-        tokio::spawn(confirm_answers(writer.clone(), prepared, tally, term));
+        tokio::spawn(answer_after_read_barrier(writer.clone(), prepared, tally, term));
         return;
     }
     EvaluatedItem::enter_stage(&prepared, Stage::Commit);
@@ -306,7 +307,7 @@ async fn answer_entry(
     if is_applied {
         tally.record_metrics();
     } else if result.is_ok() {
-        tally.count_as_failed();
+        tally.record_as_guard_failed();
     }
     for prepared in prepared {
         prepared.answer(&writer, &result);
@@ -315,7 +316,7 @@ async fn answer_entry(
 
 /// Sends answers that depend only on applied rows, once a quorum has confirmed that this node still
 /// led in `term`, the term of their evaluation.
-async fn confirm_answers(writer: Arc<Writer>, prepared: Vec<EvaluatedItem>, tally: OutcomeCounts, term: u64) {
+async fn answer_after_read_barrier(writer: Arc<Writer>, prepared: Vec<EvaluatedItem>, tally: OutcomeCounts, term: u64) {
     let deadlines = prepared.iter().filter_map(|prepared| match prepared {
         EvaluatedItem::Job { job, .. } => {
             // Nothing is proposed, so a caller that gives up now can be told that there was no
@@ -331,7 +332,7 @@ async fn confirm_answers(writer: Arc<Writer>, prepared: Vec<EvaluatedItem>, tall
     let confirmed = writer.shard.group.read_barrier(deadline).await;
     match &confirmed {
         Ok(point) if point.term == Some(term) => tally.record_metrics(),
-        Ok(_) => tally.count_as_failed(),
+        Ok(_) => tally.record_as_guard_failed(),
         Err(_) => {}
     }
     for prepared in prepared {
@@ -343,18 +344,18 @@ async fn confirm_answers(writer: Arc<Writer>, prepared: Vec<EvaluatedItem>, tall
                 reached!("sequencer.answer-confirmed");
                 job.answer_at_index(point.index, answers);
             }
-            Ok(_) => evaluate_again(&writer, job),
+            Ok(_) => requeue_job(&writer, job),
             Err(error) => job.fail(Failure::no_leader(error)),
         }
     }
 }
 
 /// Puts a job that had no effect back into the queue.
-fn evaluate_again(writer: &Writer, mut job: Box<Job>) {
+fn requeue_job(writer: &Writer, mut job: Box<Job>) {
     job.progress.mark_waiting();
     job.timeline.enter(Stage::Latch);
     job.attempts += 1;
-    if job.attempts < evaluation::EVALUATIONS_MAX {
+    if job.attempts < evaluation::EVALUATION_ATTEMPTS_MAX {
         writer.queue.push(QueueItem::Job(job));
     } else {
         job.fail(evaluation::contention_error());
@@ -408,7 +409,7 @@ impl EvaluatedItem {
                 answers,
             } => match proposal_outcome(result.clone()) {
                 Ok(ProposalOutcome::Applied { index }) => job.answer_at_index(index, answers),
-                Ok(ProposalOutcome::Conflict) => evaluate_again(writer, job),
+                Ok(ProposalOutcome::Conflict) => requeue_job(writer, job),
                 Err(failure) if changes => job.fail(failure),
                 // This job wrote no rows, so it had no effect even if the entry was committed.
                 Err(_) => job.fail(writer.shard.not_leader()),

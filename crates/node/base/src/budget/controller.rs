@@ -17,10 +17,10 @@ use super::Budget;
 /// How often the allowed concurrency of bulk work is adjusted.
 pub const CONTROL_PERIOD: Duration = Duration::from_millis(200);
 /// After this many periods without a request, the node is idle.
-const IDLE_PERIODS: u32 = 5;
+const PERIODS_UNTIL_IDLE: u32 = 5;
 /// Once every this many control periods, bulk work is throttled to the minimum, to measure the
 /// baseline latency of requests.
-const PROBE_PERIODS: u32 = 25;
+const PERIODS_PER_BASELINE_PROBE: u32 = 25;
 /// The initial concurrency of bulk steps on a node that serves requests.
 const CONCURRENCY_INITIAL: f64 = 0.5;
 /// The minimum concurrency: bulk work always gets this fraction of the time.
@@ -32,7 +32,7 @@ const SLOWDOWN_TARGET: f64 = 1.7;
 const CONCURRENCY_FACTOR_MAX: f64 = 1.6;
 /// The assumed network round trip, added to each latency. Without it, the controller would react to
 /// differences that no client notices.
-const ROUND_TRIP: Duration = Duration::from_micros(200);
+const ASSUMED_ROUND_TRIP: Duration = Duration::from_micros(200);
 /// The fraction of its cores that a follower gives to bulk work while it applies writes. The
 /// leader's writes wait for the follower, which cannot see their latency.
 const FOLLOWER_CORE_RATIO: f64 = 0.25;
@@ -47,8 +47,8 @@ fn cube_root(number: f32) -> f32 {
 /// The latencies of the current period: one counter for all writes, then one per read method.
 ///
 /// Each counter has the request count in its low 32 bits, and the sum of the cube roots of the
-/// latencies in its high 32 bits. Such a mean reacts to a slow tenth of the requests, but not to a
-/// single outlier.
+/// latencies in its high 32 bits. The mean of cube roots rises if a tenth of the requests are slow,
+/// but hardly for a single outlier.
 pub(super) struct Latencies(Vec<AtomicU64>);
 
 impl Latencies {
@@ -57,7 +57,7 @@ impl Latencies {
     }
 
     pub(super) fn add(&self, kind: usize, time: Duration) {
-        let root = cube_root((time + ROUND_TRIP).as_secs_f32() * 1e9) as u64;
+        let root = cube_root((time + ASSUMED_ROUND_TRIP).as_secs_f32() * 1e9) as u64;
         self.0[kind].fetch_add((root << 32) + 1, Ordering::Relaxed);
     }
 
@@ -100,7 +100,7 @@ impl Default for Controller {
             concurrency: CONCURRENCY_INITIAL,
             was_minimum: false,
             busy_periods: 0,
-            idle_periods: IDLE_PERIODS,
+            idle_periods: PERIODS_UNTIL_IDLE,
             since: Instant::now(),
         }
     }
@@ -127,26 +127,27 @@ impl Controller {
         conditions: ControllerInputs,
     ) -> f64 {
         let is_unused = used < CONCURRENCY_MIN && !self.was_minimum;
-        // Work with a deadline exceeds the minimum concurrency, so also check that little bulk work
-        // actually ran in this period.
+        // Work with a deadline runs above the minimum concurrency. So a period measures the
+        // baseline latency only if little bulk work actually ran in it.
         let is_baseline_period = is_unused || (self.was_minimum && used < CONCURRENCY_INITIAL);
         let slowdown = self.slowdown(latencies, is_baseline_period);
-        let was_probe = self.busy_periods == PROBE_PERIODS;
+        let was_probe = self.busy_periods == PERIODS_PER_BASELINE_PROBE;
         self.busy_periods = if is_unused {
             0
         } else {
-            self.busy_periods % PROBE_PERIODS + 1
+            self.busy_periods % PERIODS_PER_BASELINE_PROBE + 1
         };
         self.idle_periods = slowdown.map_or(self.idle_periods.saturating_add(1), |_| 0);
-        let is_idle = self.idle_periods >= IDLE_PERIODS;
+        let is_idle = self.idle_periods >= PERIODS_UNTIL_IDLE;
         let concurrency = match slowdown {
             _ if is_idle => CONCURRENCY_INITIAL,
             _ if is_unused => (self.concurrency * 1.25).min(CONCURRENCY_INITIAL),
             Some(slowdown) if !was_probe => {
                 let change = (SLOWDOWN_TARGET / slowdown)
                     .clamp(CONCURRENCY_FACTOR_MAX.recip(), CONCURRENCY_FACTOR_MAX);
-                // Grow from the concurrency that bulk work actually used, because the effect of
-                // more on request latency has not been measured.
+                // Increase the limit from the concurrency that bulk work actually used, and not
+                // from the previous limit. The latency at any higher concurrency has not been
+                // measured.
                 self.concurrency
                     .min(used.max(CONCURRENCY_MIN) * CONCURRENCY_FACTOR_MAX)
                     * change
@@ -156,7 +157,7 @@ impl Controller {
         self.concurrency = concurrency.clamp(CONCURRENCY_MIN, cores);
         let limits = [
             (!is_idle).then_some(self.concurrency),
-            (!is_idle && self.busy_periods == PROBE_PERIODS).then_some(CONCURRENCY_MIN),
+            (!is_idle && self.busy_periods == PERIODS_PER_BASELINE_PROBE).then_some(CONCURRENCY_MIN),
             conditions.follows_changes.then_some(cores * FOLLOWER_CORE_RATIO),
             (conditions.backlog > 0.0).then(|| 2.0 * cores * (1.0 - conditions.backlog).max(0.0).powi(3)),
         ];
@@ -168,10 +169,9 @@ impl Controller {
     /// The ratio of this period's latency to the baseline. `None`: there were no requests.
     fn slowdown(&mut self, latencies: &Latencies, is_baseline_period: bool) -> Option<f64> {
         let (mut requests, mut sum) = (0.0, 0.0);
-        // While bulk work runs, the baseline latency is rarely sampled, so a sample below the
-        // baseline gets more weight. A sample above it gets less, because recent bulk work or its
-        // compaction may have caused it. So a lasting rise takes up to two minutes to become the
-        // baseline.
+        // While bulk work runs, the baseline latency is rarely sampled, so lower samples get more
+        // weight. Higher samples get less, because recent bulk work or its compaction may have
+        // caused them. As a result, the baseline takes up to two minutes to follow a lasting rise.
         let (down, up) = if self.busy_periods > 0 {
             (0.5, 0.125)
         } else {
@@ -262,7 +262,7 @@ mod tests {
         let mut controller = Controller::default();
         concurrency_after_periods(&mut controller, 5, 5, 0.0);
         assert_eq!(
-            concurrency_after_periods(&mut controller, PROBE_PERIODS as usize, 5, 1.0),
+            concurrency_after_periods(&mut controller, PERIODS_PER_BASELINE_PROBE as usize, 5, 1.0),
             CONCURRENCY_MIN
         );
         let before = concurrency_after_periods(&mut controller, 1, 20, CONCURRENCY_MIN / 2.0);

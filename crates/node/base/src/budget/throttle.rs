@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::controller::CONCURRENCY_MIN;
 use super::{Budget, CONTROL_PERIOD};
 
-/// If at least this many steps of bulk work may run concurrently, a step may be prepared before the
-/// throttle lets it run.
+/// The minimum allowed concurrency at which bulk work may prepare its next step without waiting for
+/// the throttle.
 const PREPARE_AHEAD_CONCURRENCY: f64 = 4.0;
 /// The fraction of the time that long steps get while the node serves requests. Each step of an
 /// erasure compaction deletes many files, and some disks delay syncs after that. A larger fraction
@@ -23,7 +23,7 @@ const PREPARE_AHEAD_CONCURRENCY: f64 = 4.0;
 const LONG_STEPS_TIME_FRACTION: f64 = 0.45;
 /// The most unused run time that a throttle may save up for later steps, in seconds. It compensates
 /// for timers that fire late.
-const CREDIT_S_MAX: f64 = 0.002;
+const BURST_CREDIT_S_MAX: f64 = 0.002;
 
 /// Accumulates the time spent in steps.
 pub(super) struct BusyTime {
@@ -60,8 +60,9 @@ pub struct Throttle {
     concurrency_min: f64,
     /// The upper limit of this throttle's concurrency. An idle node ignores the limit.
     concurrency_max: f64,
-    /// The cap on the debt (run time that later steps must make up for by pausing), in seconds. A
-    /// step that ran longer was probably blocked, for example by an election.
+    /// The maximum level of the leaky bucket, in seconds: the most run time that later steps must
+    /// make up for by pausing. A step that ran longer was probably blocked, for example by an
+    /// election.
     debt_max: f64,
     debt: Mutex<BusyTime>,
     /// Keeps waiting steps in FIFO order.
@@ -110,8 +111,8 @@ impl Throttle {
         }
     }
 
-    /// Drains this throttle's leaky bucket up to now. Then calls `then` with the run time that is
-    /// left in the bucket (the debt), and with the allowed concurrency.
+    /// Drains the leaky bucket up to now, and calls `then` with the bucket's level (the debt) and
+    /// the allowed concurrency.
     fn with_debt<T>(&self, budget: &Budget, then: impl FnOnce(&mut BusyTime, f64) -> T) -> T {
         let (mut concurrency, mut debt) = (budget.concurrency(), self.debt.lock());
         if concurrency.is_finite() {
@@ -119,7 +120,7 @@ impl Throttle {
             debt.seconds = debt
                 .accumulate(concurrency)
                 .seconds
-                .clamp(-CREDIT_S_MAX, self.debt_max);
+                .clamp(-BURST_CREDIT_S_MAX, self.debt_max);
         } else {
             debt.take_seconds();
         }

@@ -1,6 +1,6 @@
 //! The core count and the process statistics, from the operating system.
 
-/// The number of cores to use. `worker_threads` is the setting with this name.
+/// The number of cores to use, given the setting `limits.worker_threads`.
 pub fn cores(worker_threads: usize) -> usize {
     match worker_threads {
         0 => std::thread::available_parallelism().map_or(1, usize::from),

@@ -29,8 +29,8 @@ use crate::lifecycle::TaskTracker;
 /// of a normal one if both are always runnable.
 const NICE_INCREMENT: i32 = 10;
 
-/// A job yields the CPU only during this time after its start. Otherwise it would starve while all
-/// CPUs are busy.
+/// A job yields the CPU voluntarily only within this time after its start. A job that kept yielding
+/// would starve while all CPUs are busy.
 const YIELD_WINDOW: Duration = Duration::from_millis(20);
 
 thread_local! {

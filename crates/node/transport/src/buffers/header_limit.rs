@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 /// The first bytes of an HTTP/2 connection. HTTP/2 has its own limit for headers.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The size limit of the headers. It allows for two chunks of the body, which HTTP reads before the
-/// call consumes them.
+/// The size limit of HTTP/1 request headers. It includes room for two chunks of the body, which the
+/// HTTP library reads before the handler consumes them.
 const HEADER_BYTES_MAX: usize = 48 << 10;
 
 /// Counts the bytes of one connection that no call has consumed.

@@ -17,8 +17,8 @@ pub(super) const CALL_OVERHEAD_BYTES: usize = 8 << 10;
 const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// A request or response has stalled if its caller has made no progress for this long.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A caller makes progress only once it has transferred the memory held divided by this. So a
-/// trickle of bytes counts as a stall.
+/// To count as making progress, a caller must transfer `1 / MIN_PROGRESS_DIVISOR` of the memory
+/// that its request or response holds. So a trickle of bytes counts as a stall.
 const MIN_PROGRESS_DIVISOR: usize = 64;
 
 /// The size class of a request or response. Only small ones may use the pool's reserve.
@@ -43,8 +43,8 @@ pub(super) struct MemoryHolder {
     pub(super) buffers: Arc<ConnectionBuffers>,
     pub(super) began: Instant,
     meter: Mutex<TransferProgress>,
-    /// `None`: the holder has ended or was evicted. The content refers back to its holder, so it
-    /// must be cleared to break the cycle.
+    /// The memory held. `None` after the call has ended or was evicted. It refers back to this
+    /// holder, so it must be cleared to break the reference cycle.
     pub(super) content: Mutex<Option<HeldMemory>>,
 }
 
@@ -65,8 +65,8 @@ pub(super) struct HeldMemory {
 
 struct TransferProgress {
     bytes: usize,
-    /// The number of reads and writes that wait for the caller. If there are none, the caller is
-    /// not to blame for a delay.
+    /// The number of reads and writes that are blocked on the caller. While it is 0, the caller
+    /// does not count as stalled.
     waits: usize,
     progressed: Instant,
     /// The bytes that the caller has sent or read since `progressed`.

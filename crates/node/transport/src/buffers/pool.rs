@@ -82,7 +82,8 @@ impl Pool {
         metrics::counter!(BUFFERS_FULL_TOTAL, "port" => self.port).increment(1);
     }
 
-    /// Makes room for the bytes that `asker` has just added. Returns whether they fit.
+    /// Evicts other requests and responses if needed, so that the bytes that `asker` has just added
+    /// fit into the pool. Returns whether they fit.
     pub(super) fn make_room(&self, asker: &MemoryHolder, size: Size) -> bool {
         let limit = match size {
             Size::Small => self.bytes_max + self.bytes_max / 4,
@@ -127,7 +128,7 @@ impl Pool {
             return true;
         }
 
-        limit += self.close_stalled(&open, now);
+        limit += self.close_stalled_connections(&open, now);
 
         large.sort_by_key(|holder| Reverse(holder.began));
         self.evict(
@@ -151,7 +152,7 @@ impl Pool {
 
     /// Closes connections until stalled requests and responses occupy at most a quarter of the
     /// pool. Returns the bytes that this will free.
-    fn close_stalled(
+    fn close_stalled_connections(
         &self,
         open: &[(Arc<ConnectionBuffers>, Vec<Arc<MemoryHolder>>)],
         now: Instant,

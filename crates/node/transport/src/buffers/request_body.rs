@@ -18,9 +18,9 @@ use super::{ConnectionBuffers, Protocol};
 use crate::connect_protocol::GRPC_PREFIX_BYTES;
 
 /// The HTTP/2 flow-control window of a client's connection.
-pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
+pub(crate) const CLIENT_HTTP2_WINDOW_BYTES: u32 = 1 << 20;
 
-/// A request body that fails with OVERLOADED if it is evicted.
+/// A request body that fails with `OVERLOADED` if the memory pool evicts it.
 pub(super) struct RequestBody {
     body: Body,
     buffers: Arc<ConnectionBuffers>,
@@ -222,7 +222,7 @@ impl MessageFraming {
             return self.largest.saturating_add(CALL_OVERHEAD_BYTES);
         };
         // While a handler does not read its stream, the client can fill the HTTP/2 window.
-        let window = if self.is_stream { WINDOW_BYTES as usize } else { 0 };
+        let window = if self.is_stream { CLIENT_HTTP2_WINDOW_BYTES as usize } else { 0 };
         // A message above the size limit is not buffered.
         CALL_OVERHEAD_BYTES + self.largest.min(bytes_max) + window
     }

@@ -22,9 +22,9 @@ use super::{ConnectionBuffers, Protocol, ResponseBacklog};
 use crate::connect_protocol;
 
 /// The size of an HTTP/2 frame.
-const PIECE_BYTES: usize = 16 << 10;
-/// HTTP's memory overhead per piece of a response. It includes the HTTP/2 stream's state, which is
-/// kept until the last piece is sent.
+const RESPONSE_PIECE_BYTES: usize = 16 << 10;
+/// The HTTP library's memory overhead per piece of a response. It includes the HTTP/2 stream's
+/// state, which is kept until the last piece is sent.
 const PIECE_OVERHEAD_BYTES: usize = 1 << 10;
 
 type PolledFrame = Option<Result<Frame<Bytes>, Status>>;
@@ -50,8 +50,9 @@ pub(crate) fn charge_response(
         largest: 0,
         early: None,
     };
-    // Poll the first message early: once the headers are sent, clients no longer retry
-    // automatically, and a JSON response cannot report an error.
+    // Poll the first message before sending the headers, so that the call can still be refused.
+    // After the headers, clients no longer retry automatically, and a JSON response cannot report
+    // an error.
     let first = body.frame().now_or_never();
     match (leaving.begin(body, first), protocol) {
         (true, _) => Response::from_parts(head, Body::new(leaving)),
@@ -90,7 +91,7 @@ impl ResponseBody {
             return false;
         };
         content.body = body;
-        match first.map(message_of) {
+        match first.map(frame_data) {
             Some(Ok(message)) => self.queue_message(content, message),
             other => {
                 self.early = other.and_then(Result::err);
@@ -137,12 +138,12 @@ impl ResponseBody {
                 content.task = Some(cx.waker().clone());
                 return Some(Poll::Pending);
             };
-            match message_of(polled) {
+            match frame_data(polled) {
                 Ok(message) => self.queue_message(content, message).then_some(())?,
                 Err(end) => return Some(Poll::Ready(end)),
             }
         }
-        let length = content.rest.len().min(PIECE_BYTES);
+        let length = content.rest.len().min(RESPONSE_PIECE_BYTES);
         let piece = ResponsePiece::new(&self.holder, &content.rest[..length]);
         content.rest.advance(length);
         self.left = self.left.map(|left| left.saturating_sub(length as u64));
@@ -162,9 +163,9 @@ impl ResponseBody {
     }
 }
 
-/// The data of a frame. Anything else that was polled is returned as the error.
+/// The bytes of a data frame. Any other poll result is returned unchanged as `Err`.
 #[allow(clippy::result_large_err, reason = "it is no error, and is moved only once")]
-fn message_of(polled: PolledFrame) -> Result<Bytes, PolledFrame> {
+fn frame_data(polled: PolledFrame) -> Result<Bytes, PolledFrame> {
     match polled {
         Some(Ok(frame)) => frame.into_data().map_err(|frame| Some(Ok(frame))),
         other => Err(other),

@@ -200,7 +200,7 @@ async fn a_stream_counts_its_largest_message_and_its_window() {
     }
     assert_eq!(
         pool.bytes(),
-        holder::CALL_OVERHEAD_BYTES + MIB + WINDOW_BYTES as usize
+        holder::CALL_OVERHEAD_BYTES + MIB + CLIENT_HTTP2_WINDOW_BYTES as usize
     );
 }
 

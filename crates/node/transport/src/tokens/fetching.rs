@@ -12,7 +12,7 @@ use reqwest::{Certificate, Client, Url};
 use rustls::CertificateError;
 use serde_json::Value;
 
-/// Common firewall rules block requests without a user agent.
+/// The `User-Agent` header. Common firewall rules block requests without one.
 const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ pub(super) async fn fetch_key_set(section: &IssuerSection) -> Result<Value, Stri
     if let Some(file) = section.keys_file.clone() {
         return run_blocking(move || from_file(&file)).await;
     }
-    let first = get_json(section, initial_url(section)?).await?;
+    let first = get_json(section, key_set_or_discovery_url(section)?).await?;
     if section.keys_url.is_some() {
         return Ok(first);
     }
@@ -37,7 +37,7 @@ pub(super) async fn fetch_key_set(section: &IssuerSection) -> Result<Value, Stri
     if section.issuer.starts_with("https:") && !keys.starts_with("https:") {
         return Err("its `jwks_uri` must begin with https://".into());
     }
-    get_json(section, parse_safe_url(keys)?).await
+    get_json(section, parse_secure_url(keys)?).await
 }
 
 pub(super) fn from_file(file: &Path) -> Result<Value, String> {
@@ -46,16 +46,16 @@ pub(super) fn from_file(file: &Path) -> Result<Value, String> {
 }
 
 /// The URL of the keys, or else of the discovery document that names it.
-pub(super) fn initial_url(section: &IssuerSection) -> Result<Url, String> {
+pub(super) fn key_set_or_discovery_url(section: &IssuerSection) -> Result<Url, String> {
     let discovery = format!(
         "{}/.well-known/openid-configuration",
         section.issuer.trim_end_matches('/')
     );
-    parse_safe_url(section.keys_url.as_ref().unwrap_or(&discovery))
+    parse_secure_url(section.keys_url.as_ref().unwrap_or(&discovery))
 }
 
 /// Parses a URL, and refuses one at which an attacker on the network could replace the keys.
-fn parse_safe_url(text: &str) -> Result<Url, String> {
+fn parse_secure_url(text: &str) -> Result<Url, String> {
     let is_safe = |url: &Url| {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());

@@ -22,7 +22,7 @@ const KEY_FETCH_PAUSE_MS: u64 = 5_000;
 const KEY_FETCH_PAUSE: Duration = Duration::from_millis(KEY_FETCH_PAUSE_MS);
 /// The wait between periodic key fetches, in addition to [`KEY_FETCH_PAUSE`]. A token with an
 /// unknown key ends this wait early.
-const REFRESH_DELAY: Duration = Duration::from_secs(55);
+const KEY_REFRESH_DELAY: Duration = Duration::from_secs(55);
 
 pub(super) struct Issuer {
     pub(super) section: IssuerSection,
@@ -87,7 +87,7 @@ impl Issuer {
         };
         let checked = match &section.keys_file {
             Some(file) => fetching::from_file(file).and_then(|set| issuer.replace_keys(&set, Millis(0))),
-            None => fetching::initial_url(section).map(drop),
+            None => fetching::key_set_or_discovery_url(section).map(drop),
         };
         checked.map_err(|why| format!("issuer {}: {why}", section.name))?;
         Ok(issuer)
@@ -104,8 +104,8 @@ impl Issuer {
             .collect()
     }
 
-    /// The error for a token with an unknown key. It is retryable unless the issuer's keys were
-    /// fetched just now, and after the token was issued.
+    /// The error for a token that is signed with an unknown key. The error is retryable, unless the
+    /// issuer's keys were fetched very recently and after the token was issued.
     pub(super) fn unknown_key_error(&self, issued: Option<Millis>) -> Problem {
         let (name, fetched) = (&self.section.name, self.state.read().fetched);
         // Times in tokens are rounded down to seconds.
@@ -145,9 +145,9 @@ impl Issuer {
             let has_failed = taken.is_err();
             let had_failed = std::mem::replace(&mut self.state.write().trouble, taken.err()).is_some();
             rest = match (has_failed, had_failed) {
-                (false, _) => REFRESH_DELAY,
+                (false, _) => KEY_REFRESH_DELAY,
                 (true, false) => Duration::ZERO,
-                (true, true) => REFRESH_DELAY.min(rest * 2 + KEY_FETCH_PAUSE),
+                (true, true) => KEY_REFRESH_DELAY.min(rest * 2 + KEY_FETCH_PAUSE),
             };
             tokio::time::sleep(KEY_FETCH_PAUSE).await;
             drop(tokio::time::timeout(rest, self.wanted.notified()).await);

@@ -17,7 +17,7 @@ pub(super) fn is_valid(token: &[u8], algorithm: Algorithm, key: &DecodingKey) ->
     };
     match key.kind() {
         DecodingKeyKind::RsaModulusExponent { n, e } => {
-            // Some issuers publish the sign byte of the modulus.
+            // Strip the leading zero (a sign byte) that some issuers include in the RSA modulus.
             let (n, e) = (n.strip_prefix(&[0]).unwrap_or(n), &e[..]);
             let key = RsaPublicKeyComponents { n, e };
             rsa_parameters(algorithm).is_some_and(|rsa| key.verify(rsa, message, &signed).is_ok())

@@ -16,8 +16,7 @@ use tokio::sync::watch;
 
 use crate::level1::latches::hash_key;
 
-/// The newest item of an import stream for each key (account ID or identifier) that the stream may
-/// change.
+/// Maps each account ID and identifier in an import stream to the latest item that may change it.
 #[derive(Default)]
 pub struct ImportOrder {
     /// For each key, whether the newest item with this key is finished.

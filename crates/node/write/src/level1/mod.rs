@@ -40,7 +40,7 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::evaluation::{
-    EVALUATIONS_MAX, NoPlanReason, applied_answer, contention_error, count_evaluation, current_stamp,
+    EVALUATION_ATTEMPTS_MAX, NoPlanReason, answer_from_applied_plan, contention_error, count_evaluation, evaluation_stamp,
     evaluate_on_rows, outcome_label, require_disk_space_for, require_rights,
 };
 use super::proposal::{ProposalOutcome, leader_term, proposal_outcome, propose};
@@ -51,7 +51,7 @@ use crate::level1::latches::LatchGuard;
 
 /// How many requests of one batch run concurrently. They share one permit, so they must not use
 /// much more memory than a single request.
-const CONCURRENCY_MAX: usize = 16;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// Executes each request separately, and returns the answers in the same order.
 pub(super) async fn run_all(
@@ -64,7 +64,7 @@ pub(super) async fn run_all(
     let answers: Vec<_> = requests
         .map(|request| run(writer, request, deadline, permit.clone()).boxed())
         .collect();
-    stream::iter(answers).buffered(CONCURRENCY_MAX).collect().await
+    stream::iter(answers).buffered(CONCURRENT_REQUESTS_MAX).collect().await
 }
 
 async fn run(
@@ -96,11 +96,11 @@ async fn run_with_retries(
     deadline: Deadline,
     progress: &ProposalState,
 ) -> Result<Done, Failure> {
-    // Whether a quorum has confirmed this leader since the call began. A leader that was deposed
-    // without noticing may lack the record of this request, or later changes of its account.
+    // Whether a quorum has confirmed this leader since the call began. A deposed leader may lack
+    // this request's idempotency record, or later changes of its account.
     let mut confirmed = false;
     let mut attempt = 0;
-    while attempt < EVALUATIONS_MAX {
+    while attempt < EVALUATION_ATTEMPTS_MAX {
         let latches = take_latches(writer, request, deadline).await?;
         let term = leader_term(&writer.shard)?;
         let EvaluatedRequest {
@@ -139,7 +139,7 @@ async fn run_with_retries(
         }
         match proposal_outcome(propose_latched(writer, mutation, term, latches).await)? {
             ProposalOutcome::Applied { index } => {
-                let answer = applied_answer(plan, request, index);
+                let answer = answer_from_applied_plan(plan, request, index);
                 count_evaluation(outcome_label(&answer));
                 return answer;
             }
@@ -199,7 +199,7 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<EvaluatedRequest, Failur
     let rows = RowView::new(view, realm)
         .for_write_evaluation(&state, doubt.unconfirmed_ms)
         .with_has_had_accounts_flag(shard.realms.has_had_accounts_flag(request.realm));
-    let log_clock = current_stamp(state.stamp, wall).millis();
+    let log_clock = evaluation_stamp(state.stamp, wall).millis();
     let evaluation = evaluate_on_rows(&rows, wall, log_clock, doubt, request).map_err(unreadable)?;
     Ok(EvaluatedRequest {
         rows,

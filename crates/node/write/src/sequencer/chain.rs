@@ -13,7 +13,7 @@ use super::commit_delay::CommitDelay;
 use super::entry::Entry;
 
 /// Maximum number of entries in flight: while one is committed, the next is evaluated.
-const IN_FLIGHT_MAX: usize = 2;
+const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 
 /// The log entries that are proposed but not yet applied. Each was evaluated on the writes of the
 /// one before.
@@ -39,7 +39,7 @@ impl InFlightEntries {
     pub(super) fn may_propose(&self, entry: &Entry<'_>) -> bool {
         match self.outcomes.len() {
             0 => self.delayed_until(entry).is_none(),
-            length => length < IN_FLIGHT_MAX && entry.is_worth_pipelining(),
+            length => length < ENTRIES_IN_FLIGHT_MAX && entry.is_worth_pipelining(),
         }
     }
 

@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The longest time that an entry is delayed.
-const DELAY_MAX: Duration = Duration::from_millis(5);
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
 /// The shortest delay of an entry. Timers cannot wait for a shorter time.
-const DELAY_MIN: Duration = Duration::from_millis(1);
+const COMMIT_DELAY_MIN: Duration = Duration::from_millis(1);
 /// An entry with this many calls is never delayed.
 const DELAYED_CALLS_MAX: usize = 32;
 /// The window of the moving average of commit latency, in commits.
-const MEAN_WINDOW: u32 = 16;
-/// The window of the lowest observed commit latency, in commits. An old minimum fades after a few
-/// windows, because the network or the members may have changed.
-const MINIMUM_WINDOW: u32 = 512;
+const MEAN_LATENCY_WINDOW: u32 = 16;
+/// The number of commits over which the lowest commit latency is tracked. An old minimum fades
+/// after a few such windows, because the network or the members may have changed.
+const LOWEST_LATENCY_WINDOW: u32 = 512;
 
 /// The latency of recent commits, from which the delay of the next entry follows.
 #[derive(Debug, Default)]
@@ -34,19 +34,19 @@ pub(super) struct CommitDelay {
 }
 
 impl CommitDelay {
-    /// Records that an entry with the requests of this many calls was applied just now, `took`
-    /// after its proposal, and that `waiting` other calls wait for the next entry.
+    /// Records the commit latency `took` of an entry that was just applied. `calls` is the number
+    /// of client calls in the entry, and `waiting` the number that wait for the next entry.
     pub(super) fn record_commit(&mut self, calls: usize, waiting: usize, took: Duration) {
         self.writers = calls + waiting;
         let shortest = self
             .shortest
-            .map_or(took, |old| took.min(old + old / MINIMUM_WINDOW));
+            .map_or(took, |old| took.min(old + old / LOWEST_LATENCY_WINDOW));
         self.shortest = Some(shortest);
-        self.mean = self.mean - self.mean / MEAN_WINDOW + took / MEAN_WINDOW;
-        let hold = (2 * self.mean.saturating_sub(shortest)).min(DELAY_MAX);
+        self.mean = self.mean - self.mean / MEAN_LATENCY_WINDOW + took / MEAN_LATENCY_WINDOW;
+        let hold = (2 * self.mean.saturating_sub(shortest)).min(COMMIT_DELAY_MAX);
         // Do not delay after an entry with a single call. There is probably only one writer, so
         // waiting would collect no other request.
-        self.due = (calls > 1 && hold >= DELAY_MIN).then(|| Instant::now() + hold);
+        self.due = (calls > 1 && hold >= COMMIT_DELAY_MIN).then(|| Instant::now() + hold);
     }
 
     /// Until when an entry with this many calls is delayed. `None`: it is proposed at once.
@@ -74,7 +74,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_busy_cluster_with_many_writers_holds_entries() {
-        assert_eq!(delay_after(&[MS, 20 * MS], 8), DELAY_MAX);
+        assert_eq!(delay_after(&[MS, 20 * MS], 8), COMMIT_DELAY_MAX);
         assert!((MS..2 * MS).contains(&delay_after(&[MS, 2 * MS], 8)));
         assert_eq!(delay_after(&[MS, 20 * MS], 1), Duration::ZERO);
         assert_eq!(delay_after(&[MS, 20 * MS, MS], 8), Duration::ZERO);

@@ -21,14 +21,14 @@ use holdfast_wire::status::Reason;
 
 use super::tally::OutcomeCounts;
 use super::{EvaluatedItem, InFlightEntries};
-use crate::evaluator::{EvaluationResult, Evaluator, IS_VERIFIED, PlannedWrite};
+use crate::evaluator::{EvaluationResult, Evaluator, REPLICAS_VERIFY_EVALUATIONS, PlannedWrite};
 use crate::jobs::{Answer, Job, RawMutation};
 use crate::queue::QueueItem;
 use crate::{Writer, evaluation, preparation, usage};
 
-/// An entry takes no more jobs once it has this many requests, or [`ENTRY_BYTES`] of rows.
-const ENTRY_REQUESTS: usize = 256;
-const ENTRY_BYTES: usize = 512 * 1024;
+/// An entry takes no more jobs once it has this many requests, or [`FULL_ENTRY_BYTES`] of rows.
+const FULL_ENTRY_REQUESTS: usize = 256;
+const FULL_ENTRY_BYTES: usize = 512 * 1024;
 /// The hard size limit for the rows of a log entry. Requests that no longer fit fail, and must be
 /// sent again. A small request may rewrite a record of a MiB, so a job's rows may be far larger
 /// than its message. If members could not receive an entry, nothing after it would be committed
@@ -41,8 +41,9 @@ const EVALUATIONS_PER_YIELD: usize = 32;
 /// A Raft log entry that the sequencer is still filling with requests.
 pub(super) struct Entry<'c> {
     writer: &'c Arc<Writer>,
-    /// Evaluates on the applied rows, overlaid with the entries in flight and with this entry. Its
-    /// state is the entry's base state, with the stamp of the latest change.
+    /// Evaluates requests on the applied rows, overlaid with the writes of the entries in flight
+    /// and of this entry. Its `state` is this entry's base state, with the timestamp of the latest
+    /// write.
     on: Evaluator,
     /// The data key that encrypts the secrets of this entry.
     key_id: Option<u8>,
@@ -125,12 +126,12 @@ impl<'c> Entry<'c> {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.evaluations >= ENTRY_REQUESTS || self.bytes >= ENTRY_BYTES
+        self.evaluations >= FULL_ENTRY_REQUESTS || self.bytes >= FULL_ENTRY_BYTES
     }
 
     /// Whether the entry is large enough to be proposed while others are in flight.
     pub(super) fn is_worth_pipelining(&self) -> bool {
-        self.evaluations >= PIPELINED_ENTRY_REQUESTS_MIN || self.bytes >= ENTRY_BYTES
+        self.evaluations >= PIPELINED_ENTRY_REQUESTS_MIN || self.bytes >= FULL_ENTRY_BYTES
     }
 
     /// Whether the log entry contains import items or writes of background tasks.
@@ -199,7 +200,7 @@ impl<'c> Entry<'c> {
         let mut requests = job.requests.iter().zip(&mut job.early.readings);
         while let Some((request, reading)) = requests.next() {
             if self.bytes >= ENTRY_BYTES_MAX {
-                answers.resize(length, Err(entry_full()));
+                answers.resize(length, Err(entry_full_error()));
                 break;
             }
             let verdict = self.on.revalidate(request, reading).map(|()| reading.take());
@@ -252,8 +253,8 @@ impl<'c> Entry<'c> {
             Ok(change) => change,
             Err(no_plan) => return no_plan.answer(&writer.shard, request),
         };
-        // A cluster that a restore has fenced refuses writes, except for cleanup and re-encryption.
-        // Those requests have no request ID, and erase no account.
+        // Refuse the write if a restored cluster has replaced this one. Cleanup and re-encryption
+        // are exempt: they have no request ID and erase no account.
         if request.request_id.is_some() || !erasures.is_empty() {
             fence::refuse_if_fenced(self.successor.as_deref())?;
         }
@@ -324,7 +325,7 @@ impl<'c> Entry<'c> {
         let reply = match checked {
             Err(error) => {
                 self.writer.shard.stop_on_unreadable_row(&error);
-                return rows.finish(Err(preparation::unreadable_error()));
+                return rows.finish(Err(preparation::unreadable_rows_error()));
             }
             Ok(None) => return preparation::defer_and_fetch(self.writer, QueueItem::RawMutation(rows)),
             _ if mutation.request_birth.is_some_and(|birth| birth < floor) => Reply::RequestExpired { floor },
@@ -350,7 +351,7 @@ impl<'c> Entry<'c> {
         keys::seal(&mut mutation.writes, self.key_id, &self.writer.shard.keys.ring)?;
         let stamp = self.on.state.stamp.next(self.on.wall);
         self.on.state.stamp = stamp;
-        if IS_VERIFIED {
+        if REPLICAS_VERIFY_EVALUATIONS {
             self.evaluated.push(SequencedChange {
                 stamp,
                 mutation: mutation.clone(),
@@ -370,8 +371,8 @@ impl<'c> Entry<'c> {
     }
 
     /// Abandons the entry, and returns its evaluated items.
-    pub(super) fn into_prepared(self) -> Vec<EvaluatedItem> {
-        self.tally.count_as_failed();
+    pub(super) fn into_evaluated_items(self) -> Vec<EvaluatedItem> {
+        self.tally.record_as_guard_failed();
         self.prepared
     }
 
@@ -414,9 +415,10 @@ impl<'c> Entry<'c> {
     }
 }
 
-/// The failure of a request that does not fit into the entry. It makes the sender retry the whole
-/// job. The requests that were executed then get their recorded outcome, which needs no space.
-fn entry_full() -> Failure {
+/// The error for a request that does not fit into the log entry. The sender then retries the whole
+/// job. On that retry, executed requests return their recorded outcome and take no space in the
+/// entry.
+fn entry_full_error() -> Failure {
     let why = "the changes before this one fill a log entry; send it again with the same request id";
     Failure::new(Reason::OutcomeUnknown, why)
 }

@@ -25,7 +25,7 @@ impl OutcomeCounts {
 
     /// Counts all requests with the outcome `guard_failed`. Used when their log entry had no
     /// effect, so that they are evaluated again.
-    pub(super) fn count_as_failed(self) {
+    pub(super) fn record_as_guard_failed(self) {
         let requests = self.0.into_values().sum();
         metrics::counter!(EVALUATIONS_TOTAL, "outcome" => "guard_failed").increment(requests);
     }
@@ -46,7 +46,7 @@ mod tests {
             tally
         };
         metrics::with_local_recorder(&recorder, || {
-            evaluated().count_as_failed();
+            evaluated().record_as_guard_failed();
             evaluated().record_metrics();
         });
         let metrics = recorder.handle().render();
