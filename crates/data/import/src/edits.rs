@@ -48,7 +48,7 @@ impl EditArgs {
 
     /// Applies `--if-unchanged` and `--remove-attribute` to an import item. `revision` is the
     /// line's [`exported_revision`].
-    pub(super) fn add_to(
+    pub(super) fn apply_to_item(
         &self,
         mut item: v1::ImportItem,
         revision: Option<u64>,
@@ -121,7 +121,7 @@ impl OverwriteStats {
         })
     }
 
-    pub(super) fn add_to(&self, summary: &mut Value, is_dry_run: bool) {
+    pub(super) fn add_to_summary(&self, summary: &mut Value, is_dry_run: bool) {
         if self.stale > 0 {
             summary["stale"] = self.stale.into();
         }
@@ -134,7 +134,7 @@ impl OverwriteStats {
     }
 
     /// The text about removed data in the summary of a dry run.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn removal_summary(&self) -> String {
         let Some(RemovalCounts(counts)) = &self.removed else {
             return "It could not read the cluster's accounts, so it does not know what would be replaced."
                 .to_owned();

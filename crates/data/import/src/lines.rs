@@ -99,7 +99,7 @@ pub(super) fn read_and_convert(
     let (has_item_numbers, parser, mut repeats) = (
         records.has_item_numbers(),
         records.parser(),
-        wanted.repeated_user_check(),
+        wanted.repeated_user_checker(),
     );
     let converted = parallel::convert_records(records, move |record, room| {
         let (mut pending, item) = wanted.convert(record, &parser, has_item_numbers)?;
@@ -136,7 +136,7 @@ impl ConversionSettings {
 
     /// Returns a function that detects users with several rows. It must be called with all rows of
     /// such a user, in order.
-    pub fn repeated_user_check(&self) -> impl FnMut(ConvertedRecord) -> ConvertedRecord + use<> {
+    pub fn repeated_user_checker(&self) -> impl FnMut(ConvertedRecord) -> ConvertedRecord + use<> {
         let mode = self.mode;
         let mut first_rows = (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign)
             .then(DuplicateUserDetector::default);
@@ -227,7 +227,7 @@ fn convert_record(record: Record, wanted: &ConversionSettings, has_item_numbers:
             .map_err(|why| json::field_error(&why))?;
         Ok(v1::ImportItem {
             index: record.index,
-            ..wanted.edits.add_to(item, revision)?
+            ..wanted.edits.apply_to_item(item, revision)?
         })
     });
     let sent = item.as_ref().ok();

@@ -105,7 +105,7 @@ impl Rejects {
 
     /// Adds an entry and the record that was rejected.
     pub fn write(&mut self, entry: &Value, record: &[u8]) -> std::io::Result<()> {
-        let mut line = entry_with_input(entry, record);
+        let mut line = format_entry_with_record(entry, record);
         line.push('\n');
         self.file.write_all(line.as_bytes())
     }
@@ -122,7 +122,7 @@ impl Rejects {
 
 /// Adds the record to its entry as the last field. A valid JSON record is embedded unchanged. Other
 /// text becomes a string, and anything that is not UTF-8 becomes Base64.
-fn entry_with_input(entry: &Value, record: &[u8]) -> String {
+fn format_entry_with_record(entry: &Value, record: &[u8]) -> String {
     let entry = entry.to_string();
     let before = entry.strip_suffix('}').unwrap_or(&entry);
     match std::str::from_utf8(record) {
@@ -159,7 +159,7 @@ mod tests {
             (b"", r#"{"line":1,"input":""}"#),
         ];
         for (record, written) in texts {
-            let found = entry_with_input(&entry, record);
+            let found = format_entry_with_record(&entry, record);
             assert_eq!(found, written);
             assert_eq!(serde_json::from_str::<Value>(&found).unwrap()["line"], 1);
         }
@@ -194,7 +194,7 @@ mod tests {
         let path = directory.path().join("notes.txt");
         assert!(ensure_safe_to_overwrite(&path).is_ok(), "the file does not exist");
         let entry = json!({ "line": 1, "code": "NOT_FOUND", "reason": "R", "message": "m" });
-        let entry = entry_with_input(&entry, b"{}");
+        let entry = format_entry_with_record(&entry, b"{}");
         for list in ["", &entry, &format!("{entry}\n{entry}\n"), &entry[..30]] {
             std::fs::write(&path, list).unwrap();
             assert!(ensure_safe_to_overwrite(&path).is_ok(), "{list}");

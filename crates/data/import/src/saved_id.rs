@@ -38,7 +38,7 @@ pub fn load_or_create_id(path: &Path, input: &Path, reading: &str) -> Result<Req
                     Error::invalid(what).hint(format!("use them again to resume it, or {}", delete()))
                 );
             }
-            if digest_prefix(input, length)?.1 != digest {
+            if hash_file_prefix(input, length)?.1 != digest {
                 let what = format!(
                     "{} has changed since import {id} began: its first {length} bytes are different",
                     input.display()
@@ -52,7 +52,7 @@ pub fn load_or_create_id(path: &Path, input: &Path, reading: &str) -> Result<Req
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let id = new_request_id();
-            let (length, digest) = digest_prefix(input, u64::MAX)?;
+            let (length, digest) = hash_file_prefix(input, u64::MAX)?;
             let saved = format!("{id} {length} {digest} {reading}");
             std::fs::write(path, format!("{}\n", saved.trim_end())).map_err(|error| {
                 Error::io(path.display(), &error).hint(format!("use --import-id {id} instead"))
@@ -77,7 +77,7 @@ pub fn import_id(text: &str) -> Result<RequestId, String> {
 
 /// The number of bytes at the start of a file, at most `length`, and their BLAKE3 digest in
 /// hexadecimal.
-pub fn digest_prefix(file: &Path, length: u64) -> Result<(u64, String), Error> {
+pub fn hash_file_prefix(file: &Path, length: u64) -> Result<(u64, String), Error> {
     let read = || -> std::io::Result<(u64, String)> {
         let mut hasher = blake3::Hasher::new();
         let mut source = BufReader::with_capacity(1 << 20, File::open(file)?).take(length);

@@ -28,7 +28,7 @@ pub(crate) fn push_pair(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 }
 
 /// Reads the next key or value that [`push_pair`] wrote, and advances `block`.
-pub(crate) fn take_field<'b>(block: &mut &'b [u8]) -> &'b [u8] {
+pub(crate) fn take_key_or_value<'b>(block: &mut &'b [u8]) -> &'b [u8] {
     let length = decode_varint(block).expect("a block has whole pairs");
     let (part, rest) = block.split_at(length as usize);
     *block = rest;
@@ -114,8 +114,8 @@ impl BlockFile {
             }
             let mut rest = &block[at..];
             let pair = (
-                block.slice_ref(take_field(&mut rest)),
-                block.slice_ref(take_field(&mut rest)),
+                block.slice_ref(take_key_or_value(&mut rest)),
+                block.slice_ref(take_key_or_value(&mut rest)),
             );
             at = block.len() - rest.len();
             Some(Ok(pair))

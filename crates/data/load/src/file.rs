@@ -88,7 +88,7 @@ pub fn from_file(
                 .into());
         }
         if let Some(mapping) = input.origin.mapping() {
-            require_fields(&load, mapping)?;
+            require_mapped_fields_or_discard(&load, mapping)?;
         }
         report_lines(&load, &conversion, &mut report)?;
         report.finish(false, |_, _| Ok(()))
@@ -105,7 +105,7 @@ fn resume_parameters(input_options: &InputOptions, input: &Input) -> Result<Resu
     let content = input
         .source
         .bytes()
-        .map(|_| saved_id::digest_prefix(&input_options.file, u64::MAX))
+        .map(|_| saved_id::hash_file_prefix(&input_options.file, u64::MAX))
         .transpose()?;
     let foreign = (
         input_options.foreign.resume_fingerprint(input.origin.mapping()),
@@ -152,7 +152,7 @@ fn read_file(
             load.params.limits.batch_lines,
         );
         let batches = std::iter::from_fn(|| next_batch(&mut records, lines, &mut found, &digest).transpose());
-        load.read(input.source.bytes(), batches, |batch| {
+        load.evaluate_input(input.source.bytes(), batches, |batch| {
             let records = batch.into_iter().filter_map(|found| parser.parse(found));
             let lines = records.map(|record| {
                 let (pending, item) = conversion.convert(record, &parser, has_item_numbers)?;
@@ -173,7 +173,7 @@ fn read_file(
 }
 
 /// Skips the records that an interrupted run has read. They are parsed until every field of the
-/// mapping has occurred, so that `require_fields` does not report one as missing.
+/// mapping has occurred, so that `require_mapped_fields_or_discard` does not report one as missing.
 fn skip_records(records: &mut Records, count: u64, mut mapping: Option<&Mapping>) -> Result<()> {
     for _ in 0..count {
         let found = records
@@ -213,13 +213,13 @@ fn next_batch(
 
 /// Fails if the mapping names a field that no record has. For a stream, that is known only at its
 /// end. If the name of a ban field were mistyped, banned users could log in.
-fn require_fields(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
+fn require_mapped_fields_or_discard(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
     survey::require_mapped_fields_seen(mapping)
         .or_else(|error| load.discard_progress().and(Err(error.into())))
 }
 
 fn report_lines(load: &Load<'_>, conversion: &ConversionSettings, report: &mut Report) -> Result<()> {
-    let mut repeats = conversion.repeated_user_check();
+    let mut repeats = conversion.repeated_user_checker();
     load.run_final_stages(|settling, line| {
         let (mut pending, text) = blocks::decode::<PendingRecord>(&line.note)?;
         pending.text = text.to_vec();

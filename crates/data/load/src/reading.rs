@@ -95,7 +95,7 @@ pub(crate) fn read_realm(
 impl Load<'_> {
     /// Evaluates the input after the last checkpoint, and writes the results to the temporary
     /// files. `total` is the input's approximate size, in bytes or users.
-    pub(crate) fn read<T>(
+    pub(crate) fn evaluate_input<T>(
         &self,
         total: Option<u64>,
         mut batches: impl Iterator<Item = Result<Batch<T>>> + Send,
@@ -140,7 +140,7 @@ impl Load<'_> {
             });
             std::thread::scope(|scope| {
                 let syncing = scope.spawn(|| {
-                    let synced = unsynced.take().map_or(Ok(()), |round| self.sync_round(round));
+                    let synced = unsynced.take().map_or(Ok(()), |round| self.sync_and_checkpoint_round(round));
                     is_synced.store(true, Ordering::Relaxed);
                     synced
                 });
@@ -169,10 +169,10 @@ impl Load<'_> {
             )?;
             unsynced = Some((lengths, read.clone(), is_read));
         }
-        unsynced.map_or(Ok(()), |round| self.sync_round(round))
+        unsynced.map_or(Ok(()), |round| self.sync_and_checkpoint_round(round))
     }
 
-    fn sync_round(&self, round: (Vec<u64>, InputPosition, bool)) -> Result<()> {
+    fn sync_and_checkpoint_round(&self, round: (Vec<u64>, InputPosition, bool)) -> Result<()> {
         self.spill.sync()?;
         self.update_checkpoint(|checkpoint| (checkpoint.lengths, checkpoint.read, checkpoint.is_read) = round)
     }
@@ -251,7 +251,7 @@ impl Load<'_> {
         for hash in view.hashes.lock().drain(..) {
             let touch = u128::from(hash) << 64 | u128::from(index);
             self.spill
-                .add(self.layout.file_for_claim_access(hash), &touch.to_be_bytes(), b"")?;
+                .add(self.layout.file_for_touch(hash), &touch.to_be_bytes(), b"")?;
         }
         // `Meta` rows, such as the erasure ledger's last number, are shared by all lines. So a line
         // that writes one is evaluated later, in input order.

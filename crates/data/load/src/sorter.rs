@@ -58,7 +58,7 @@ impl Sorter {
     }
 
     fn sort(&mut self) {
-        let key = |at: usize| blocks::take_field(&mut &self.pairs[at..]);
+        let key = |at: usize| blocks::take_key_or_value(&mut &self.pairs[at..]);
         self.entries
             .sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| key(one.1).cmp(key(other.1))));
     }
@@ -77,7 +77,7 @@ impl Sorter {
         let (mut end, mut block) = (start, Vec::new());
         for (_, at) in self.entries.drain(..) {
             let pair = &mut &self.pairs[at..];
-            blocks::push_pair(&mut block, blocks::take_field(pair), blocks::take_field(pair));
+            blocks::push_pair(&mut block, blocks::take_key_or_value(pair), blocks::take_key_or_value(pair));
             if block.len() >= BLOCK_BYTES {
                 file.append(&mut end, &mut block)?;
             }
@@ -96,8 +96,8 @@ impl Sorter {
             return self.entries.into_iter().try_for_each(|(_, at)| {
                 let pair = &mut &pairs[at..];
                 each((
-                    pairs.slice_ref(blocks::take_field(pair)),
-                    pairs.slice_ref(blocks::take_field(pair)),
+                    pairs.slice_ref(blocks::take_key_or_value(pair)),
+                    pairs.slice_ref(blocks::take_key_or_value(pair)),
                 ))
             });
         };

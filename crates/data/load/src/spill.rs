@@ -40,7 +40,7 @@ impl SpillLayout {
         self.touch_files().end..self.touch_files().end + 1 + self.0
     }
 
-    pub(crate) fn file_for_claim_access(self, hash: u64) -> usize {
+    pub(crate) fn file_for_touch(self, hash: u64) -> usize {
         self.touch_files().start + hash as usize % self.touch_files().len()
     }
 

@@ -15,7 +15,7 @@ use crate::{LoadParams, Result, blocks};
 
 /// The approximate size of one user in an input file. It converts a view's user count to an input
 /// size.
-const USER_BYTES: u64 = 700;
+const ESTIMATED_BYTES_PER_USER: u64 = 700;
 /// The number of users with load problems that are added to the migration's queue at once.
 const QUEUE_BATCH_USERS: usize = 2_000;
 
@@ -39,7 +39,7 @@ pub fn from_view(mut params: LoadParams, moving: &Move, confirm: &str) -> Result
     let load = LoadDirectory::open(&params)?.begin(
         loader.facts.clone(),
         options,
-        Some(loader.estimate * USER_BYTES),
+        Some(loader.estimate * ESTIMATED_BYTES_PER_USER),
     )?;
     let id = load.evaluator.options.import_id.to_string();
     match load.checkpoint.lock().read.bookmark {
@@ -86,7 +86,7 @@ fn read_view(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
             }
         }))
     });
-    load.read(Some(loader.estimate), pages, |(before, rows)| {
+    load.evaluate_input(Some(loader.estimate), pages, |(before, rows)| {
         let lines = (before + 1..)
             .zip(loader.import_items(rows))
             .map(|(index, (item, has_problem))| Line {

@@ -12,7 +12,7 @@ use holdfast_formats::providers::ConvertedSourceRow;
 
 use crate::put_back::{self, PutBack, PutBackArguments};
 use crate::restrictions::{
-    BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH, active_bans, ban_codes, end_ms, is_lockout,
+    BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH, active_bans, ban_codes, expiry_ms, is_lockout,
     restrictions_of_row,
 };
 use crate::session::Session;
@@ -65,7 +65,7 @@ impl Session<'_> {
         let (id, mut codes) = (self.view.source_id(&account.account_id), Vec::new());
         for call in calls.chunks(1) {
             put_back.call(self.db, call).await?;
-            let users = self.view.users(self.db, &[id.clone()].into()).await?;
+            let users = self.view.read_users(self.db, &[id.clone()].into()).await?;
             codes.push(ban_codes(restrictions_of_row(&users[&id]), now_ms));
         }
         let bans = active_bans(&account.restrictions, now_ms).zip(&codes[1..]);
@@ -105,21 +105,21 @@ fn differing_paths(
     now_ms: i64,
 ) -> &'static [&'static str] {
     let is_in = |all: &[v1::Restriction], ban: &v1::Restriction| {
-        (all.iter()).any(|other| other.code == ban.code && end_ms(other) == end_ms(ban))
+        (all.iter()).any(|other| other.code == ban.code && expiry_ms(other) == expiry_ms(ban))
     };
     let is_covered = |ban: &v1::Restriction| {
         let own = &flags[&ban.code];
-        let mut lasting = active_bans(row, now_ms).filter(|stored| end_ms(stored) >= end_ms(ban));
+        let mut lasting = active_bans(row, now_ms).filter(|stored| expiry_ms(stored) >= expiry_ms(ban));
         // A status column holds only one code. So the flag of another ban may have overwritten the
         // flag of this ban, and counts as well.
         lasting.any(|stored| own.contains(&stored.code) || !own.is_empty() && !is_in(account, stored))
     };
-    let lockout_end = account.iter().find(|one| is_lockout(one)).map(end_ms);
+    let lockout_end = account.iter().find(|one| is_lockout(one)).map(expiry_ms);
     let (mut is_longer, mut is_unexplained) = (false, false);
     for stored in active_bans(row, now_ms).filter(|stored| !is_in(account, stored)) {
         let causes = active_bans(account, now_ms).filter(|ban| flags[&ban.code].contains(&stored.code));
-        let end = causes.map(end_ms).max();
-        if Some(end_ms(stored)) > end.max(lockout_end) {
+        let end = causes.map(expiry_ms).max();
+        if Some(expiry_ms(stored)) > end.max(lockout_end) {
             is_longer = true;
             is_unexplained |= end.is_none();
         }

@@ -112,7 +112,7 @@ pub(crate) async fn tables_with_wrong_fence(
 }
 
 /// A message for each table whose trigger reads a column that no longer exists.
-pub(crate) async fn broken_triggers(db: &Client) -> RetryableResult<Vec<String>> {
+pub(crate) async fn broken_trigger_errors(db: &Client) -> RetryableResult<Vec<String>> {
     let query = "
         SELECT format('each write to %s fails, because the column that its trigger reads was renamed or dropped',
                       tgrelid::regclass)
@@ -124,7 +124,7 @@ pub(crate) async fn broken_triggers(db: &Client) -> RetryableResult<Vec<String>>
 
 /// Describes the oldest other transaction that writes to the tables or locks their rows, for an
 /// error message.
-pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> RetryableResult<String> {
+pub(crate) async fn describe_oldest_writer(db: &Client, settings: &Settings) -> RetryableResult<String> {
     let query = "
         SELECT concat('process ', pid, ' of ', usename, ', open since ' || date_trunc('second', xact_start))
         FROM pg_locks JOIN pg_stat_activity USING (pid)
@@ -150,7 +150,7 @@ pub(crate) async fn triggers_on_wrong_column(
 }
 
 /// A message for each listed ID column that is virtual, so that a trigger reads it as NULL.
-pub(crate) async fn virtual_columns(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
+pub(crate) async fn virtual_id_column_errors(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
         WITH RECURSIVE listed (id, col) AS (
@@ -204,7 +204,7 @@ fn type_kind_sql(oid: &str) -> String {
 }
 
 /// Reads the [`Schema`] from the catalog. `id_number` is the number of the view's ID column.
-pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> RetryableResult<Schema> {
+pub(crate) async fn read_schema(db: &Client, settings: &Settings, id_number: u32) -> RetryableResult<Schema> {
     let kind_of_column = type_kind_sql("atttypid");
     let query = format!(
         "SELECT attrelid, {kind_of_column} = 'text',

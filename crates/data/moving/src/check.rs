@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use self::collisions::CollisionFinder;
-use crate::ids::IdCheck;
+use crate::ids::IdColumnCheck;
 use crate::put_back::PutBack;
 use crate::session::Session;
 use crate::view::{self, User, View, ViewColumns};
@@ -29,10 +29,10 @@ use crate::{
 
 /// The estimated disk space of a typical account. `docs/performance.md` has measurements of this
 /// and of the copy rate.
-const ACCOUNT_BYTES: u64 = 704;
-const USERS_PER_SECOND: u32 = 3_500;
+const DISK_BYTES_PER_ACCOUNT: u64 = 704;
+const COPIED_USERS_PER_SECOND: u32 = 3_500;
 
-const LONG_COPY_SECONDS: u64 = 3_600;
+const COPY_DURATION_WARNING_SECONDS: u64 = 3_600;
 
 /// The maximum number of kinds of findings that the report lists. Further kinds are counted
 /// together.
@@ -84,7 +84,7 @@ impl Move {
         without_retry(Box::pin(async {
             let (db, settings) = (self.connect().await?, &self.settings);
             let mut checked = MoveCheckReport {
-                warnings: self.warnings(&db).await?,
+                warnings: self.catalog_warnings(&db).await?,
                 ..MoveCheckReport::default()
             };
             if !settings.mapping.exists() {
@@ -92,19 +92,19 @@ impl Move {
                 checked.new_mapping = Some(settings.mapping.clone());
             }
             let session = self.unchecked_session(&db).await?;
-            let mut ids = IdCheck::analyze_view(&db, settings, session.view.id_at).await?;
+            let mut ids = IdColumnCheck::analyze_view(&db, settings, session.view.id_at).await?;
             checked.warnings.append(&mut ids.warnings);
             checked.obstacles = catalog::unlisted_tables(&db, settings).await?;
             checked
                 .obstacles
                 .extend(catalog::triggers_on_wrong_column(&db, settings).await?);
             checked.obstacles.extend(catalog::standby_warnings(&db).await?);
-            checked.obstacles.extend(catalog::broken_triggers(&db).await?);
+            checked.obstacles.extend(catalog::broken_trigger_errors(&db).await?);
             let needs = [
                 timeline::require_wal_functions(&db).await,
                 ids.require_no_fault(),
                 realm::require_deletion_grace(&self.get_realm().await?),
-                session.require_plain_ids().await,
+                session.require_plain_id_column().await,
                 PutBack::prepare(&db, settings).await.map(drop),
                 self.end_of_feed().await.map(drop),
             ];
@@ -125,22 +125,22 @@ impl Move {
             let rate = settings
                 .users_per_second_max
                 .map_or(u32::MAX, Into::into)
-                .min(USERS_PER_SECOND);
+                .min(COPIED_USERS_PER_SECOND);
             // The initial copy takes longer than this check, because it does the same work and also
             // writes.
             checked.copy_seconds = checked.users.div_ceil(rate.into()).max(measured_seconds);
-            if checked.copy_seconds > LONG_COPY_SECONDS {
+            if checked.copy_seconds > COPY_DURATION_WARNING_SECONDS {
                 let hint = "the copy takes over an hour; `holdfast move load` fills a new cluster faster";
                 checked.warnings.push(hint.to_owned());
             }
-            checked.bytes_per_node = checked.users * ACCOUNT_BYTES;
+            checked.bytes_per_node = checked.users * DISK_BYTES_PER_ACCOUNT;
             Ok(checked)
         }))
         .await
     }
 
     /// The warnings that follow from PostgreSQL's system catalog.
-    async fn warnings(&self, db: &Client) -> RetryableResult<Vec<String>> {
+    async fn catalog_warnings(&self, db: &Client) -> RetryableResult<Vec<String>> {
         let tables = catalog::listed_tables(db, &self.settings).await?.into_iter();
         let mut all: Vec<String> = tables
             .filter(|table| !table.has_index)
@@ -154,7 +154,7 @@ impl Move {
         all.extend(catalog::foreign_key_warnings(db, &self.settings).await?);
         all.extend(catalog::unread_column_warnings(db, &self.settings).await?);
         all.extend(catalog::volatility_warnings(db, &self.settings).await?);
-        all.extend(encoding::limited_encoding(db).await?.map(|name| {
+        all.extend(encoding::restrictive_encoding_name(db).await?.map(|name| {
             format!(
                 "the database's encoding is {name}, so put_back gets `?` for the characters that it lacks"
             )
@@ -184,7 +184,7 @@ impl Move {
         };
         for row in &rows {
             // Ignore conversion errors here, because `check_users` reports them later.
-            drop(guess.count(&mut mapping_stats, &view::cells(row)));
+            drop(guess.convert_and_count(&mut mapping_stats, &view::cells(row)));
         }
         let text = format!(
             "# The counts are those of the view's first {} rows.\n{}",
@@ -262,7 +262,7 @@ impl Session<'_> {
         checked: &mut MoveCheckReport,
     ) -> RetryableResult<()> {
         let ids = pairs.iter().flat_map(|pair| pair.split(' ')).map(str::to_owned);
-        let users = self.view.users(self.db, &ids.collect()).await?;
+        let users = self.view.read_users(self.db, &ids.collect()).await?;
         for (one, other) in pairs.iter().filter_map(|pair| pair.split_once(' ')) {
             if let (User::Present(first), User::Present(second)) = (&users[one], &users[other])
                 && !unique_keys(first).is_disjoint(&unique_keys(second))

@@ -33,7 +33,7 @@ impl Session<'_> {
             let Some(after) = after else {
                 return RetryableResult::Ok(None);
             };
-            let (rows, last) = view.throttled_rows(db, after.as_deref()).await?;
+            let (rows, last) = view.throttled_page_rows(db, after.as_deref()).await?;
             Ok(Some((rows, last.map(Some))))
         });
         let idle = Rc::new(RefCell::new(Vec::new()));

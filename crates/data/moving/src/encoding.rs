@@ -15,7 +15,7 @@ use crate::RetryableResult;
 pub(crate) struct EncodingSupport(HashMap<char, bool>);
 
 /// The name of the source database's encoding. `None` if it can represent all characters.
-pub(crate) async fn limited_encoding(db: &Client) -> RetryableResult<Option<String>> {
+pub(crate) async fn restrictive_encoding_name(db: &Client) -> RetryableResult<Option<String>> {
     let name: String = db.query_one("SHOW server_encoding", &[]).await?.get(0);
     Ok((!["UTF8", "SQL_ASCII"].contains(&name.as_str())).then_some(name))
 }
@@ -49,7 +49,7 @@ impl EncodingSupport {
 }
 
 /// Replaces the NUL characters in a JSON text, because `jsonb` refuses them in any encoding.
-pub(crate) fn without_nul(json: &str) -> String {
+pub(crate) fn replace_nul_in_json(json: &str) -> String {
     let parts = json.split(r"\\").map(|part| part.replace(r"\u0000", "\u{fffd}"));
     parts.collect::<Vec<_>>().join(r"\\")
 }
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn only_a_real_nul_is_replaced() {
         let json = serde_json::to_string("\0 \\u0000 \\\0").unwrap();
-        let text: String = serde_json::from_str(&super::without_nul(&json)).unwrap();
+        let text: String = serde_json::from_str(&super::replace_nul_in_json(&json)).unwrap();
         assert_eq!(text, "\u{fffd} \\u0000 \\\u{fffd}");
     }
 }

@@ -11,7 +11,7 @@ use crate::{Move, RetryableResult, catalog};
 
 impl Move {
     /// An error message if the fence is enabled or disabled contrary to the migration's phase.
-    pub(crate) async fn fence_fault(&self, db: &Client, state: &State) -> RetryableResult<Option<String>> {
+    pub(crate) async fn describe_fence_mismatch(&self, db: &Client, state: &State) -> RetryableResult<Option<String>> {
         let is_up = state.phase.has_fence();
         let tables = catalog::tables_with_wrong_fence(db, &self.settings, is_up)
             .await?
@@ -33,13 +33,13 @@ impl Move {
 
     /// Makes the fence match the phase again. Warns once for each fault.
     pub(crate) async fn repair_fence(&self, db: &Client, state: &State) -> RetryableResult<()> {
-        let Some(fault) = self.fence_fault(db, state).await? else {
+        let Some(fault) = self.describe_fence_mismatch(db, state).await? else {
             self.warned.lock().take();
             return Ok(());
         };
         if self.warned.lock().replace(fault.clone()).as_ref() != Some(&fault) {
             (self.notify)(&format!("warning: {fault}"));
-            state::store_note(db, &fault).await?;
+            state::store_last_error(db, &fault).await?;
         }
         // The row lock prevents a concurrent change of the phase.
         let sql = "SELECT holdfast_move.set_fence($2)

@@ -38,12 +38,12 @@ impl Move {
             let found = match self.fetch_target_id().await {
                 Ok(found) => {
                     if state.target.as_ref().is_some_and(|target| *target != found) {
-                        require_declared_lost(&state, lost, &format!("the endpoints lead to {found}"))?;
+                        require_cluster_declared_lost(&state, lost, &format!("the endpoints lead to {found}"))?;
                     }
                     Some(found)
                 }
                 Err(AttemptError::Passing(why)) => {
-                    require_declared_lost(&state, lost, &why).map(|()| None)?
+                    require_cluster_declared_lost(&state, lost, &why).map(|()| None)?
                 }
                 Err(lasting) => return Err(lasting),
             };
@@ -91,7 +91,7 @@ impl Move {
             // Store the restored cluster as the migration's target before closing its realm.
             // Afterwards, a retry could not tell that the realm had accepted writes.
             if is_open {
-                realm::set_restored_target(db, found).await?;
+                realm::set_target_to_restored_cluster(db, found).await?;
             }
             // A promoted standby may also have missed the end of the initial copy. Mark the copy as
             // complete, because copying again would undo all later changes.
@@ -127,7 +127,7 @@ async fn make_queue_compare_only(db: &Client) -> RetryableResult<()> {
 }
 
 /// Fails unless `lost` is the ID of the move's cluster. Before the first `run`, any ID is accepted.
-fn require_declared_lost(state: &State, lost: Option<&str>, why: &str) -> RetryableResult<()> {
+fn require_cluster_declared_lost(state: &State, lost: Option<&str>, why: &str) -> RetryableResult<()> {
     let cluster = state.target.as_ref().and_then(|target| target.rsplit(' ').next());
     if lost.is_some() && (cluster.is_none() || lost == cluster) {
         return Ok(());

@@ -14,7 +14,7 @@ use crate::view::{User, Users};
 use crate::{RetryableResult, message_with_hint, refusal};
 
 /// How many pages of a table are read at once.
-const PAGES_PER_READ: i32 = 64;
+const HEAP_PAGES_PER_READ: i32 = 64;
 
 fn add_privilege_hint(name: &str, error: tokio_postgres::Error) -> AttemptError {
     match error.code() {
@@ -27,7 +27,7 @@ fn add_privilege_hint(name: &str, error: tokio_postgres::Error) -> AttemptError 
 }
 
 /// The IDs of the `users` that are absent from the view, but still have a row in a table.
-pub(crate) async fn hidden_ids(db: &Client, users: &Users) -> RetryableResult<BTreeSet<String>> {
+pub(crate) async fn ids_hidden_by_view(db: &Client, users: &Users) -> RetryableResult<BTreeSet<String>> {
     let ids: Vec<&String> = users.keys().filter(|id| !users[*id].has_row()).collect();
     if ids.is_empty() || SetupVersion::detect(db).await? == SetupVersion::Release4 {
         return Ok(BTreeSet::new());
@@ -40,7 +40,7 @@ pub(crate) async fn hidden_ids(db: &Client, users: &Users) -> RetryableResult<BT
 
 /// Marks the users whose rows the view hides as soft-deleted.
 pub(crate) async fn treat_as_soft_deleted(db: &Client, users: &mut Users) -> RetryableResult<()> {
-    for id in hidden_ids(db, users).await? {
+    for id in ids_hidden_by_view(db, users).await? {
         users.insert(id, User::Absent { has_row: true });
     }
     Ok(())
@@ -55,11 +55,11 @@ pub(crate) struct PageRange {
 impl PageRange {
     /// The page ranges of all tables with triggers. The scan may miss a row that an update moves to
     /// another page, but the trigger queues that user.
-    pub(crate) async fn all(db: &Client) -> RetryableResult<Vec<Self>> {
+    pub(crate) async fn list_for_all_tables(db: &Client) -> RetryableResult<Vec<Self>> {
         let sql = "SELECT tgrelid,
                           generate_series(0, pg_relation_size(tgrelid) / current_setting('block_size')::int - 1, $1::int)
                    FROM pg_trigger WHERE tgname = 'holdfast_queue'";
-        let rows = db.query(sql, &[&PAGES_PER_READ]).await?;
+        let rows = db.query(sql, &[&HEAP_PAGES_PER_READ]).await?;
         let parts = rows.iter().map(|row| PageRange {
             table: row.get(0),
             first_page: row.get(1),
@@ -71,7 +71,7 @@ impl PageRange {
     pub(crate) async fn ids(&self, db: &Client) -> RetryableResult<BTreeSet<String>> {
         let sql = "SELECT holdfast_move.ids_in($1::oid, $2, $3)";
         let rows = db
-            .query(sql, &[&self.table, &self.first_page, &PAGES_PER_READ])
+            .query(sql, &[&self.table, &self.first_page, &HEAP_PAGES_PER_READ])
             .await;
         let rows = rows.map_err(|error| add_privilege_hint("ids_in", error))?;
         Ok(rows.iter().map(|row| row.get(0)).collect())

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, ColumnReference, Comparison, FromSource, QueryFacts, ViewQueries};
+use self::origins::{Column, ColumnReference, Comparison, FromItemSource, QueryFacts, ViewQueries};
 use self::tree::NodeTree;
 use crate::catalog::{self, Schema, TableColumn};
 use crate::settings::Settings;
@@ -26,14 +26,14 @@ use crate::{RetryableResult, refusal};
 
 /// The messages that result from checking the columns in `[tables]`.
 #[derive(Default)]
-pub(crate) struct IdCheck {
+pub(crate) struct IdColumnCheck {
     /// Errors: with these settings, the triggers would miss changes.
     pub(crate) faults: Vec<String>,
     /// Warnings about listed columns that can be neither proved nor disproved to hold the ID.
     pub(crate) warnings: Vec<String>,
 }
 
-impl IdCheck {
+impl IdColumnCheck {
     /// Checks the ID columns in the settings against the view, whose ID is in the column at
     /// `id_at`.
     pub(crate) async fn analyze_view(
@@ -41,7 +41,7 @@ impl IdCheck {
         settings: &Settings,
         id_at: usize,
     ) -> RetryableResult<Self> {
-        let schema = catalog::schema(db, settings, id_at as u32 + 1).await?;
+        let schema = catalog::read_schema(db, settings, id_at as u32 + 1).await?;
         let views = schema
             .queries
             .iter()
@@ -52,15 +52,15 @@ impl IdCheck {
         let Some(origins) = queries.view_origins(schema.view, id_at as u32 + 1) else {
             let fault = "the view computes its ID, or has a LIMIT, DISTINCT ON or window across users, so the \
                          triggers would queue other IDs; select the column that [tables] names";
-            return Ok(IdCheck {
+            return Ok(IdColumnCheck {
                 faults: vec![fault.to_owned()],
-                ..IdCheck::default()
+                ..IdColumnCheck::default()
             });
         };
         let evidence = IdEvidence::new(&schema, &origins, &queries.collect_facts());
-        let mut id_check = IdCheck {
-            faults: catalog::virtual_columns(db, settings).await?,
-            ..IdCheck::default()
+        let mut id_check = IdColumnCheck {
+            faults: catalog::virtual_id_column_errors(db, settings).await?,
+            ..IdColumnCheck::default()
         };
         let listed: BTreeSet<&TableColumn> = schema.columns.values().filter(|one| one.is_listed).collect();
         for column in listed {
@@ -141,7 +141,7 @@ impl<'s> IdEvidence<'s> {
             .copied()
             .filter(|pair| keeps_spelling(&pair.1.kind, *pair));
         let exact_links: Vec<_> = exact_comparisons.chain(exact_keys).collect();
-        let (read, free) = read_and_unconstrained(schema, origins, found);
+        let (read, free) = read_and_unconstrained_columns(schema, origins, found);
         IdEvidence {
             referring: transitive_closure(selected.clone(), &links),
             exact: transitive_closure(selected.clone(), &exact_links),
@@ -225,7 +225,7 @@ fn columns_equal_to_id(
 }
 
 /// Computes the column sets [`IdEvidence::read`] and [`IdEvidence::free`].
-fn read_and_unconstrained<'s>(
+fn read_and_unconstrained_columns<'s>(
     schema: &'s Schema,
     origins: &BTreeSet<ColumnReference>,
     found: &QueryFacts<'_>,
@@ -237,9 +237,9 @@ fn read_and_unconstrained<'s>(
         let own = bound.iter().filter(|one| one.item == *item);
         own.map(|one| one.output).collect::<BTreeSet<_>>()
     };
-    let is_inner = |source: &FromSource<'_>| match source {
-        FromSource::Relation(oid) => schema.queries.iter().any(|(view, _)| view == oid),
-        FromSource::With(..) => true,
+    let is_inner = |source: &FromItemSource<'_>| match source {
+        FromItemSource::Relation(oid) => schema.queries.iter().any(|(view, _)| view == oid),
+        FromItemSource::With(..) => true,
     };
     let inner = found.items.iter().filter(|(_, source)| is_inner(source));
     let hides_recursion = inner.clone().any(|(item, _)| found.in_recursion.contains(item));
@@ -250,7 +250,7 @@ fn read_and_unconstrained<'s>(
 
     let (mut read, mut free) = (BTreeSet::new(), BTreeSet::new());
     for (&column, named) in schema.columns.iter().filter(|(_, named)| named.is_listed) {
-        let (source, column) = (FromSource::Relation(column.0), Some(column));
+        let (source, column) = (FromItemSource::Relation(column.0), Some(column));
         for (&item, _) in found.items.iter().filter(|(_, other)| **other == source) {
             read.insert(named);
             let is_recursive = hides_recursion || found.in_recursion.contains(&item);

@@ -141,7 +141,7 @@ fn refusal(why: impl Into<String>, hint: impl Into<String>) -> AttemptError {
 }
 
 /// The SQLSTATE, if one user's data may have caused this error in the view or in `put_back`.
-fn data_error_state(error: &tokio_postgres::Error) -> Option<&str> {
+fn data_error_sqlstate(error: &tokio_postgres::Error) -> Option<&str> {
     // The SQLSTATE classes: cardinality violation, data exception, program limit, PL/pgSQL error.
     let is_of_value = |state: &&str| matches!(state.get(..2), Some("21" | "22" | "54" | "P0"));
     error
@@ -153,7 +153,7 @@ fn data_error_state(error: &tokio_postgres::Error) -> Option<&str> {
 /// Converts an error of the view or of `put_back`. PostgreSQL's message is dropped if it may quote
 /// a value, which could be a secret.
 fn redact_error(error: tokio_postgres::Error) -> AttemptError {
-    match data_error_state(&error) {
+    match data_error_sqlstate(&error) {
         Some(state) => Error::invalid(format!(
             "a user's value causes the error {state}, which PostgreSQL's log explains"
         ))

@@ -45,7 +45,7 @@ impl Move {
             let rules = realm.config.clone().unwrap_or_default();
             let unchecked = self.session_with_rules(&db, &rules);
             let session = self.checked_session(&db, unchecked).await?;
-            session.require_plain_ids().await?;
+            session.require_plain_id_column().await?;
             let view = session.view;
             let mut facts = catalog::fingerprints(&db, &self.settings).await?;
             facts.retain(|name, _| name == "the view");
@@ -53,7 +53,7 @@ impl Move {
             Ok(Loader {
                 migration: self,
                 estimate: view.estimate_users(&db).await?,
-                target: self.target_id_in(cluster),
+                target: self.target_id_for_cluster(cluster),
                 db,
                 view,
                 source,
@@ -67,7 +67,7 @@ impl Move {
 impl Loader<'_> {
     /// Reads the migration's state. Fails unless the source database has the newest data, and its
     /// triggers queue all its changes.
-    async fn state(&self) -> RetryableResult<State> {
+    async fn read_checked_state(&self) -> RetryableResult<State> {
         let state = State::read(&self.db).await?;
         if state.phase.has_fence() {
             return Err(refusal(
@@ -100,7 +100,7 @@ impl Loader<'_> {
     pub async fn begin_load(&self, id: &str, confirm: &str) -> Result<(), Error> {
         self.migration.check_confirmation(confirm)?;
         without_retry(Box::pin(async {
-            let state = self.state().await?;
+            let state = self.read_checked_state().await?;
             let is_unfinished = !state.is_copied
                 && state
                     .conversion_id
@@ -138,7 +138,7 @@ impl Loader<'_> {
     /// because the queue may then lack changes.
     pub async fn require_queue_complete_since_load(&self, id: &str) -> Result<(), Error> {
         without_retry(Box::pin(async {
-            let state = self.state().await?;
+            let state = self.read_checked_state().await?;
             if state.target.as_ref() == Some(&self.target)
                 && state.conversion_id == Some(format!("{LOAD_ID_PREFIX}{id}"))
             {
@@ -154,7 +154,7 @@ impl Loader<'_> {
 
     /// The next page of rows, and its last ID if more rows follow.
     pub async fn read_page(&self, after: Option<&str>) -> Result<(Rows, Option<String>), Error> {
-        without_retry(Box::pin(self.view.throttled_rows(&self.db, after))).await
+        without_retry(Box::pin(self.view.throttled_page_rows(&self.db, after))).await
     }
 
     /// Converts the rows to import items. Each comes with `true` if its row is unreadable, or lost
@@ -162,7 +162,7 @@ impl Loader<'_> {
     pub fn import_items(&self, rows: Rows) -> impl Iterator<Item = (v1::ImportItem, bool)> {
         self.view
             .converter
-            .users(rows)
+            .to_users(rows)
             .into_iter()
             .map(|(id, user)| match user {
                 User::Present(user) => (user.item, !user.losses.is_empty()),

@@ -20,7 +20,7 @@ const MERGED_DETAIL: &str = "its account is merged into another, which `switch` 
 /// Cancels the operator's acceptance of the problems of merged accounts, so that they need a new
 /// review. An import cannot write a merged account, so undoing the merge later would not restore
 /// the source row's bans.
-pub(crate) async fn withdraw_acceptance(db: &Client) -> RetryableResult<()> {
+pub(crate) async fn withdraw_accepted_merge_problems(db: &Client) -> RetryableResult<()> {
     let is_merged = ProblemColumns::detect(db)
         .await?
         .has_cause_sql(ProblemCause::Merged);

@@ -13,13 +13,13 @@ use crate::RetryableResult;
 
 /// How many times the session is probed. In a busy pool, a client may get the same session again by
 /// chance.
-const PROBE_ROUNDS: usize = 5;
+const SESSION_PROBE_ROUNDS: usize = 5;
 /// The timeout for opening the second connection of the probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails if the PostgreSQL backend behind `db` changes between queries, or also serves another
 /// connection.
-pub(crate) async fn require_own_session(db: &Client, server: &PostgresServer) -> RetryableResult<()> {
+pub(crate) async fn require_unshared_session(db: &Client, server: &PostgresServer) -> RetryableResult<()> {
     let own = backend_pid(db).await?;
     // Ignore a failure to connect, which a connection limit may cause. A pooler that shares
     // sessions would accept the connection.
@@ -27,7 +27,7 @@ pub(crate) async fn require_own_session(db: &Client, server: &PostgresServer) ->
         .await
         .ok()
         .and_then(Result::ok);
-    for _ in 0..PROBE_ROUNDS {
+    for _ in 0..SESSION_PROBE_ROUNDS {
         // Query twice, because a pooler may hand out two sessions in turn.
         let mut is_shared = backend_pid(db).await? != own || backend_pid(db).await? != own;
         if let Some(client) = other.take()

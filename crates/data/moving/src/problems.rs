@@ -152,7 +152,7 @@ pub(crate) fn differing_path_list(result: &v1::ImportItemResult) -> Vec<String> 
 }
 
 /// Replaces the differing field paths in a comparison's result.
-pub(crate) fn set_paths(result: &mut v1::ImportItemResult, mut paths: Vec<String>) {
+pub(crate) fn set_differing_paths(result: &mut v1::ImportItemResult, mut paths: Vec<String>) {
     paths.sort();
     result.violations.clear();
     result.violations.resize_with(paths.len(), Default::default);
@@ -162,7 +162,7 @@ pub(crate) fn set_paths(result: &mut v1::ImportItemResult, mut paths: Vec<String
 }
 
 /// The field that a path such as `credentials.display_name` is a part of.
-pub(crate) fn field_of(path: &str) -> &str {
+pub(crate) fn top_level_field(path: &str) -> &str {
     match path.split_once('.') {
         Some((field, _)) if field != "attributes" => field,
         _ => path,
@@ -316,7 +316,7 @@ pub(crate) async fn store_vanished_problems(
 }
 
 /// The highest count that [`store_vanished_problems`] has stored for one of these users, or 0.
-pub(crate) async fn vanished_count(db: &Client, ids: &[&String]) -> RetryableResult<usize> {
+pub(crate) async fn stored_vanished_user_count(db: &Client, ids: &[&String]) -> RetryableResult<usize> {
     let vanished = ProblemColumns::detect(db).await?.vanished;
     let sql = format!(
         "SELECT coalesce(max({vanished}), 0) FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind = $2"

@@ -76,7 +76,7 @@ pub(crate) async fn read_protections(db: &Client, ids: &[String]) -> RetryableRe
 
 /// Adds the users in `listed` to the list of protected rows, each with its reason, and removes the
 /// `others`.
-pub(crate) async fn update_entries(
+pub(crate) async fn update_protected_list(
     db: &Client,
     listed: &BTreeMap<String, ProtectionReason>,
     others: &[String],
@@ -116,13 +116,13 @@ pub(crate) async fn update_from_problems(
             removed.push(id.clone());
         }
     }
-    update_entries(db, &added, &removed).await
+    update_protected_list(db, &added, &removed).await
 }
 
 impl Session<'_> {
     /// Adds a page's soft-deleted and unreadable rows to the list of protected rows, unless the
     /// migration's epoch is no longer `epoch`.
-    pub(crate) async fn protect_page(&self, db: &Client, page: &Users, epoch: i64) -> RetryableResult<()> {
+    pub(crate) async fn protect_uncopied_rows_in_page(&self, db: &Client, page: &Users, epoch: i64) -> RetryableResult<()> {
         let ids = page.keys().filter(|id| !matches!(page[*id], User::Present(_)));
         self.add_to_protected_list(db, ids.cloned().collect(), epoch)
             .await
@@ -131,7 +131,7 @@ impl Session<'_> {
     /// Adds all rows that the view hides to the list of protected rows, unless the migration's
     /// epoch is no longer `epoch`.
     pub(crate) async fn protect_hidden_rows(&self, epoch: i64) -> RetryableResult<()> {
-        for part in PageRange::all(self.db).await? {
+        for part in PageRange::list_for_all_tables(self.db).await? {
             let ids_without_rows = self
                 .view
                 .ids_without_rows(self.db, part.ids(self.db).await?)
@@ -159,7 +159,7 @@ impl Session<'_> {
         // handled that change. So reread the new rows, and queue those that are not soft-deleted
         // for a comparison.
         let new = new.iter().map(|row| row.get(0)).collect();
-        let mut users = Box::pin(self.view.users(db, &new)).await?;
+        let mut users = Box::pin(self.view.read_users(db, &new)).await?;
         hidden::treat_as_soft_deleted(db, &mut users).await?;
         users.retain(|_, user| !user.is_soft_deleted());
         queue::add(db, &Vec::from_iter(users.into_keys()), true).await
@@ -178,20 +178,20 @@ impl Session<'_> {
         (migration.notify)("looking for rows that were never copied; replication waits until then");
         let mut next = Some(None);
         while let Some(after) = next {
-            let (rows, last) = view.throttled_rows(db, after.as_deref()).await?;
+            let (rows, last) = view.throttled_page_rows(db, after.as_deref()).await?;
             let page = view.convert_rows(rows).await?;
-            self.protect_page(db, &page, state.epoch).await?;
+            self.protect_uncopied_rows_in_page(db, &page, state.epoch).await?;
             next = last.map(Some);
         }
         self.protect_hidden_rows(state.epoch).await?;
         released::correct_protected_list(db).await?;
-        mark_list_complete(db, state).await
+        mark_protected_list_complete(db, state).await
     }
 }
 
 /// Marks the list of protected rows as complete, unless the move's epoch has changed. Disabling the
 /// fence clears the mark.
-pub(crate) async fn mark_list_complete(db: &Client, state: &State) -> RetryableResult<()> {
+pub(crate) async fn mark_protected_list_complete(db: &Client, state: &State) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET is_listed = true WHERE epoch = $1";
     Ok(db.execute(sql, &[&state.epoch]).await.map(drop)?)
 }

@@ -20,8 +20,8 @@ impl Session<'_> {
         let (mut found, mut next) = (Vec::new(), Some(String::new()));
         while let Some(token) = next {
             let (states, later) = self.account_ids(&[Deleted, Merged], token).await?;
-            let users = view.users(db, &states.keys().cloned().collect()).await?;
-            let hidden = hidden::hidden_ids(db, &users).await?;
+            let users = view.read_users(db, &states.keys().cloned().collect()).await?;
+            let hidden = hidden::ids_hidden_by_view(db, &users).await?;
             for (id, state) in states {
                 let is_soft_deleted = users[&id].is_soft_deleted() || hidden.contains(&id);
                 let name = format!("{}/accounts/{id}", migration.realm);

@@ -13,7 +13,7 @@ use holdfast_types::Secret;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement};
 
-use crate::encoding::{EncodingSupport, without_nul};
+use crate::encoding::{EncodingSupport, replace_nul_in_json};
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::view::User;
@@ -24,7 +24,7 @@ use crate::{RetryableResult, catalog, message_with_hint, redact_error, refusal, 
 pub(crate) const BEGIN_BYPASSING_FENCE: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
 
 /// How many accounts the dry run before a switch passes to `put_back`.
-const TRIAL_ACCOUNTS: usize = 20;
+const DRY_RUN_ACCOUNTS: usize = 20;
 
 pub(crate) struct PutBack {
     statement: Statement,
@@ -72,7 +72,7 @@ impl PutBack {
             .iter()
             .map(|change| session.source_user_id(change))
             .collect();
-        let rows = session.view.users(session.db, &ids).await?;
+        let rows = session.view.read_users(session.db, &ids).await?;
         let stores_lockouts = session.view.mapping.can_store_restriction_end(LOCKED_OUT);
         let (mut all, mut called) = (Vec::new(), BTreeSet::new());
         for mut change in changes {
@@ -112,7 +112,7 @@ impl PutBack {
                 id,
                 account: self
                     .encoding
-                    .replace_unsupported(session.db, &without_nul(&json))
+                    .replace_unsupported(session.db, &replace_nul_in_json(&json))
                     .await?,
                 fields: change.fields,
                 original_hash,
@@ -133,7 +133,7 @@ impl PutBack {
     }
 }
 
-fn password(secrets: &v1::AccountSecrets) -> Option<&String> {
+fn password_hash(secrets: &v1::AccountSecrets) -> Option<&String> {
     secrets.credentials.iter().find_map(|one| match &one.value {
         Some(Value::PasswordHash(password)) => Some(&password.hash),
         _ => None,
@@ -145,14 +145,14 @@ fn has_unconverted_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool
     let User::Present(row) = row else {
         return matches!(row, User::Unreadable(..));
     };
-    let is_reset = row.item.secrets.as_ref().and_then(password).is_none() && password(secrets).is_some();
+    let is_reset = row.item.secrets.as_ref().and_then(password_hash).is_none() && password_hash(secrets).is_some();
     row.lost_credentials > usize::from(is_reset)
 }
 
 /// If the password is unchanged, replaces its hash with the row's original text, and returns that.
 /// The old service may not understand Holdfast's normalized format.
 fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &ConvertedSourceRow) -> Option<Secret<String>> {
-    let converted = password(row.item.secrets.as_ref()?)?;
+    let converted = password_hash(row.item.secrets.as_ref()?)?;
     let stored = secrets
         .credentials
         .iter_mut()
@@ -179,7 +179,7 @@ impl From<FailedCall> for AttemptError {
 }
 
 /// The names of all account fields that `put_back` can write to the source.
-pub(crate) fn all_fields(change: &v1::AccountChange) -> Vec<String> {
+pub(crate) fn writable_field_paths(change: &v1::AccountChange) -> Vec<String> {
     let fixed = "consents credentials deletion display_name identifiers labels locale restrictions time_zone";
     let attributes = change
         .account
@@ -191,12 +191,12 @@ pub(crate) fn all_fields(change: &v1::AccountChange) -> Vec<String> {
 
 impl Session<'_> {
     /// Fails if `put_back` has altered the row's password hash although the password is unchanged.
-    async fn require_original_hash(&self, called: &PutBackArguments) -> RetryableResult<()> {
+    async fn require_password_hash_unchanged(&self, called: &PutBackArguments) -> RetryableResult<()> {
         let PutBackArguments {
             id, original_hash, ..
         } = called;
         if original_hash.is_some()
-            && let User::Present(row) = &self.view.users(self.db, &[id.clone()].into()).await?[id]
+            && let User::Present(row) = &self.view.read_users(self.db, &[id.clone()].into()).await?[id]
             && row.original_hash != *original_hash
         {
             return Err(refusal(
@@ -219,9 +219,9 @@ impl Session<'_> {
         }
         let protected = self.protections_for_changes(&message.changes).await?;
         self.withhold_changes(&mut message.changes, &protected);
-        message.changes.truncate(TRIAL_ACCOUNTS);
+        message.changes.truncate(DRY_RUN_ACCOUNTS);
         for change in &mut message.changes {
-            change.fields = all_fields(change);
+            change.fields = writable_field_paths(change);
         }
         for one in Box::pin(put_back.arguments(self, message.changes))
             .await?
@@ -237,7 +237,7 @@ impl Session<'_> {
                 .await?;
                 tried = put_back.call(db, one).await;
                 let kept = match tried {
-                    Ok(()) => self.require_original_hash(&one[0]).await,
+                    Ok(()) => self.require_password_hash_unchanged(&one[0]).await,
                     Err(_) => Ok(()),
                 };
                 db.batch_execute("ROLLBACK").await?;
@@ -249,7 +249,7 @@ impl Session<'_> {
             match tried {
                 Ok(()) => {}
                 Err(FailedCall(id, error)) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                    let writer = catalog::oldest_writer(db, &migration.settings).await?;
+                    let writer = catalog::describe_oldest_writer(db, &migration.settings).await?;
                     let why = format!("a long transaction holds the rows of the user {id} ({writer})");
                     return Err(AttemptError::Passing(why));
                 }

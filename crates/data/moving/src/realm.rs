@@ -17,12 +17,12 @@ const CONSUMER_NAME: &str = "moved-from-postgres";
 
 /// The shortest `deletion_grace` allowed. A user whom the view hides by mistake is purged
 /// irreversibly after that time.
-const GRACE_SECONDS_MIN: i64 = 24 * 3_600;
+const DELETION_GRACE_SECONDS_MIN: i64 = 24 * 3_600;
 
 /// The most accounts that `BatchGetAccounts` returns.
 const BATCH_ACCOUNTS_MAX: usize = 100;
 
-pub(crate) const MISSED_RETURN_MESSAGE: &str = "the source may have missed a switch and the return";
+pub(crate) const MISSED_ROLLBACK_MESSAGE: &str = "the source may have missed a switch and the return";
 
 pub(crate) fn is_switched(realm: &v1::Realm) -> bool {
     realm.mirror.as_ref().is_some_and(|mirror| mirror.switched)
@@ -41,7 +41,7 @@ pub(crate) fn is_mirror_of(realm: &v1::Realm, state: &State) -> bool {
 
 pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> RetryableResult<()> {
     let grace = realm.config.as_ref().and_then(|config| config.deletion_grace);
-    if grace.is_some_and(|grace| grace.seconds >= GRACE_SECONDS_MIN) {
+    if grace.is_some_and(|grace| grace.seconds >= DELETION_GRACE_SECONDS_MIN) {
         return Ok(());
     }
     Err(refusal(
@@ -53,7 +53,7 @@ pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> RetryableResult<()> {
 /// Stores a cluster that was restored from a backup as the migration's target, for use when its
 /// realm was open for writes. Source and cluster may each have changes that the other lacks, so
 /// nothing is copied, and `verify` reports the differences.
-pub(crate) async fn set_restored_target(db: &Client, found: &str) -> RetryableResult<()> {
+pub(crate) async fn set_target_to_restored_cluster(db: &Client, found: &str) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET target = $1, feed_cursor = NULL, verified_with = NULL
                WHERE target <> $1";
     db.execute(sql, &[&found]).await?;
@@ -109,10 +109,10 @@ impl Move {
         // cluster than the admin endpoints.
         let pinned = self.client.clone().of_cluster(&cluster);
         pinned.map_err(|why| refusal(why.to_string(), "check --endpoints and --admin-endpoints"))?;
-        Ok(self.target_id_in(&cluster))
+        Ok(self.target_id_for_cluster(&cluster))
     }
 
-    pub(crate) fn target_id_in(&self, cluster: &str) -> String {
+    pub(crate) fn target_id_for_cluster(&self, cluster: &str) -> String {
         format!("{} of the cluster {cluster}", self.realm)
     }
 
@@ -123,7 +123,7 @@ impl Move {
         )
     }
 
-    pub(crate) async fn require_target(&self, state: &State) -> RetryableResult<()> {
+    pub(crate) async fn require_same_target(&self, state: &State) -> RetryableResult<()> {
         let found = self.fetch_target_id().await?;
         match &state.target {
             Some(target) if *target != found => Err(refusal(

@@ -119,8 +119,8 @@ impl Session<'_> {
     ) -> RetryableResult<BTreeSet<String>> {
         let Session { db, view, .. } = self;
         let ids: Vec<String> = changes.iter().map(|change| self.source_user_id(change)).collect();
-        let users = Box::pin(view.users(db, &ids.iter().cloned().collect())).await?;
-        let hidden = hidden::hidden_ids(db, &users).await?;
+        let users = Box::pin(view.read_users(db, &ids.iter().cloned().collect())).await?;
+        let hidden = hidden::ids_hidden_by_view(db, &users).await?;
         let mut marked = BTreeSet::new();
         for (change, id) in changes.iter().zip(&ids) {
             // A row that is not soft-deleted is protected only if its account was undeleted.
@@ -152,14 +152,14 @@ impl Session<'_> {
 
 /// The users that a batch of changes adds to the table `inactive`, and those that it removes.
 #[derive(Default)]
-pub(crate) struct InactiveUpdate {
+pub(crate) struct InactiveTableUpdate {
     inactive: Vec<String>,
     purged: Vec<String>,
 }
 
-impl InactiveUpdate {
+impl InactiveTableUpdate {
     pub(crate) fn from_changes(session: &Session<'_>, changes: &[v1::AccountChange]) -> Self {
-        let mut inactive_update = InactiveUpdate::default();
+        let mut inactive_update = InactiveTableUpdate::default();
         for change in changes {
             match change.account.as_ref().map(v1::Account::state) {
                 // An active user stays in the table `inactive`, because only a later change may

@@ -30,10 +30,10 @@ pub(crate) const BAN_CODE_PATH: &str = "restrictions.code";
 pub(crate) const BAN_EXPIRY_PATH: &str = "restrictions.expire_time";
 
 /// Expiry times closer than this count as equal, because sources often store whole seconds.
-const END_PRECISION_MS: u64 = 1_000;
+const EXPIRY_TOLERANCE_MS: u64 = 1_000;
 /// An expiry more than 100 years away counts as none, because sources often store "forever" as a
 /// distant date.
-const FOREVER_MS: i64 = 36_500 * 86_400_000;
+const PERMANENT_BAN_THRESHOLD_MS: i64 = 36_500 * 86_400_000;
 
 /// Whether this is a temporary lockout after failed logins. `LOCKED_OUT` without an expiry time
 /// counts as a ban.
@@ -56,14 +56,14 @@ fn millis(time: Timestamp) -> i64 {
     time.seconds.saturating_mul(1_000) + i64::from(time.nanos / 1_000_000)
 }
 
-pub(crate) fn end_ms(restriction: &v1::Restriction) -> i64 {
+pub(crate) fn expiry_ms(restriction: &v1::Restriction) -> i64 {
     restriction.expire_time.map_or(i64::MAX, millis)
 }
 
 /// The bans that have not ended.
 pub(crate) fn active_bans(all: &[v1::Restriction], now_ms: i64) -> impl Iterator<Item = &v1::Restriction> {
     all.iter()
-        .filter(move |one| !is_lockout(one) && end_ms(one) > now_ms)
+        .filter(move |one| !is_lockout(one) && expiry_ms(one) > now_ms)
 }
 
 pub(crate) fn ban_codes(all: &[v1::Restriction], now_ms: i64) -> BTreeSet<String> {
@@ -74,19 +74,19 @@ pub(crate) fn ban_codes(all: &[v1::Restriction], now_ms: i64) -> BTreeSet<String
 /// account's.
 pub(crate) fn row_has_same_restrictions(account: &v1::Account, row: &User) -> bool {
     let terms =
-        |all: &[v1::Restriction]| BTreeSet::from_iter(all.iter().map(|one| (one.code.clone(), end_ms(one))));
+        |all: &[v1::Restriction]| BTreeSet::from_iter(all.iter().map(|one| (one.code.clone(), expiry_ms(one))));
     matches!(row, User::Present(_)) && terms(&account.restrictions) == terms(restrictions_of_row(row))
 }
 
 /// Copies the account's expiry time to each of the row's restrictions whose expiry differs only by
 /// rounding, or by how "forever" is stored.
 fn align_expiry_times(account: &[v1::Restriction], row: &mut [v1::Restriction], now_ms: i64) {
-    let capped = |one: &v1::Restriction| end_ms(one).min(now_ms + FOREVER_MS);
+    let capped = |one: &v1::Restriction| expiry_ms(one).min(now_ms + PERMANENT_BAN_THRESHOLD_MS);
     for one in row {
         let near = account
             .iter()
-            .filter(|own| capped(own).abs_diff(capped(one)) < END_PRECISION_MS);
-        if let Some(own) = near.max_by_key(|own| (own.code == one.code, end_ms(own))) {
+            .filter(|own| capped(own).abs_diff(capped(one)) < EXPIRY_TOLERANCE_MS);
+        if let Some(own) = near.max_by_key(|own| (own.code == one.code, expiry_ms(own))) {
             one.expire_time = own.expire_time;
         }
     }
@@ -175,9 +175,9 @@ impl Session<'_> {
             {
                 let own = Box::pin(self.compare_bans(account, row, now_ms)).await?;
                 let mut paths = problems::differing_path_list(&result);
-                paths.retain(|path| problems::field_of(path) != RESTRICTIONS_PATH);
+                paths.retain(|path| problems::top_level_field(path) != RESTRICTIONS_PATH);
                 paths.extend(own.iter().copied().map(str::to_owned));
-                problems::set_paths(&mut result, paths);
+                problems::set_differing_paths(&mut result, paths);
             }
             results.insert(id, result);
         }
@@ -185,7 +185,7 @@ impl Session<'_> {
     }
 
     /// The users whose stored problems have one of these paths.
-    async fn users_differing_in(&self, wanted: &[&str]) -> RetryableResult<Vec<String>> {
+    async fn users_with_differing_paths(&self, wanted: &[&str]) -> RetryableResult<Vec<String>> {
         let sql = format!(
             "SELECT user_id FROM holdfast_move.problems WHERE kind = '{DIFFERS}' AND {} && $1::text[]",
             ProblemColumns::detect(self.db).await?.paths
@@ -200,7 +200,7 @@ impl Session<'_> {
         queue::add(
             self.db,
             &self
-                .users_differing_in(&[RESTRICTIONS_PATH, BAN_EXPIRY_PATH])
+                .users_with_differing_paths(&[RESTRICTIONS_PATH, BAN_EXPIRY_PATH])
                 .await?,
             true,
         )
@@ -211,10 +211,10 @@ impl Session<'_> {
     /// the only remaining record of those bans.
     pub(crate) async fn warn_of_replaced_bans(&self) -> RetryableResult<()> {
         let ids = self
-            .users_differing_in(&[RESTRICTIONS_PATH, BAN_CODE_PATH, BAN_EXPIRY_PATH])
+            .users_with_differing_paths(&[RESTRICTIONS_PATH, BAN_CODE_PATH, BAN_EXPIRY_PATH])
             .await?;
         for page in ids.chunks(USERS_PER_PAGE as usize) {
-            let users = self.view.users(self.db, &page.iter().cloned().collect()).await?;
+            let users = self.view.read_users(self.db, &page.iter().cloned().collect()).await?;
             for (id, account) in self.accounts(page).await? {
                 (self.migration.notify)(&format!(
                     "warning: the return replaces the restrictions of the user {id:?} ({}) with those of the row ({})",
@@ -253,7 +253,7 @@ pub(crate) mod tests {
         });
         let mut row = restrictions("a=50 b=51 c=52 d=32000000000 e=2000000000");
         align_expiry_times(&account, &mut row, 10_000);
-        let ends: Vec<i64> = row.iter().map(end_ms).collect();
+        let ends: Vec<i64> = row.iter().map(expiry_ms).collect();
         assert_eq!(ends, [50_600, 50_600, 52_000, i64::MAX, 2_000_000_000_000]);
     }
 

@@ -21,7 +21,7 @@ use self::forward::RecentDeletions;
 use crate::importer::Importer;
 use crate::queue::QueueBatch;
 use crate::released::{self, SetupVersion};
-use crate::session::{AdvisoryLock, PROTECTION_SUFFIX, Session};
+use crate::session::{AdvisoryLock, PROTECTED_LIST_SUFFIX, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
 use crate::{
@@ -57,7 +57,7 @@ impl PeriodicChecks {
     async fn run_checks(&mut self, session: &Session<'_>, state: &State) -> RetryableResult<bool> {
         let Session { db, migration, .. } = session;
         if Instant::now() >= self.next_of_pooler {
-            Box::pin(pooler::require_own_session(db, &migration.server)).await?;
+            Box::pin(pooler::require_unshared_session(db, &migration.server)).await?;
             self.next_of_pooler = Instant::now() + POOLER_CHECK_INTERVAL;
         }
         migration.repair_fence(db, state).await?;
@@ -95,11 +95,11 @@ impl Move {
             let Err(trouble) = done else { continue };
             let why = message_with_hint(&trouble);
             let is_connected =
-                db.batch_execute("ROLLBACK").await.is_ok() && state::store_note(&db, &why).await.is_ok();
+                db.batch_execute("ROLLBACK").await.is_ok() && state::store_last_error(&db, &why).await.is_ok();
             if let AttemptError::Lasting(error) = trouble {
                 // A pooler in transaction mode causes misleading errors, so check for one first.
                 if let Err(AttemptError::Lasting(cause)) =
-                    Box::pin(pooler::require_own_session(&db, &self.server)).await
+                    Box::pin(pooler::require_unshared_session(&db, &self.server)).await
                 {
                     return Err(cause);
                 }
@@ -157,11 +157,11 @@ impl Move {
         if matches!(state.phase, Phase::Mirroring | Phase::Forced)
             && (state.target.is_none() || !confirm.is_empty())
         {
-            self.adopt_realm(db, &state, confirm).await?;
+            self.make_realm_mirror(db, &state, confirm).await?;
             state = State::read(db).await?;
         }
         *confirm = "";
-        self.require_target(&state).await?;
+        self.require_same_target(&state).await?;
         let realm = self.get_mirror_realm(&state).await?;
         match state.phase {
             Phase::Mirroring | Phase::Fenced if realm::is_switched(&realm) => {
@@ -174,7 +174,7 @@ impl Move {
             Phase::Mirroring | Phase::Fenced | Phase::Forced
                 if Box::pin(self.may_have_missed_rollback(db, &state, &realm)).await? =>
             {
-                self.restore_fence(db, state, realm::MISSED_RETURN_MESSAGE).await
+                self.restore_fence(db, state, realm::MISSED_ROLLBACK_MESSAGE).await
             }
             Phase::Mirroring | Phase::Fenced => {
                 let generation = self.set_mirror(db, &state, realm, false, "").await?;
@@ -278,7 +278,7 @@ impl Move {
         }
         let is_open = realm::is_mirror_of(&realm, state) && realm::is_switched(&realm);
         match (state.phase, is_open) {
-            (Phase::Switched, true) => realm::set_restored_target(db, &found).await,
+            (Phase::Switched, true) => realm::set_target_to_restored_cluster(db, &found).await,
             (Phase::Mirroring | Phase::Forced, false) => Ok(()),
             _ => Err(crate::refusal(
                 format!("the source and {found} are in different phases of the move"),
@@ -288,7 +288,7 @@ impl Move {
     }
 
     /// Makes the realm the mirror of this move, unless it already is. The copy then starts again.
-    async fn adopt_realm(&self, db: &Client, state: &State, confirm: &str) -> RetryableResult<()> {
+    async fn make_realm_mirror(&self, db: &Client, state: &State, confirm: &str) -> RetryableResult<()> {
         let (target, realm) = (self.fetch_target_id().await?, self.get_realm().await?);
         let is_own = realm::is_mirror_of(&realm, state);
         if is_own && state.target.as_ref() == Some(&target) {
@@ -315,7 +315,7 @@ impl Move {
             ));
         }
         realm::require_deletion_grace(&realm)?;
-        self.session(db).await?.require_plain_ids().await?;
+        self.session(db).await?.require_plain_id_column().await?;
         let forget = "UPDATE holdfast_move.state
                       SET copied = 0, copied_through = NULL, is_copied = false, verified_with = NULL";
         db.batch_execute(forget).await?;
@@ -366,7 +366,7 @@ impl Session<'_> {
         state: &State,
     ) -> RetryableResult<()> {
         let is_switched = matches!(state.phase, Phase::Switched | Phase::Closing);
-        let mut users = self.view.users(self.db, ids).await?;
+        let mut users = self.view.read_users(self.db, ids).await?;
         let mut results = comparer.send(&users).await?;
         Box::pin(self.compare_restrictions(comparer, &mut users, &mut results, is_switched)).await?;
         // Ignore differences caused by replication lag, except during a rollback, where this
@@ -405,7 +405,7 @@ impl Session<'_> {
         let earlier = State::read(self.db).await?.conversion_id;
         // A `run` of an earlier release has stored its problems without the column `cause`.
         if self.setup == SetupVersion::Current
-            && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(PROTECTION_SUFFIX))
+            && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(PROTECTED_LIST_SUFFIX))
         {
             released::migrate_problems(self.db).await?;
         }

@@ -8,7 +8,7 @@ use holdfast_sinks::Error;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::ids::IdCheck;
+use crate::ids::IdColumnCheck;
 use crate::released::SetupVersion;
 use crate::view::View;
 use crate::{Move, RetryableResult, catalog, pooler, refusal};
@@ -48,7 +48,7 @@ pub(crate) struct Session<'m> {
 impl Move {
     pub(crate) async fn connect(&self) -> RetryableResult<Client> {
         let db = self.server.connect().await?;
-        Box::pin(pooler::require_own_session(&db, &self.server)).await?;
+        Box::pin(pooler::require_unshared_session(&db, &self.server)).await?;
         let is_old = "SELECT current_setting('server_version_num')::int < 140000";
         if db.query_one(is_old, &[]).await?.get(0) {
             return Err(Error::invalid("a move needs PostgreSQL 14 or later").into());
@@ -68,14 +68,14 @@ impl Move {
         db: &Client,
         session: impl Future<Output = RetryableResult<Session<'m>>>,
     ) -> RetryableResult<Session<'m>> {
-        let broken = catalog::broken_triggers(db).await?;
+        let broken = catalog::broken_trigger_errors(db).await?;
         if !broken.is_empty() {
             let hint =
                 "name the new column in [tables], run the SQL of `holdfast move setup` again, and verify";
             return Err(refusal(broken.join("; "), hint));
         }
         let session = session.await?;
-        let id_check = Box::pin(IdCheck::analyze_view(db, &self.settings, session.view.id_at)).await?;
+        let id_check = Box::pin(IdColumnCheck::analyze_view(db, &self.settings, session.view.id_at)).await?;
         id_check.require_no_fault()?;
         let wrong = catalog::triggers_on_wrong_column(db, &self.settings).await?;
         if !wrong.is_empty() {
@@ -107,14 +107,14 @@ impl Move {
 
 /// A suffix of the [conversion ID](Session::conversion_id). It shows that the command maintains the
 /// list of protected rows.
-pub(crate) const PROTECTION_SUFFIX: &str = " listing";
+pub(crate) const PROTECTED_LIST_SUFFIX: &str = " listing";
 
 impl Session<'_> {
     /// Identifies how this command converts rows. A verification counts only if `run` has the same
     /// ID.
     pub(crate) fn conversion_id(&self) -> String {
         let lists = if self.setup == SetupVersion::Current {
-            PROTECTION_SUFFIX
+            PROTECTED_LIST_SUFFIX
         } else {
             ""
         };

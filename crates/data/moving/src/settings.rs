@@ -18,7 +18,7 @@ const ACCEPTABLE_PATHS: &str = "activity create_time display_name labels locale 
     identifiers.verification restrictions.case_reference restrictions.code restrictions.expire_time";
 
 /// Whether the setting `accept` may name this path.
-pub(crate) fn is_acceptable(path: &str) -> bool {
+pub(crate) fn is_acceptable_path(path: &str) -> bool {
     path.starts_with("attributes.") || ACCEPTABLE_PATHS.split(' ').any(|one| one == path)
 }
 
@@ -58,7 +58,7 @@ impl Settings {
         if settings.tables.is_empty() {
             return Err("[tables] needs each table of the view, with the column of the user's ID".to_owned());
         }
-        if let Some(field) = settings.accept.iter().find(|field| !is_acceptable(field)) {
+        if let Some(field) = settings.accept.iter().find(|field| !is_acceptable_path(field)) {
             return Err(format!(
                 "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {ACCEPTABLE_PATHS}"
             ));

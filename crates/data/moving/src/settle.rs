@@ -42,7 +42,7 @@ impl Move {
         without_retry(Box::pin(async {
             let (db, state) = self.connect_with_step_lock(&[]).await?;
             let session = self.session(&db).await?;
-            self.require_target(&state).await?;
+            self.require_same_target(&state).await?;
             require_run_connected(&db).await?;
             let ids = [session.view.source_id(id)];
             let (mut row, reason) = Box::pin(session.row_to_settle(&ids[0], &state)).await?;
@@ -90,7 +90,7 @@ impl Move {
             // one.
             queue::add(&db, &ids, true).await?;
             Box::pin(session.await_replication()).await?;
-            Ok(OpenProblems::of_user(&db, &self.settings.accept, &ids[0])
+            Ok(OpenProblems::read_for_user(&db, &self.settings.accept, &ids[0])
                 .await?
                 .first
                 .pop())
@@ -288,8 +288,8 @@ impl Session<'_> {
                 hint,
             ));
         };
-        Box::pin(self.require_no_protected_merge(id)).await?;
-        let users = view.users(db, &[id.clone()].into()).await?;
+        Box::pin(self.require_no_protected_row_merged_in(id)).await?;
+        let users = view.read_users(db, &[id.clone()].into()).await?;
         if let User::Present(_) = users[id] {
             // Check the account first, for a clearer error. The comparison below would report a
             // merged account as an unreadable row.
@@ -316,7 +316,7 @@ impl Session<'_> {
 
     /// Fails if another user with a protected row has been merged into this user's account, because
     /// that row's ban would be lost.
-    async fn require_no_protected_merge(&self, id: &String) -> RetryableResult<()> {
+    async fn require_no_protected_row_merged_in(&self, id: &String) -> RetryableResult<()> {
         let sql = "SELECT user_id FROM holdfast_move.problems JOIN holdfast_move.protected USING (user_id)
                    WHERE user_id <> $1";
         let others: Vec<String> = self

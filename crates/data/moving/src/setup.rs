@@ -5,7 +5,7 @@ use holdfast_formats::providers::{self, Mapping};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use crate::ids::IdCheck;
+use crate::ids::IdColumnCheck;
 use crate::view::{ViewColumns, mapping_error};
 use crate::{Move, RetryableResult, catalog, message_with_hint, without_retry};
 
@@ -25,7 +25,7 @@ impl Move {
             }
             match self.id_column(&db).await {
                 Ok(id_at) => {
-                    let id_check = IdCheck::analyze_view(&db, &self.settings, id_at).await?;
+                    let id_check = IdColumnCheck::analyze_view(&db, &self.settings, id_at).await?;
                     id_check.require_no_fault()?;
                     for doubt in &id_check.warnings {
                         (self.notify)(&format!("warning: {doubt}"));

@@ -167,7 +167,7 @@ impl State {
 }
 
 /// Stores the last error, which `status` shows.
-pub(crate) async fn store_note(db: &Client, text: &str) -> RetryableResult<()> {
+pub(crate) async fn store_last_error(db: &Client, text: &str) -> RetryableResult<()> {
     let sql = "UPDATE holdfast_move.state SET note = $1 WHERE note IS DISTINCT FROM $1";
     db.execute(
         sql,

@@ -67,7 +67,7 @@ impl Move {
                 if !state.is_copied {
                     users = users.max(session.view.estimate_users(&db).await?);
                 }
-                self.require_target(&state).await?;
+                self.require_same_target(&state).await?;
                 match state.target {
                     Some(_) => session.obstacles(&state, &self.get_mirror_realm(&state).await?).await,
                     None => Ok(vec!["the copy has not begun; start `holdfast move run`".to_owned()]),
@@ -76,7 +76,7 @@ impl Move {
             let mut obstacles = Box::pin(obstacles).await.unwrap_or_else(|trouble| vec![message_with_hint(&trouble)]);
             // Ignore an error. It occurs if a table is missing, which is already reported as an
             // obstacle.
-            let fence_fault = self.fence_fault(&db, &state).await.unwrap_or_else(|trouble| {
+            let fence_fault = self.describe_fence_mismatch(&db, &state).await.unwrap_or_else(|trouble| {
                 obstacles.extend(Some(message_with_hint(&trouble)).filter(|why| !obstacles.contains(why)));
                 None
             });

@@ -30,7 +30,7 @@ impl Move {
             // Open the session first, because its error names the cause if `run` has refused the
             // view.
             let session = self.session(&db).await?;
-            self.require_target(&state).await?;
+            self.require_same_target(&state).await?;
             require_run_connected(&db).await?;
             let realm = self.get_mirror_realm(&state).await?;
             let phase = match state.phase {
@@ -40,7 +40,7 @@ impl Move {
                         return Err(refusal(obstacles.join("; "), "nothing was changed"));
                     }
                     Box::pin(session.dry_run_put_back()).await?;
-                    merged::withdraw_acceptance(&db).await?;
+                    merged::withdraw_accepted_merge_problems(&db).await?;
                     session
                         .persistent_problems(&self.settings.accept)
                         .await?
@@ -69,7 +69,7 @@ impl Move {
     pub async fn back(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
         without_retry(Box::pin(async {
             let (db, state) = self.connect_with_step_lock(accept).await?;
-            self.require_target(&state)
+            self.require_same_target(&state)
                 .await
                 .map_err(|trouble| match trouble {
                     AttemptError::Passing(why) => {
@@ -90,7 +90,7 @@ impl Move {
                         (self.notify)(REVERIFY_NOTICE);
                         Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
-                    merged::withdraw_acceptance(&db).await?;
+                    merged::withdraw_accepted_merge_problems(&db).await?;
                     session
                         .persistent_problems(&self.settings.accept)
                         .await?
@@ -118,7 +118,7 @@ impl Move {
             let (db, _) = self.connect_with_step_lock(accept).await?;
             AdvisoryLock::Run.take(&db).await?;
             let state = State::read(&db).await?;
-            self.require_target(&state).await?;
+            self.require_same_target(&state).await?;
             let realm = self.get_realm().await?;
             let is_switched = realm::is_mirror_of(&realm, &state) && realm::is_switched(&realm);
             if timeline::has_unhandled_failover(&db).await? {
@@ -137,7 +137,7 @@ impl Move {
                 (Phase::Switched, false) if realm.mirror.is_none() => {}
                 (Phase::Switched, false) if is_switched => {
                     db.batch_execute("SELECT holdfast_move.set_fence(true)").await?;
-                    if let Some(fault) = self.fence_fault(&db, &state).await? {
+                    if let Some(fault) = self.describe_fence_mismatch(&db, &state).await? {
                         return Err(refusal(fault, "the move is not over"));
                     }
                     Box::pin(self.drain_feed(&db, &state)).await?;
@@ -249,7 +249,7 @@ impl Move {
                     if first.elapsed().as_secs_f64() < seconds_max
                         && State::read(db).await?.epoch == state.epoch => {}
                 Ok(false) => {
-                    let writer = catalog::oldest_writer(db, &self.settings).await?;
+                    let writer = catalog::describe_oldest_writer(db, &self.settings).await?;
                     return Err(fence_lock_timeout(&format!(" ({writer})")));
                 }
                 Err(trouble) => return Err(trouble),
@@ -268,7 +268,7 @@ impl Move {
         loop {
             let state = State::read(db).await?;
             match state.phase {
-                phase if phase == goal => match self.fence_fault(db, &state).await? {
+                phase if phase == goal => match self.describe_fence_mismatch(db, &state).await? {
                     None => return Ok(began.elapsed()),
                     // `run` repairs the fence within a second.
                     Some(_) if began.elapsed() < Duration::from_secs(10) => {}

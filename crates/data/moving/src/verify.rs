@@ -43,7 +43,7 @@ impl Move {
             let db = self.connect().await?;
             let session = self.session(&db).await?;
             let state = session.wait_for_copy(progress).await?;
-            self.require_target(&state).await?;
+            self.require_same_target(&state).await?;
             self.get_mirror_realm(&state).await?;
             session.wait_until_run_uses_same_mapping().await?;
             let before = session.fingerprints().await?;
@@ -199,7 +199,7 @@ impl Session<'_> {
         progress: Progress<'_>,
     ) -> RetryableResult<(u64, u64)> {
         let Session { db, view, .. } = self;
-        self.require_plain_ids().await?;
+        self.require_plain_id_column().await?;
         let estimate = view.estimate_users(db).await?;
         let (mut users, mut doubted) = (0, 0);
         let queue_db = self.migration.connect().await?;
@@ -209,7 +209,7 @@ impl Session<'_> {
             let ids: Vec<String> = found.into_iter().map(|problem| problem.user_id).collect();
             queue::add(&queue_db, &ids, !repair).await?;
             if let Some(epoch) = listing_epoch {
-                Box::pin(self.protect_page(&queue_db, &page, epoch)).await?;
+                Box::pin(self.protect_uncopied_rows_in_page(&queue_db, &page, epoch)).await?;
             }
             users += page.len() as u64;
             doubted += ids.len() as u64;
@@ -260,7 +260,7 @@ impl Session<'_> {
     }
 
     /// Refuses a view whose IDs are NULL or computed, because the triggers could not queue them.
-    pub(crate) async fn require_plain_ids(&self) -> RetryableResult<()> {
+    pub(crate) async fn require_plain_id_column(&self) -> RetryableResult<()> {
         let (view, id) = (&self.view.name, &self.view.id);
         let nameless = format!("SELECT EXISTS (SELECT FROM {view} WHERE {id} IS NULL)");
         if self.db.query_one(&nameless, &[]).await?.get(0) {

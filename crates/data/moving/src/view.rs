@@ -13,7 +13,7 @@ use tokio_postgres::{Client, Row};
 
 use crate::problems::ProblemCause;
 use crate::settings::Settings;
-use crate::{RetryableResult, data_error_state, redact_error};
+use crate::{RetryableResult, data_error_sqlstate, redact_error};
 
 /// How many users are read at once. The command holds a few such pages.
 pub(crate) const USERS_PER_PAGE: u32 = 2_000;
@@ -117,7 +117,7 @@ pub(crate) fn mapping_error(error: holdfast_formats::Error) -> Error {
 /// Converts the error of a query that selects only IDs. A data error there must come from the
 /// view's `WHERE` or a join, so the hint says that.
 fn id_query_error(error: tokio_postgres::Error) -> AttemptError {
-    let is_of_value = data_error_state(&error).is_some();
+    let is_of_value = data_error_sqlstate(&error).is_some();
     match redact_error(error) {
         AttemptError::Lasting(error) if is_of_value => error
             .hint("it arises in the view's WHERE or a join, which names no user; make the condition a column")
@@ -265,13 +265,13 @@ impl View {
                     last,
                 ))
             }
-            Err(error) if data_error_state(&error).is_some() => {
+            Err(error) if data_error_sqlstate(&error).is_some() => {
                 let ids = db
-                    .query(&self.page_query(&self.select_id(), self.page), &[&after])
+                    .query(&self.page_query(&self.select_id_sql(), self.page), &[&after])
                     .await;
                 let ids = ids.map_err(id_query_error)?;
                 let rows = self
-                    .rows(db, &self.select, &ids.iter().map(|row| row.get(0)).collect())
+                    .read_rows(db, &self.select, &ids.iter().map(|row| row.get(0)).collect())
                     .await?;
                 Ok((rows, last(&ids, 0)))
             }
@@ -279,7 +279,7 @@ impl View {
         }
     }
 
-    fn select_id(&self) -> String {
+    fn select_id_sql(&self) -> String {
         format!("SELECT {}::text FROM {} v", self.id, self.name)
     }
 
@@ -294,7 +294,7 @@ impl View {
     }
 
     /// [`page_rows`](Self::page_rows), with the rate limit of the settings.
-    pub(crate) async fn throttled_rows(
+    pub(crate) async fn throttled_page_rows(
         &self,
         db: &Client,
         after: Option<&str>,
@@ -305,8 +305,8 @@ impl View {
 
     /// Reads the current rows of these users. A user whose ID does not fit the column's type counts
     /// as absent.
-    pub(crate) async fn users(&self, db: &Client, ids: &BTreeSet<String>) -> RetryableResult<Users> {
-        let mut users = self.convert_rows(self.rows(db, &self.select, ids).await?).await?;
+    pub(crate) async fn read_users(&self, db: &Client, ids: &BTreeSet<String>) -> RetryableResult<Users> {
+        let mut users = self.convert_rows(self.read_rows(db, &self.select, ids).await?).await?;
         for id in ids {
             users.entry(id.clone()).or_insert(User::Absent { has_row: false });
         }
@@ -319,7 +319,7 @@ impl View {
         db: &Client,
         mut ids: BTreeSet<String>,
     ) -> RetryableResult<BTreeSet<String>> {
-        let rows = self.rows(db, &self.select_id(), &ids).await?;
+        let rows = self.read_rows(db, &self.select_id_sql(), &ids).await?;
         let read = rows.read.iter().map(|row| row.get(0));
         for id in read.chain(rows.failed.iter().map(|(id, _)| id.as_str())) {
             ids.remove::<str>(id);
@@ -347,7 +347,7 @@ impl View {
     }
 
     /// Reads these users. If a value causes an error, it bisects the IDs to find the user.
-    async fn rows(&self, db: &Client, select: &str, ids: &BTreeSet<String>) -> RetryableResult<Rows> {
+    async fn read_rows(&self, db: &Client, select: &str, ids: &BTreeSet<String>) -> RetryableResult<Rows> {
         let ids: Vec<&String> = ids.iter().filter(|id| self.fits_id_type(id)).collect();
         let sql = format!(
             "{select} WHERE {} = ANY ($1::text[]::{}[])",
@@ -362,7 +362,7 @@ impl View {
                 }
                 Err(error) => error,
             };
-            let Some(state) = data_error_state(&error) else {
+            let Some(state) = data_error_sqlstate(&error) else {
                 return Err(error.into());
             };
             if some.len() == ids.len() && !self.can_read_any_user(db, &sql).await? {
@@ -381,13 +381,13 @@ impl View {
     async fn can_read_any_user(&self, db: &Client, sql: &str) -> RetryableResult<bool> {
         let ids = db
             .query(
-                &self.page_query(&self.select_id(), SAMPLE_USERS),
+                &self.page_query(&self.select_id_sql(), SAMPLE_USERS),
                 &[&None::<&str>],
             )
             .await;
         for id in ids.map_err(id_query_error)? {
             match db.query(sql, &[&[id.get::<_, &str>(0)].as_slice()]).await {
-                Err(error) if data_error_state(&error).is_some() => {}
+                Err(error) if data_error_sqlstate(&error).is_some() => {}
                 read => return Ok(read.map(|_| true)?),
             }
         }
@@ -397,7 +397,7 @@ impl View {
     /// Converts on a blocking thread, so that this thread can keep sending earlier pages.
     pub(crate) async fn convert_rows(&self, rows: Rows) -> RetryableResult<Users> {
         let converter = self.converter.clone();
-        let users = tokio::task::spawn_blocking(move || converter.users(rows)).await;
+        let users = tokio::task::spawn_blocking(move || converter.to_users(rows)).await;
         Ok(users.map_err(|why| Error::new(ErrorKind::Internal, why.to_string()))?)
     }
 
@@ -412,7 +412,7 @@ impl View {
 }
 
 impl RowConverter {
-    pub(crate) fn users(&self, rows: Rows) -> Users {
+    pub(crate) fn to_users(&self, rows: Rows) -> Users {
         let failed = rows.failed.into_iter().map(|(id, state)| {
             let why = format!(
                 "the view fails for this user with the error {state}, which PostgreSQL's log explains"

@@ -205,7 +205,7 @@ impl Session<'_> {
         let settled = protected
             .iter()
             .filter_map(|(id, one)| one.settled.map(|_| id.clone()));
-        let rows = Box::pin(self.view.users(self.db, &settled.collect())).await?;
+        let rows = Box::pin(self.view.read_users(self.db, &settled.collect())).await?;
         for (id, one) in &mut protected {
             one.settled.take_if(|_| matches!(rows[id], User::Absent { .. }));
         }

@@ -35,7 +35,7 @@ pub use self::item::ItemJson;
 pub use self::lifecycle::{LegalHoldJson, RestrictionJson};
 pub use self::names::{change_kind, kind, kind_name, state, state_name};
 pub use self::read::field_error;
-pub(crate) use self::read::{account as read, list, object};
+pub(crate) use self::read::{account as read, parse_list, parse_object};
 pub(crate) use self::secrets::CredentialJson;
 pub use self::time::{time, time_text};
 

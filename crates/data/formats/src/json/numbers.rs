@@ -18,7 +18,7 @@ const FLOAT_DIGITS_MAX: usize = 767;
 
 /// Checks the attributes of an account. An error begins with the field. Invalid JSON is ignored
 /// here, because the parser reports it.
-pub(super) fn check_account(text: &str) -> Result<(), String> {
+pub(super) fn check_account_numbers(text: &str) -> Result<(), String> {
     #[derive(Deserialize)]
     struct Account<'a> {
         #[serde(borrow, default)]
@@ -70,7 +70,7 @@ pub(super) fn quote_lossy_numbers(text: &str) -> Cow<'_, str> {
         rest = &rest[at..];
         let is_string = rest.starts_with('"');
         let length = if is_string {
-            string_length(rest)
+            json_string_length(rest)
         } else {
             let is_behind = |c: char| !matches!(c, '0'..='9' | '-' | '+' | '.' | 'e' | 'E');
             rest.find(is_behind).unwrap_or(rest.len())
@@ -90,7 +90,7 @@ pub(super) fn quote_lossy_numbers(text: &str) -> Cow<'_, str> {
 }
 
 /// The length of the string at the start of a JSON text, with its quotation marks.
-fn string_length(text: &str) -> usize {
+fn json_string_length(text: &str) -> usize {
     let mut escaped = false;
     for (at, byte) in text.bytes().enumerate().skip(1) {
         match byte {
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_field_and_strings_are_not_checked() {
-        let why = check_account(r#"{"attributes":{"card":12345678901234567890123}}"#).unwrap_err();
+        let why = check_account_numbers(r#"{"attributes":{"card":12345678901234567890123}}"#).unwrap_err();
         assert!(
             why.starts_with("attributes.card: 12345678901234567890123 does not fit"),
             "{why}"
@@ -240,7 +240,7 @@ mod tests {
             r#"{"identifiers":[{"kind":"external","issuer":"a","value":"109876543210987654321"}]}"#,
             r#"{"attributes":{"card":12345678901234567890123}"#,
         ] {
-            assert_eq!(check_account(fine), Ok(()), "{fine}");
+            assert_eq!(check_account_numbers(fine), Ok(()), "{fine}");
         }
     }
 }

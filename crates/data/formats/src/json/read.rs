@@ -13,27 +13,27 @@ pub(crate) fn account(text: &str) -> Result<AccountJson, String> {
     if !text.trim_start().starts_with('{') {
         return Err("this is not a JSON object, as in {\"account_id\":\"ada\"}".to_owned());
     }
-    numbers::check_account(text).map_err(|why| field_error(&why))?;
+    numbers::check_account_numbers(text).map_err(|why| field_error(&why))?;
     // Tracking the JSON path copies each field name, so it is used only after a parse error.
-    let mut account = serde_json::from_str(text).or_else(|_| parse_with_paths(text))?;
+    let mut account = serde_json::from_str(text).or_else(|_| parse_with_error_paths(text))?;
     check_resource_name(&mut account).map_err(|why| field_error(&why))?;
     Ok(account)
 }
 
-fn parse_with_paths(text: &str) -> Result<AccountJson, String> {
+fn parse_with_error_paths(text: &str) -> Result<AccountJson, String> {
     let mut parser = serde_json::Deserializer::from_str(text);
     let account =
-        serde_path_to_error::deserialize(&mut parser).map_err(|error| parser_message(&error, false))?;
+        serde_path_to_error::deserialize(&mut parser).map_err(|error| describe_parse_error(&error, false))?;
     parser.end().map_err(|error| syntax_error_message(&error))?;
     Ok(account)
 }
 
 /// Parses a JSON array in a table cell. An error message contains no value.
-pub(crate) fn list<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+pub(crate) fn parse_list<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     let mut parser = serde_json::Deserializer::from_str(text);
     // An outer join gives `[null]` for no entries.
     let list: Option<Vec<Option<T>>> = serde_path_to_error::deserialize(&mut parser).map_err(|error| {
-        parser_message(&error, true)
+        describe_parse_error(&error, true)
             .replace("field ``: ", "")
             .replace('`', "")
     })?;
@@ -42,7 +42,7 @@ pub(crate) fn list<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
 }
 
 /// Parses any JSON object into its fields. A number that would lose digits becomes a string.
-pub(crate) fn object(text: &str) -> Result<Map<String, Value>, String> {
+pub(crate) fn parse_object(text: &str) -> Result<Map<String, Value>, String> {
     if !text.trim_start().starts_with('{') {
         return Err("this is not a JSON object".to_owned());
     }
@@ -72,7 +72,7 @@ fn check_resource_name(account: &mut AccountJson) -> Result<(), String> {
 }
 
 /// Rewrites a serde error in JSON's terms, with the path of the field.
-fn parser_message(error: &serde_path_to_error::Error<serde_json::Error>, hides_values: bool) -> String {
+fn describe_parse_error(error: &serde_path_to_error::Error<serde_json::Error>, hides_values: bool) -> String {
     let inner = error.inner();
     if inner.classify() != Category::Data {
         return syntax_error_message(inner);

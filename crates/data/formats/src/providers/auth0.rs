@@ -51,7 +51,7 @@ const DEFAULT_HASH_SETTINGS: [(&str, &str); 6] = [
     ("parallelism", "1"),
 ];
 
-pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
+pub(super) fn read_user(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
     fields.strip_apostrophes();
     draft.take_mapped_fields(&mut fields)?;
     let id = user_id(&mut fields)?;
@@ -84,7 +84,7 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
     take_credentials(draft, &mut fields)?;
     draft.take_profile(&mut fields);
     // The remaining fields are metadata, and profile data from other identity providers.
-    draft.take_remaining(fields, &INTERNAL_FIELDS)
+    draft.add_remaining_fields(fields, &INTERNAL_FIELDS)
 }
 
 /// The user's id as in Auth0's tokens, such as `auth0|64b7…`. An export of password hashes has only
@@ -175,7 +175,7 @@ fn take_credentials(draft: &mut AccountDraft, fields: &mut Fields) -> Result<(),
     }
     for name in ["multifactor", "guardian_authenticators"] {
         if fields.take(name).is_some_and(|list| list != "[]") {
-            draft.mark_has_factor(name);
+            draft.mark_has_second_factor(name);
         }
     }
     Ok(())

@@ -17,7 +17,7 @@ const MFA_FIELDS: [&str; 4] = [
     "PreferredMfaSetting",
 ];
 
-pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
+pub(super) fn read_user(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
     flatten_attributes(&mut fields)?;
     draft.take_mapped_fields(&mut fields)?;
     let username = match fields.take_text("cognito:username")? {
@@ -63,7 +63,7 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
     }
     draft.set_create_time(fields.take("UserCreateDate"));
     draft.take_profile(&mut fields);
-    draft.take_remaining(fields, &INTERNAL_FIELDS)
+    draft.add_remaining_fields(fields, &INTERNAL_FIELDS)
 }
 
 /// Turns Cognito's list of attributes into fields, so that JSON has the same fields as CSV.

@@ -119,7 +119,7 @@ impl AccountDraft {
             },
             Meaning::Identifiers => self.add_identifier_list(&text)?,
             Meaning::Credentials => self.add_credential_list(name, &text)?,
-            Meaning::Consents => self.account.consents.append(&mut json::list(&text)?),
+            Meaning::Consents => self.account.consents.append(&mut json::parse_list(&text)?),
             Meaning::Password(setting) => self.add_password_part(name, setting, text),
             Meaning::Totp(part) => self.add_totp_part(name, part, text),
             Meaning::RecoveryCodes => self.add_recovery_codes(name, &text),
@@ -199,7 +199,7 @@ impl AccountDraft {
 
     /// Returns the account, and the record's other data, such as credentials.
     pub(super) fn finish(mut self) -> (AccountJson, ExtraData) {
-        self.finish_identifiers();
+        self.restore_sole_demoted_identifier();
         derive_display_name(&mut self.account);
         self.sanitize_display_name();
         self.finish_restrictions();

@@ -105,7 +105,7 @@ pub(crate) fn check_row(cells: &[String]) -> Result<(), String> {
 /// Separates a row from its custom claims. Older versions of the Firebase command write the claims
 /// as JSON without quotation marks around the cell. So the commas in them would count as
 /// separators.
-pub(crate) fn split_claims(row: &str) -> Option<(String, &str)> {
+pub(crate) fn split_off_custom_claims(row: &str) -> Option<(String, &str)> {
     let begin = row.find(",{\"")? + 1;
     let end = row.rfind('}')? + 1;
     let claims = row.get(begin..end)?;
@@ -114,7 +114,7 @@ pub(crate) fn split_claims(row: &str) -> Option<(String, &str)> {
     is_bare.then(|| (format!("{}{}", &row[..begin], &row[end..]), claims))
 }
 
-pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
+pub(super) fn read_user(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
     draft.take_mapped_fields(&mut fields)?;
     if let Some(id) = fields.take_text_with_alias(["localId", "uid"])? {
         draft.set_id(Service::Firebase, &id);
@@ -160,11 +160,11 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
         take_password(draft, hash, salt);
     }
     if fields.take("mfaInfo").is_some() {
-        draft.mark_has_factor("mfaInfo");
+        draft.mark_has_second_factor("mfaInfo");
     }
     for mut factors in fields.take_objects("multiFactor")? {
         if factors.take("enrolledFactors").is_some() {
-            draft.mark_has_factor("multiFactor");
+            draft.mark_has_second_factor("multiFactor");
         }
     }
     draft.leave_out_fields("", fields)
@@ -173,7 +173,7 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
 /// Adds a hash of Firebase's own scrypt, or one that was imported into Firebase.
 fn take_password(draft: &mut AccountDraft, hash: String, salt: Option<String>) {
     const HASH_FIELD: &str = "passwordHash";
-    let hash = password::decode_byte_string(hash);
+    let hash = password::decode_hash_exported_as_bytes(hash);
     let bytes = binary::base64(&hash).unwrap_or_default();
     if bytes == b"REDACTED" {
         return draft.report_lost_credential(
@@ -219,7 +219,7 @@ fn take_providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
 
 /// Parses the custom claims, which Firebase stores as a string that contains JSON.
 fn parse_claims(claims: Value) -> Value {
-    let object = claims.as_str().and_then(|text| json::object(text).ok());
+    let object = claims.as_str().and_then(|text| json::parse_object(text).ok());
     object.map_or(claims, Value::Object)
 }
 
@@ -304,13 +304,13 @@ mod tests {
 
     #[test]
     fn bare_claims_are_separated_from_their_row() {
-        let (row, claims) = split_claims(r#"a,false,{"role":"admin","level":3},"#).unwrap();
+        let (row, claims) = split_off_custom_claims(r#"a,false,{"role":"admin","level":3},"#).unwrap();
         assert_eq!(
             (row.as_str(), claims),
             ("a,false,,", r#"{"role":"admin","level":3}"#)
         );
-        assert_eq!(split_claims(r#"a,false,"{""role"":""admin""}","#), None);
-        assert_eq!(split_claims("a,false,,"), None);
+        assert_eq!(split_off_custom_claims(r#"a,false,"{""role"":""admin""}","#), None);
+        assert_eq!(split_off_custom_claims("a,false,,"), None);
     }
 
     #[test]

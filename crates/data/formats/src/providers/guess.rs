@@ -88,7 +88,7 @@ pub(super) fn meaning_from_name(name: &str) -> Option<Meaning> {
 }
 
 /// Whether the whole name is one of [`NAME_PATTERNS`].
-pub(super) fn is_known_name(name: &str) -> bool {
+pub(super) fn is_known_column_name(name: &str) -> bool {
     let name = normalize(name);
     COMPILED_PATTERNS
         .iter()
@@ -109,7 +109,7 @@ pub(super) fn meaning_from_view_column(name: &str) -> Option<Meaning> {
 
 /// Corrects the guesses for columns whose meaning depends on other columns. `is_guessed` says
 /// whether a column has its meaning only from its name.
-pub(super) fn refine_by_context(
+pub(super) fn refine_by_other_columns(
     names: &[String],
     meanings: &mut [Meaning],
     is_guessed: impl Fn(&str) -> bool,
@@ -117,7 +117,7 @@ pub(super) fn refine_by_context(
     let is_secret = |meaning: &Meaning| matches!(meaning, Meaning::Totp("secret" | "secret_hex"));
     // In a join of users with their second factors, the factor's columns begin at its type. A flag
     // such as `mfa_enabled` does not count, because it belongs to the users' table.
-    let joined_at = names.iter().position(|name| is_factor_type(name));
+    let joined_at = names.iter().position(|name| is_factor_type_column(name));
     for (at, name) in names.iter().enumerate().filter(|(_, name)| is_guessed(name)) {
         let is_joined = joined_at.is_some_and(|joined_at| joined_at < at);
         let mut secrets_before = meanings[..at]
@@ -141,7 +141,7 @@ pub(super) fn refine_by_context(
 
 /// Whether a column holds the type of a second factor, from a table of factors that was joined with
 /// the users.
-pub(super) fn is_factor_type(name: &str) -> bool {
+pub(super) fn is_factor_type_column(name: &str) -> bool {
     normalize(name) == "factortype"
 }
 

@@ -21,7 +21,7 @@ const ROLE_FIELDS: [(&str, &str); 5] = [
     ("serviceAccountClientId", "service_account"),
 ];
 
-pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
+pub(super) fn read_user(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
     draft.take_mapped_fields(&mut fields)?;
     let id = fields.take_text("id")?;
     if let Some(id) = &id {
@@ -52,7 +52,7 @@ pub(super) fn read(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), S
         credentials::add_credential(draft, credential, id.as_deref())?;
     }
     if fields.take_bool("totp")? == Some(true) {
-        draft.mark_has_factor("totp");
+        draft.mark_has_second_factor("totp");
     }
     for (field, attribute) in ROLE_FIELDS
         .into_iter()

@@ -60,12 +60,12 @@ impl KeyCounts {
 
 fn is_known_key(key: &str) -> bool {
     let is_listed = |word: &str| COMMON_NAME_WORDS.split(' ').any(|listed| listed == word);
-    guess::is_known_name(key) || names::to_snake_case(key).split('_').all(is_listed)
+    guess::is_known_column_name(key) || names::to_snake_case(key).split('_').all(is_listed)
 }
 
 /// The part of a path before its first key that looks like a secret token. This is for messages
 /// about a single row, where keys cannot be judged by their frequency.
-pub(super) fn truncate_at_token(path: &str) -> &str {
+pub(super) fn truncate_at_token_like_key(path: &str) -> &str {
     nested_keys(path, 0)
         .find(|(_, key)| suspect::looks_like_token(key))
         .map_or(path, |(outer, _)| outer)

@@ -59,7 +59,7 @@ impl Layout {
             Meaning::Field(column) => (name.as_str(), Some(column)),
             _ => (name.as_str(), None),
         });
-        let primaries = column::primary_positions(columns);
+        let primaries = column::primary_identifier_positions(columns);
         // Primary identifiers come first, and a user name after the email that it may duplicate.
         // Restrictions come before their end times, and mapped attributes before unknown columns.
         let mut order: Vec<usize> = (0..names.len()).collect();

@@ -260,7 +260,7 @@ impl Mapping {
             self.assigned_meaning(name).is_none()
                 && program.is_none_or(|program| program.field_for_column(name).is_none())
         };
-        guess::refine_by_context(names, &mut meanings, is_guessed);
+        guess::refine_by_other_columns(names, &mut meanings, is_guessed);
         // Without a hash or TOTP column, a column such as `rounds` is an ordinary attribute.
         for (at, name) in names.iter().enumerate() {
             let secrets: &[Meaning] = match meanings[at] {

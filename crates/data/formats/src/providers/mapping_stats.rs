@@ -16,7 +16,7 @@ use super::{fields, names};
 use crate::table::cell;
 
 /// The minimum number of rows for the warning that a column would restrict most users.
-const WARNING_ROWS_MIN: u64 = 10;
+const RESTRICTION_WARNING_ROWS_MIN: u64 = 10;
 
 const HIDDEN_KEYS_NOTE: &str =
     "has keys that are not shown, because they may be secrets. Look at them in the data";
@@ -199,7 +199,7 @@ impl MappingStats {
             .filter(|end| *end >= known);
         let field = ends
             .map(|end| &field[..end])
-            .find(|outer| suspect::has_secret_keys(outer))
+            .find(|outer| suspect::may_have_secret_keys(outer))
             .unwrap_or(field);
         let mut at = self.entry_index(field)?;
         let inner = field[self.entries[at].name.len()..].strip_prefix('.');
@@ -224,7 +224,7 @@ impl MappingStats {
         let count = *entry.facts.0.get(RESTRICTED_REMARK)?;
         let is_guess = matches!(entry.meaning, Meaning::LoginBlock(_))
             && self.mapping.assigned_meaning(&entry.name).is_none();
-        (is_guess && self.rows >= WARNING_ROWS_MIN && count > self.rows / 2).then(|| {
+        (is_guess && self.rows >= RESTRICTION_WARNING_ROWS_MIN && count > self.rows / 2).then(|| {
             let what = format!("would restrict {count} of {} users", self.rows);
             AmbiguousField::from_guess(&entry.name, &what, &entry.meaning.name(), "if that is right")
         })

@@ -143,7 +143,7 @@ const SERVICE_SIGNATURES: [(Service, &[&str]); 4] = [
 ];
 
 /// Field names that several identity services use, so that they do not identify one service.
-const COMMON_FIELDS: [&str; 10] = [
+const FIELDS_OF_MANY_SERVICES: [&str; 10] = [
     "id",
     "sub",
     "email",
@@ -186,17 +186,17 @@ impl Service {
         mapping: &Arc<Mapping>,
     ) -> Result<(AccountJson, ExtraData), String> {
         let mut draft = AccountDraft::new(mapping.clone());
-        self.read(&mut draft, fields)
+        self.read_into_draft(&mut draft, fields)
             .map_err(|why| json::field_error(&why))?;
         Ok(draft.finish())
     }
 
-    fn read(self, draft: &mut AccountDraft, fields: Map<String, Value>) -> Result<(), String> {
+    fn read_into_draft(self, draft: &mut AccountDraft, fields: Map<String, Value>) -> Result<(), String> {
         let read = match self {
-            Service::Auth0 => auth0::read,
-            Service::Cognito => cognito::read,
-            Service::Firebase => firebase::read,
-            Service::Keycloak => keycloak::read,
+            Service::Auth0 => auth0::read_user,
+            Service::Cognito => cognito::read_user,
+            Service::Firebase => firebase::read_user,
+            Service::Keycloak => keycloak::read_user,
         };
         read(draft, Fields::new(fields))
     }
@@ -206,7 +206,7 @@ impl Service {
         let mut draft = AccountDraft::default();
         // Ignore the error, which was reported already. Each reader sets the id before other
         // fields.
-        let _ = self.read(&mut draft, fields);
+        let _ = self.read_into_draft(&mut draft, fields);
         draft.account.account_id
     }
 
@@ -265,7 +265,7 @@ fn candidate_services(fields: &[String]) -> Vec<Service> {
 pub(crate) fn is_service_field(name: &str) -> bool {
     let name = names::normalize(name);
     let marks = SERVICE_SIGNATURES.iter().flat_map(|(_, marks)| marks.iter());
-    COMMON_FIELDS.iter().chain(marks).any(|field| *field == name)
+    FIELDS_OF_MANY_SERVICES.iter().chain(marks).any(|field| *field == name)
 }
 
 /// Whether a provider's field holds ids or free text, for the check of spreadsheet damage.

@@ -200,7 +200,7 @@ impl JsonLayout {
             _ if others.is_some() => true,
             Value::Object(fields) => {
                 let is_open =
-                    || self.layout.mapping.maps_nested_field(&path) || !suspect::has_secret_keys(&path);
+                    || self.layout.mapping.maps_nested_field(&path) || !suspect::may_have_secret_keys(&path);
                 !fields.is_empty()
                     && (is_ignored
                         || (fields.keys().all(|key| names::looks_like_field_name(key)) && is_open()))

@@ -135,12 +135,12 @@ impl HashParts {
     pub(super) fn build_hash(mut self, usual: &HashParts) -> Result<String, HashError> {
         let text = self.0.remove("hash").unwrap_or_default();
         let own_algorithm = self.algorithm().unwrap_or_default();
-        self.expand_parameters()?;
+        self.split_parameters_into_settings()?;
         for (setting, value) in &usual.0 {
             self.set_default(setting, value);
         }
-        self.expand_parameters()?;
-        let text = decode_byte_string(text);
+        self.split_parameters_into_settings()?;
+        let text = decode_hash_exported_as_bytes(text);
         let text = convert_kratos_hash(&text)
             .or_else(|| convert_magento_hash(&text))
             .unwrap_or(text);
@@ -163,7 +163,7 @@ impl HashParts {
             Reading::Part(form) => {
                 invalid_hash(format!("is not a whole {form} hash; it may have been cut off"))
             }
-            Reading::Other if self.get("algorithm").is_some() => self.assemble_hash(&text),
+            Reading::Other if self.get("algorithm").is_some() => self.format_bare_hash_as_phc(&text),
             Reading::Other if text.len() >= 22 && self.decode_digest(&text).is_ok() => Err(
                 HashError::Missing("algorithm=NAME, such as md5, sha256 or pbkdf2-sha256"),
             ),
@@ -175,11 +175,11 @@ impl HashParts {
 
     /// Splits the setting `parameters`, such as `n=16384,r=8` or `{"n":16384}`, into separate hash
     /// settings.
-    fn expand_parameters(&mut self) -> Result<(), HashError> {
+    fn split_parameters_into_settings(&mut self) -> Result<(), HashError> {
         let Some(text) = self.0.remove("parameters") else {
             return Ok(());
         };
-        let pairs: Vec<(String, String)> = match json::object(&text) {
+        let pairs: Vec<(String, String)> = match json::parse_object(&text) {
             Ok(object) => {
                 let pair = |(name, value)| (name, fields::scalar_text(&value).unwrap_or_default());
                 object.into_iter().map(pair).collect()
@@ -242,14 +242,14 @@ impl HashParts {
     }
 
     /// Builds a PHC string from a bare hash and separate settings.
-    fn assemble_hash(&self, text: &str) -> Result<String, HashError> {
+    fn format_bare_hash_as_phc(&self, text: &str) -> Result<String, HashError> {
         let algorithm = self.algorithm().unwrap_or_default();
         let digest_after = |prefix: &str| {
             let name = algorithm.strip_prefix(prefix)?;
             DIGEST_LENGTHS.into_iter().find(|(digest, _)| *digest == name)
         };
         if let Some((name, length)) = digest_after("").or_else(|| digest_after("hmac")) {
-            return self.assemble_digest(name, length, algorithm.starts_with("hmac"), text);
+            return self.format_digest_as_phc(name, length, algorithm.starts_with("hmac"), text);
         }
         let iterations = || self.parse_number_setting("iterations", "iterations=NUMBER");
         let lanes = || self.parse_number_setting("parallelism", "parallelism=NUMBER");
@@ -304,7 +304,7 @@ impl HashParts {
     }
 
     /// Builds a PHC string for one round of a hash function, or of its HMAC.
-    fn assemble_digest(
+    fn format_digest_as_phc(
         &self,
         name: &str,
         length: usize,
@@ -424,7 +424,7 @@ impl HashParts {
 }
 
 /// Decodes a hash string that a program has exported as bytes: `b'$2b$…'`, `\x2432…` or Base64.
-pub(super) fn decode_byte_string(text: String) -> String {
+pub(super) fn decode_hash_exported_as_bytes(text: String) -> String {
     let quoted = text.strip_prefix("b'").and_then(|rest| rest.strip_suffix('\''));
     let bytes = match quoted {
         Some(quoted) => Some(quoted.as_bytes().to_vec()),

@@ -92,7 +92,7 @@ static SECRET_VALUE_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
 
 /// What the name of a field suggests.
 #[derive(Clone)]
-struct NameTraits {
+struct FieldNameHints {
     signs: Vec<NameHint>,
     /// The meaning that would be guessed for a column named like the last part of the field's path.
     guessed: Option<Meaning>,
@@ -100,22 +100,22 @@ struct NameTraits {
     is_column: bool,
 }
 
-impl NameTraits {
-    fn cached(name: &str) -> NameTraits {
+impl FieldNameHints {
+    fn cached(name: &str) -> FieldNameHints {
         thread_local! {
             /// Cached, because most users of a file have the same fields.
-            static CACHE: RefCell<HashMap<String, NameTraits>> = RefCell::default();
+            static CACHE: RefCell<HashMap<String, FieldNameHints>> = RefCell::default();
         }
         CACHE.with_borrow_mut(|known| {
             if known.len() >= CACHED_NAMES_MAX {
                 known.clear();
             }
             let traits = known.entry(name.to_owned());
-            traits.or_insert_with(|| NameTraits::new(name)).clone()
+            traits.or_insert_with(|| FieldNameHints::new(name)).clone()
         })
     }
 
-    fn new(name: &str) -> NameTraits {
+    fn new(name: &str) -> FieldNameHints {
         let spelled = |name: &str| format!("_{}_", names::to_snake_case(name).replace('.', "_"));
         let last = name.rsplit(['.', ':']).next().unwrap_or(name);
         let spellings = [spelled(name), spelled(last)];
@@ -127,7 +127,7 @@ impl NameTraits {
             Meaning::LoginBlock(LoginBlock::Active | LoginBlock::Status) => name.matches('.').count() < 2,
             _ => true,
         });
-        NameTraits {
+        FieldNameHints {
             signs: signs.map(|(sign, _)| *sign).collect(),
             guessed,
             is_column: last == name,
@@ -200,7 +200,7 @@ pub(crate) enum Suspicion {
 /// Classifies a field by its name and value, for example as a possible secret. `None` if it is
 /// harmless.
 pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
-    let traits = NameTraits::cached(name);
+    let traits = FieldNameHints::cached(name);
     let says_no = login_block::is_negation(text);
     let is_hash = matches!(hash::read(text), Reading::Whole(_) | Reading::Unlisted);
     let is_flag_or_time = says_no || login_block::parse_flag(text).is_ok();
@@ -238,7 +238,7 @@ pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
 
 /// Classifies a field by its name alone, for example as a possible secret.
 pub(super) fn classify_name(name: &str) -> Option<Suspicion> {
-    let traits = NameTraits::cached(name);
+    let traits = FieldNameHints::cached(name);
     Some(match traits.guessed {
         _ if traits.has(NameHint::Factor) => Suspicion::Factor,
         _ if traits.is_secret() => Suspicion::Secret,
@@ -253,19 +253,19 @@ pub(super) fn classify_name(name: &str) -> Option<Suspicion> {
 }
 
 /// Whether the keys of an object with this name may be secrets, as in a set of recovery codes.
-pub(super) fn has_secret_keys(name: &str) -> bool {
+pub(super) fn may_have_secret_keys(name: &str) -> bool {
     matches!(classify_name(name), Some(Suspicion::Secret | Suspicion::Factor))
-        || NameTraits::cached(name).guessed == Some(Meaning::RecoveryCodes)
+        || FieldNameHints::cached(name).guessed == Some(Meaning::RecoveryCodes)
 }
 
 /// Whether a field with this name contains a secret. Longer names such as `old_password` count too.
 pub(super) fn is_secret(name: &str) -> bool {
-    NameTraits::cached(name).is_secret()
+    FieldNameHints::cached(name).is_secret()
 }
 
 /// Whether a list or object with this name is suspicious even if each value inside it is harmless.
 pub(super) fn is_suspicious_container(name: &str) -> bool {
-    let traits = NameTraits::cached(name);
+    let traits = FieldNameHints::cached(name);
     traits.is_secret()
         || traits
             .guessed
@@ -274,7 +274,7 @@ pub(super) fn is_suspicious_container(name: &str) -> bool {
 
 /// Whether a field with this name may stop a login or hold a credential.
 pub(super) fn may_affect_login(name: &str) -> bool {
-    let traits = NameTraits::cached(name);
+    let traits = FieldNameHints::cached(name);
     let signs = [
         NameHint::Password,
         NameHint::Factor,

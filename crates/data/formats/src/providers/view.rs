@@ -77,7 +77,7 @@ impl View {
     /// # Errors
     /// The column that cannot be read, and why. The text repeats no value.
     pub fn convert(&self, row: &[Option<&str>]) -> Result<ConvertedSourceRow, String> {
-        self.finish_conversion(row, self.0.convert_values(json_values(row).collect()))
+        self.to_converted_row(row, self.0.convert_values(json_values(row).collect()))
     }
 
     /// Empty statistics for the view's columns.
@@ -86,7 +86,7 @@ impl View {
     }
 
     /// Like [`View::convert`], and adds the row to the column statistics in `mapping_stats`.
-    pub fn count(
+    pub fn convert_and_count(
         &self,
         mapping_stats: &mut MappingStats,
         row: &[Option<&str>],
@@ -96,10 +96,10 @@ impl View {
             rest.shapes = json_values(row).map(|value| classify_value(&value)).collect();
         }
         mapping_stats.add(read.as_ref().map(|(_, rest)| rest).map_err(String::as_str));
-        self.finish_conversion(row, read)
+        self.to_converted_row(row, read)
     }
 
-    fn finish_conversion(
+    fn to_converted_row(
         &self,
         row: &[Option<&str>],
         read: Result<(AccountJson, ExtraData), String>,

@@ -42,7 +42,7 @@ impl Table {
     /// Reads a line as the first one of a table.
     fn parse_header(line: &[u8], origin: &Origin) -> Option<Table> {
         match origin {
-            Origin::Holdfast => Header::read(line).map(Table::Accounts),
+            Origin::Holdfast => Header::parse(line).map(Table::Accounts),
             Origin::Json(_) => None,
             Origin::Table(mapping) => ForeignTable::parse_mapped_header(line, mapping).map(Table::Users),
             Origin::Service(service, mapping) => {

@@ -86,7 +86,7 @@ impl Records {
         let mut records = Self::open_from(path, encoding, Origin::Json(known.clone()))?;
         while let Some(record) = records.next_record()? {
             // Skip a record that is not a JSON object. The import reports it later.
-            if let Ok(object) = json::object(&String::from_utf8_lossy(&record.text))
+            if let Ok(object) = json::parse_object(&String::from_utf8_lossy(&record.text))
                 && !paths.add(&known, object)
             {
                 let what = format!(
@@ -242,7 +242,7 @@ impl Records {
             .first
             .as_ref()
             .and_then(|first| std::str::from_utf8(&first.text).ok());
-        let user = text.and_then(|text| json::object(text).ok());
+        let user = text.and_then(|text| json::parse_object(text).ok());
         user.into_iter().flatten().map(|(name, _)| name).collect()
     }
 
@@ -279,7 +279,7 @@ impl Records {
         }
         let (name, input) = open(path)?;
         let text = TextReader::open(name.clone(), input, None)?;
-        check::encoding(&name, text, is_named)
+        check::check_encoding(&name, text, is_named)
     }
 
     /// Whether the text is a table whose columns are fields of accounts. A table that another

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::embedded_rows::check_embedded_rows;
 use super::table::{
-    COLUMNS_MAX, TRUNCATED_MESSAGE, check_row, check_width, detect_header, id_from_cells, split_cells,
+    COLUMNS_MAX, TRUNCATED_ROW_MESSAGE, check_row, check_column_count, detect_header, id_from_cells, split_cells,
     unnamed_column_error,
 };
 use crate::Error;
@@ -113,7 +113,7 @@ impl ForeignTable {
     /// Refuses a table with very many columns. In a service's table, no two may have the same name,
     /// because one value would replace the other.
     pub(super) fn check_header(&self, file: &str, line: u64) -> Result<(), Error> {
-        check_width(file, line, self.names.len())?;
+        check_column_count(file, line, self.names.len())?;
         for name in &self.names {
             self.mapping.mark_seen_and_get_meaning(name);
         }
@@ -184,7 +184,7 @@ impl ForeignTable {
                 .map(|cell| cell.replace(COMMA_PLACEHOLDER, ","))
                 .collect());
         }
-        let Some((row, claims)) = firebase::split_claims(row).filter(|_| !self.has_header) else {
+        let Some((row, claims)) = firebase::split_off_custom_claims(row).filter(|_| !self.has_header) else {
             return split(row);
         };
         let mut cells = split(&row)?;
@@ -209,7 +209,7 @@ impl ForeignTable {
             false => firebase::CLAIMS_COLUMN + 1,
         };
         if cells.len() < count && !is_ended {
-            return Err(TRUNCATED_MESSAGE.to_owned());
+            return Err(TRUNCATED_ROW_MESSAGE.to_owned());
         }
         if !self.has_header {
             firebase::check_row(cells)?;

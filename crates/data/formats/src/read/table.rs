@@ -23,7 +23,7 @@ const SEPARATORS: [u8; 4] = *b",;\t|";
 pub(super) const COLUMNS_MAX: usize = 16_384;
 
 /// The error for the last row of a text if it has too few cells and no line end.
-pub(super) const TRUNCATED_MESSAGE: &str = "the last row has too few cells and no line end: the file seems to be truncated, and accounts may be \
+pub(super) const TRUNCATED_ROW_MESSAGE: &str = "the last row has too few cells and no line end: the file seems to be truncated, and accounts may be \
      missing; if it is complete, add the line end";
 
 /// The row that names the columns.
@@ -43,13 +43,13 @@ const TOTAL_ROW_WORDS: [&str; 9] = [
 
 impl Header {
     /// Reads a line as a header if at least one of its cells is a known column name.
-    pub(super) fn read(line: &[u8]) -> Option<Header> {
+    pub(super) fn parse(line: &[u8]) -> Option<Header> {
         let known = |name: &str| matches!(Column::parse(name), Ok(column) if column != Column::Nameless);
         let (separator, names) = detect_header(line, known)?;
         let columns: Vec<_> = names.iter().map(|name| Column::parse(name)).collect();
         let named = names.iter().zip(&columns);
         Some(Header {
-            primaries: column::primary_positions(
+            primaries: column::primary_identifier_positions(
                 named.map(|(name, column)| (name.as_str(), column.as_ref().ok())),
             ),
             separator,
@@ -61,7 +61,7 @@ impl Header {
     /// Refuses unknown columns, because their values would be lost, duplicate columns, and more
     /// columns than an account can need.
     pub(super) fn check(&self, name: &str, line: u64) -> Result<(), Error> {
-        check_width(name, line, self.columns.len())?;
+        check_column_count(name, line, self.columns.len())?;
         let unknown: Vec<&str> = self
             .columns
             .iter()
@@ -118,7 +118,7 @@ impl Header {
         let is_truncated = !is_ended && cells.len() < columns;
         let account = check_row(&cells, &self.names)?.and_then(|()| self.read_row(cells));
         if account.is_ok() && is_truncated {
-            return Some(Err(TRUNCATED_MESSAGE.to_owned()));
+            return Some(Err(TRUNCATED_ROW_MESSAGE.to_owned()));
         }
         Some(account)
     }
@@ -276,7 +276,7 @@ fn unquote_cells(row: &[u8], separator: u8) -> (Vec<u8>, Vec<usize>) {
 }
 
 /// Refuses a table with more columns than an account can need.
-pub(super) fn check_width(file: &str, line: u64, count: usize) -> Result<(), Error> {
+pub(super) fn check_column_count(file: &str, line: u64, count: usize) -> Result<(), Error> {
     match count > COLUMNS_MAX {
         true => Err(Error::invalid(format!(
             "{file}, line {line}: {count} columns, but a table can have only {COLUMNS_MAX}"
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     fn header(line: &str) -> Header {
-        Header::read(line.as_bytes()).unwrap()
+        Header::parse(line.as_bytes()).unwrap()
     }
 
     #[test]
@@ -311,8 +311,8 @@ mod tests {
             assert_eq!(account.display_name, "Ann \"A\" Smith");
             assert_eq!(account.identifiers[0].value, "ann@example.org");
         }
-        assert_eq!(Header::read(b"Our customers"), None);
-        assert_eq!(Header::read(b";;;"), None);
+        assert_eq!(Header::parse(b"Our customers"), None);
+        assert_eq!(Header::parse(b";;;"), None);
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl UserListScanner {
         self
     }
 
-    fn is_at_list(&self) -> bool {
+    fn is_at_user_list(&self) -> bool {
         match &self.list {
             Some(list) => list.as_bytes() == self.field,
             None => USER_LIST_FIELDS.contains(&self.field.as_slice()),
@@ -103,7 +103,7 @@ impl Splitter for UserListScanner {
                 let tens = self.paging.total.saturating_mul(10);
                 self.paging.total = tens.saturating_add((byte - b'0').into());
             }
-            b'[' if self.depth == 1 && self.is_at_list() => {
+            b'[' if self.depth == 1 && self.is_at_user_list() => {
                 self.found = true;
                 return BytePosition::Last;
             }

@@ -67,18 +67,18 @@ fn needs_escape(text: &str) -> bool {
         || text.starts_with(char::is_whitespace)
         || is_spreadsheet_error(text)
         || is_null(text)
-        || (is_numeric(text) && !is_plain_number(text))
+        || (looks_like_number_or_date(text) && !is_spreadsheet_safe_number(text))
 }
 
 /// Whether a spreadsheet may take this text for a number, a date or a time.
-fn is_numeric(text: &str) -> bool {
+fn looks_like_number_or_date(text: &str) -> bool {
     let is_part = |byte: u8| byte.is_ascii_digit() || b"+-/.,: eE".contains(&byte);
     text.bytes().any(|byte| byte.is_ascii_digit()) && text.bytes().all(is_part)
 }
 
 /// Whether a spreadsheet saves this number unchanged. Spreadsheets remove leading zeros and
 /// trailing decimal zeros, and keep only fifteen digits.
-fn is_plain_number(text: &str) -> bool {
+fn is_spreadsheet_safe_number(text: &str) -> bool {
     let (whole, decimals) = match text.split_once('.') {
         Some((whole, decimals)) => (whole, Some(decimals)),
         None => (text, None),
@@ -107,7 +107,7 @@ pub(crate) fn check_spreadsheet_damage(text: &str, content: Content) -> Result<(
             "`{text}` is what a database writes for no value; empty the cell, or import with --from csv"
         ));
     }
-    if content == Content::Ids && has_decimals(text) {
+    if content == Content::Ids && has_added_decimals(text) {
         return Err(format!(
             "`{text}` is a number that a program has changed, and zeros or a + at its start may be missing; \
              save the column as text"
@@ -136,7 +136,7 @@ fn is_scientific_notation(text: &str) -> bool {
 }
 
 /// Whether a program has added decimals to a whole number, as in `41446681842.0` or `7,00`.
-fn has_decimals(text: &str) -> bool {
+fn has_added_decimals(text: &str) -> bool {
     let whole = [".0", ",0", ".00", ",00"]
         .into_iter()
         .find_map(|decimals| text.strip_suffix(decimals));

@@ -200,7 +200,7 @@ impl Column {
 
 /// The positions of the columns with the primary identifiers, given the name and meaning of each
 /// column. `email` and `phone` win over `email 2` or `mobile`, in any order.
-pub(crate) fn primary_positions<'c>(
+pub(crate) fn primary_identifier_positions<'c>(
     columns: impl Iterator<Item = (&'c str, Option<&'c Column>)>,
 ) -> Vec<usize> {
     let mut best = std::collections::BTreeMap::new();

@@ -18,7 +18,7 @@ enum Utf8Validity {
 /// Refuses a text that would be imported in the wrong encoding. If `--encoding` names another
 /// encoding (`is_named`), the text must not be valid UTF-8 with non-ASCII characters. Otherwise it
 /// must be valid UTF-8. `text` must be opened without the named encoding.
-pub(crate) fn encoding(name: &str, text: TextReader, is_named: bool) -> Result<(), Error> {
+pub(crate) fn check_encoding(name: &str, text: TextReader, is_named: bool) -> Result<(), Error> {
     match (scan_utf8(text)?, is_named) {
         (Utf8Validity::Invalid(line), false) => {
             let what = format!("{name}, line {line}: not valid UTF-8; nothing was imported");
@@ -107,7 +107,7 @@ mod tests {
             (b"id\nM\xfcller\n", true, None),
             (b"id\nMueller\n", true, None),
         ] {
-            let refused = encoding("f", text(content), is_named).err();
+            let refused = check_encoding("f", text(content), is_named).err();
             let hint = refused.and_then(|failure| failure.hint);
             assert_eq!(hint.is_some(), words.is_some(), "{content:x?}, {is_named}");
             assert!(hint.unwrap_or_default().contains(words.unwrap_or_default()));

@@ -81,7 +81,7 @@ impl TextReader {
             ended: false,
         };
         while text.raw.len() < 4 && !text.ended {
-            text.read()?;
+            text.read_raw_chunk()?;
         }
         if let Some((what, remedy)) = detect_binary_format(&text.raw) {
             let file = if text.name == super::STDIN_NAME {
@@ -133,7 +133,7 @@ impl TextReader {
             self.text.drain(..self.at);
             self.at = 0;
         }
-        self.read()?;
+        self.read_raw_chunk()?;
         self.decode();
         Ok(())
     }
@@ -143,7 +143,7 @@ impl TextReader {
         self.bytes_read
     }
 
-    fn read(&mut self) -> Result<(), Error> {
+    fn read_raw_chunk(&mut self) -> Result<(), Error> {
         let before = self.raw.len();
         self.raw.resize(before + CHUNK_BYTES, 0);
         let count = loop {

@@ -71,7 +71,7 @@ impl Report {
         if !self.unrecognized_columns.is_empty() {
             document["guessed_attributes"] = json!(self.unrecognized_columns);
         }
-        self.losses.add_to(&mut document, self.dry_run);
+        self.losses.add_to_summary(&mut document, self.dry_run);
         let mut done = "the import is complete";
         if self.dry_run {
             document["dry_run"] = Value::from(true);
@@ -196,7 +196,7 @@ impl Report {
         }
         if self.dry_run {
             text.push_str("\nThis was a dry run: nothing was written to the cluster. ");
-            text.push_str(&self.losses.text());
+            text.push_str(&self.losses.removal_summary());
         }
         text
     }

@@ -109,13 +109,13 @@ pub(crate) async fn fingerprints(
     let rows = query_relations(db, settings, false, &query).await?;
     let facts = rows.iter().map(|row| (row.get(0), row.get(1)));
     Ok(facts
-        .chain(constant_table_fingerprints(db, settings).await?)
+        .chain(untriggered_table_fingerprints(db, settings).await?)
         .collect())
 }
 
 /// A fingerprint of each table without triggers: its row count and sum of `xmin`. For a large or
 /// unreadable table, PostgreSQL's write counters are used instead, which lag by seconds.
-async fn constant_table_fingerprints(
+async fn untriggered_table_fingerprints(
     db: &Client,
     settings: &Settings,
 ) -> RetryableResult<Vec<(String, String)>> {

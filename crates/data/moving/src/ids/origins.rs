@@ -48,7 +48,7 @@ impl Comparison {
 
 /// What an item of `FROM` names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FromSource<'s> {
+pub(super) enum FromItemSource<'s> {
     /// A table or a view.
     Relation(u32),
     /// A CTE, by the OID of its view and its name.
@@ -60,7 +60,7 @@ pub(super) enum FromSource<'s> {
 pub(super) struct QueryFacts<'s> {
     pub(super) compared: Vec<Comparison>,
     /// The relation or CTE of each `FROM` item, keyed by [`ColumnReference::item`].
-    pub(super) items: BTreeMap<usize, FromSource<'s>>,
+    pub(super) items: BTreeMap<usize, FromItemSource<'s>>,
     /// The items in a recursive query, which can lead from one user's rows to another's.
     pub(super) in_recursion: BTreeSet<usize>,
 }
@@ -185,8 +185,8 @@ impl<'s> ViewQueries<'s> {
         if says("inFromCl", "true") && node.get("subquery").is_none() {
             let with = node
                 .get("ctename")
-                .map(|name| FromSource::With(position.view, name.word));
-            let source = with.or(node.number("relid").map(FromSource::Relation));
+                .map(|name| FromItemSource::With(position.view, name.word));
+            let source = with.or(node.number("relid").map(FromItemSource::Relation));
             found
                 .items
                 .extend(source.map(|source| (node_address(node), source)));

@@ -4,7 +4,7 @@
 
 use super::{COLLISION, DIFFERS, PURGED, STRAY, UNREADABLE, VANISHED};
 use crate::restrictions::{BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH};
-use crate::settings::is_acceptable;
+use crate::settings::is_acceptable_path;
 
 /// The pseudo field path that a comparison reports for a row without an account.
 const NO_ACCOUNT_PATH: &str = "account";
@@ -51,7 +51,7 @@ fn advice_after_switch(paths: &[String]) -> String {
              column for the end, let put_back write that instead of the flag, map it to restriction_ends.CODE with \
              the row's code, and run {REPAIR_COMMAND}"
         )
-    } else if !to_accept.is_empty() && to_accept.iter().all(|path| is_acceptable(path)) {
+    } else if !to_accept.is_empty() && to_accept.iter().all(|path| is_acceptable_path(path)) {
         format!(
             "fix put_back or the view and run {REPAIR_COMMAND}; if the source cannot store this, accept the loss with \
              --accept ID, or for all users with the setting `accept = {to_accept:?}` and a restart of `run`"

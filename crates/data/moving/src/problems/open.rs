@@ -38,7 +38,7 @@ impl OpenProblems {
     }
 
     /// The open problem of one user.
-    pub(crate) async fn of_user(db: &Client, accept: &[String], id: &str) -> RetryableResult<Self> {
+    pub(crate) async fn read_for_user(db: &Client, accept: &[String], id: &str) -> RetryableResult<Self> {
         let condition = format!(
             "NOT {} AND user_id = $2",
             ProblemColumns::detect(db).await?.is_accepted_sql()

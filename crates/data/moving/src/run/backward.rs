@@ -20,7 +20,7 @@ use crate::importer::Importer;
 use crate::problems::{self, OpenProblems};
 use crate::put_back::{self, PutBack};
 use crate::queue;
-use crate::released::{InactiveUpdate, SetupVersion};
+use crate::released::{InactiveTableUpdate, SetupVersion};
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::view::User;
@@ -83,7 +83,7 @@ impl Session<'_> {
             Err(AttemptError::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
                 ..
-            })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => self.report_rewind().await,
+            })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => self.invalidate_after_rewind().await,
             ended => ended,
         }
     }
@@ -127,7 +127,7 @@ impl Session<'_> {
                 }
             }
             if has_all {
-                return Box::pin(self.complete_return(state)).await;
+                return Box::pin(self.complete_rollback(state)).await;
             }
             if let Ok(Some(message)) = tokio::time::timeout(POLL_INTERVAL, feed.next()).await {
                 if last_response.elapsed() > FEED_IDLE_MAX {
@@ -181,7 +181,7 @@ impl Session<'_> {
             .collect();
         let [changed, withheld] =
             [&message.changes, &withheld].map(|changes| self.users_with_deliberate_changes(changes));
-        let inactive_update = InactiveUpdate::from_changes(self, &message.changes);
+        let inactive_update = InactiveTableUpdate::from_changes(self, &message.changes);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
@@ -191,7 +191,7 @@ impl Session<'_> {
         }
         put_back.call(db, &calls).await?;
         match self.setup {
-            SetupVersion::Current => protected::update_entries(db, &reasons, &ids).await?,
+            SetupVersion::Current => protected::update_protected_list(db, &reasons, &ids).await?,
             SetupVersion::Release5 => inactive_update.store(db).await?,
             SetupVersion::Release4 => {}
         }
@@ -227,7 +227,7 @@ impl Session<'_> {
         if ids.is_empty() {
             return Ok(());
         }
-        let users = self.view.users(self.db, &ids).await?;
+        let users = self.view.read_users(self.db, &ids).await?;
         let results = comparer.send(&users).await?;
         changes.retain_mut(|change| {
             if is_snapshot(change) {
@@ -235,9 +235,9 @@ impl Session<'_> {
                 let state = change.account.as_ref().map(v1::Account::state);
                 change.fields = match results.get(&id) {
                     _ if state == Some(v1::AccountState::Deleted) && users[&id].has_row() => {
-                        put_back::all_fields(change)
+                        put_back::writable_field_paths(change)
                     }
-                    _ if matches!(users[&id], User::Unreadable(..)) => put_back::all_fields(change),
+                    _ if matches!(users[&id], User::Unreadable(..)) => put_back::writable_field_paths(change),
                     None => return false,
                     // Skip the change: the only difference is an identifier that the row has and
                     // the account cannot get.
@@ -245,7 +245,7 @@ impl Session<'_> {
                     Some(result) if result.reason() == v1::Reason::AccountDiffers => {
                         problems::violated_fields(result)
                     }
-                    Some(_) => put_back::all_fields(change),
+                    Some(_) => put_back::writable_field_paths(change),
                 };
             }
             true
@@ -255,7 +255,7 @@ impl Session<'_> {
 
     /// Completes the rollback by disabling the fence, or aborts it. The realm must be closed, and
     /// all its changes written to the source.
-    async fn complete_return(&self, mut state: State) -> RetryableResult<()> {
+    async fn complete_rollback(&self, mut state: State) -> RetryableResult<()> {
         if let Err(trouble) = OpenProblems::read(self.db, &self.migration.settings.accept)
             .await?
             .require_none()

@@ -171,7 +171,7 @@ impl ForwardReplicator<'_> {
         let is_copied = self.page.as_ref().is_some_and(|page| page.last.is_none());
         let Page { mut users, last } = self.page.take().unwrap_or_default();
         let copied = users.len() as i64;
-        users.extend(view.users(db, &entries.changed).await?);
+        users.extend(view.read_users(db, &entries.changed).await?);
         hidden::treat_as_soft_deleted(db, &mut users).await?;
         let reads_page =
             !state.is_copied && !is_copied && !entries.is_full() && Instant::now() >= self.next_page_time;
@@ -286,7 +286,7 @@ impl ForwardReplicator<'_> {
         recent.drain(..recent.partition_point(|time| time.elapsed() > Duration::from_secs(60)));
         recent.extend(std::iter::repeat_n(Instant::now(), ids.len()));
         // A restart of `run` must not carry out the deletions that it has just refused.
-        let refused = problems::vanished_count(self.session.db, &ids).await?;
+        let refused = problems::stored_vanished_user_count(self.session.db, &ids).await?;
         let count = recent.len().max(refused);
         if count <= self.session.migration.settings.deletions_per_minute_max() {
             return Ok(());
@@ -323,7 +323,7 @@ impl ForwardReplicator<'_> {
             } else if catalog::standbys_have_flushed(db, &fence).await? {
                 break;
             } else {
-                state::store_note(db, "a standby has not received the fence").await?;
+                state::store_last_error(db, "a standby has not received the fence").await?;
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -347,7 +347,7 @@ impl ForwardReplicator<'_> {
         let sql = "UPDATE holdfast_move.state SET complete_time = $1::text::timestamptz";
         db.execute(sql, &[&end.complete_time.map(time_text)]).await?;
         if self.session.setup == SetupVersion::Current {
-            protected::mark_list_complete(db, &state).await?;
+            protected::mark_protected_list_complete(db, &state).await?;
         }
         (state.cursor, state.note) = (Some(end.cursor.to_vec()), None);
         state.enter_phase(db, Phase::Opening, None).await

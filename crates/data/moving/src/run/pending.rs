@@ -33,7 +33,7 @@ struct PendingChanges {
 
 impl PendingChanges {
     fn affects(&self, path: &str) -> bool {
-        self.has_lifecycle || self.fields.contains(problems::field_of(path))
+        self.has_lifecycle || self.fields.contains(problems::top_level_field(path))
     }
 }
 
@@ -81,7 +81,7 @@ impl Session<'_> {
                 }
                 _ if paths.is_empty() => {}
                 _ => {
-                    problems::set_paths(&mut result, paths);
+                    problems::set_differing_paths(&mut result, paths);
                     results.insert(id.clone(), result);
                 }
             }

@@ -86,12 +86,12 @@ impl Session<'_> {
         };
         match is_there && !Box::pin(self.cursor_skips_change(state)).await? {
             true => Ok(()),
-            false => self.report_rewind().await,
+            false => self.invalidate_after_rewind().await,
         }
     }
 
     /// Invalidates the verification and the cursor, and fails with a transient error.
-    pub(super) async fn report_rewind(&self) -> RetryableResult<()> {
+    pub(super) async fn invalidate_after_rewind(&self) -> RetryableResult<()> {
         let clear = State::read(self.db)
             .await?
             .witness

@@ -14,7 +14,7 @@ use crate::providers::{keys, names};
 impl AccountDraft {
     /// Adds the fields that the provider's reader has not consumed. The fields in `bookkeeping` are
     /// internal to the provider, and are left out.
-    pub(in crate::providers) fn take_remaining(
+    pub(in crate::providers) fn add_remaining_fields(
         &mut self,
         mut fields: Fields,
         bookkeeping: &[&str],
@@ -81,7 +81,7 @@ impl AccountDraft {
         let known = self.suspects.len();
         for (name, mut value) in fields.into_remaining() {
             let name = format!("{path}{name}");
-            self.screen_nested(&name, &mut value)
+            self.screen_nested_field(&name, &mut value)
                 .map_err(|why| format!("{name}: {why}"))?;
             self.rest.leave_out(&name, &value, NO_FIELD_REASON);
         }
@@ -108,7 +108,7 @@ impl AccountDraft {
                 let mut removed = Vec::new();
                 for (field, value) in fields.iter_mut() {
                     let own = label.as_ref().filter(|_| field.eq_ignore_ascii_case("value"));
-                    if self.screen_nested(&format!("{name}.{}", own.unwrap_or(field)), value)? {
+                    if self.screen_nested_field(&format!("{name}.{}", own.unwrap_or(field)), value)? {
                         removed.push(field.clone());
                     }
                 }
@@ -133,10 +133,10 @@ impl AccountDraft {
             Value::String(text) if yaml::is_yaml(text) => {
                 *text = self.screen_yaml(name, text)?;
                 if suspect::is_suspicious_container(name) {
-                    self.screen_scalar(name, value);
+                    self.screen_scalar_for_secrets(name, value);
                 }
             }
-            _ => self.screen_scalar(name, value),
+            _ => self.screen_scalar_for_secrets(name, value),
         }
         Ok(())
     }
@@ -155,7 +155,7 @@ impl AccountDraft {
                     .filter(|_| path != name)
                 {
                     Some(meaning) => self.add_value(meaning, &path, value.take())?,
-                    None => self.screen_scalar(&path, &mut value),
+                    None => self.screen_scalar_for_secrets(&path, &mut value),
                 }
                 is_harmless &= !value.is_null();
             }
@@ -167,7 +167,7 @@ impl AccountDraft {
     }
 
     /// Checks a nested field for secrets and mapped values. Returns whether it was removed.
-    fn screen_nested(&mut self, name: &str, value: &mut Value) -> Result<bool, String> {
+    fn screen_nested_field(&mut self, name: &str, value: &mut Value) -> Result<bool, String> {
         let was_null = value.is_null();
         match self.mapping.clone().mark_seen_and_get_meaning(name) {
             Some(meaning) => self.add_value(meaning, name, value.take())?,
@@ -176,7 +176,7 @@ impl AccountDraft {
         Ok(value.is_null() && !was_null)
     }
 
-    fn screen_scalar(&mut self, name: &str, value: &mut Value) {
+    fn screen_scalar_for_secrets(&mut self, name: &str, value: &mut Value) {
         if self.is_value_mapped {
             return;
         }
@@ -191,13 +191,13 @@ impl AccountDraft {
         };
         if (is_provider && names::known_issuer(text.trim_start_matches("oauth_")).is_some()) || is_login() {
             self.provider
-                .get_or_insert_with(|| keys::truncate_at_token(name).to_owned());
+                .get_or_insert_with(|| keys::truncate_at_token_like_key(name).to_owned());
         }
         let Some(suspicion) = suspect::classify_field(name, text.trim()) else {
             return;
         };
         self.rest.findings.push((name.to_owned(), suspicion));
-        let name = keys::truncate_at_token(name);
+        let name = keys::truncate_at_token_like_key(name);
         match suspicion {
             Suspicion::Totp => self.add_totp(name, text.trim()),
             Suspicion::RecoveryCodes => self.add_recovery_code(name, text.trim()),
@@ -246,7 +246,7 @@ impl AccountDraft {
 /// Parses a string that contains a JSON object or array.
 fn parse_embedded_json(text: &str) -> Option<Value> {
     let is_json = text.trim_start().starts_with(['{', '[']);
-    let mut object = is_json.then(|| json::object(&format!("{{\"\":{text}}}")))?.ok()?;
+    let mut object = is_json.then(|| json::parse_object(&format!("{{\"\":{text}}}")))?.ok()?;
     object.remove("").filter(|_| object.is_empty())
 }
 

@@ -61,7 +61,7 @@ impl AccountDraft {
 
     /// Adds credentials from a JSON array in Holdfast's export format.
     pub(super) fn add_credential_list(&mut self, field: &str, list: &str) -> Result<(), String> {
-        for listed in json::list::<CredentialJson>(list)? {
+        for listed in json::parse_list::<CredentialJson>(list)? {
             let mut past = listed.into_message()?;
             if let Some(value) = past.value.take() {
                 let mut credential =
@@ -98,7 +98,7 @@ impl AccountDraft {
     }
 
     /// Records that this field shows that the user has a second factor.
-    pub(in crate::providers) fn mark_has_factor(&mut self, field: &str) {
+    pub(in crate::providers) fn mark_has_second_factor(&mut self, field: &str) {
         self.factors.shown_by.get_or_insert_with(|| field.to_owned());
     }
 
@@ -183,7 +183,7 @@ impl AccountDraft {
             return;
         }
         if !login_block::is_negation(text) {
-            return self.mark_has_factor(field);
+            return self.mark_has_second_factor(field);
         }
         // A flag for SMS or email codes does not turn the TOTP secret off.
         let name = names::normalize(field);
@@ -194,7 +194,7 @@ impl AccountDraft {
     /// `false` if the value does not describe the second factor, and so may be the account's
     /// status.
     pub(super) fn add_factor_status(&mut self, text: &str) -> bool {
-        let is_only_sign = self.factors.shown_by.as_deref().is_none_or(guess::is_factor_type);
+        let is_only_sign = self.factors.shown_by.as_deref().is_none_or(guess::is_factor_type_column);
         let has_factor = self.factors.shown_by.is_some() || self.factors.secret.is_some();
         let is_unfinished = ["unverified", "unconfirmed"].contains(&names::normalize(text).as_str());
         if !(is_unfinished && has_factor && is_only_sign) {

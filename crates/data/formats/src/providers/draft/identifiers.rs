@@ -77,7 +77,7 @@ impl AccountDraft {
     /// Adds identifiers from a JSON array in Holdfast's export format. It may repeat those of other
     /// columns.
     pub(super) fn add_identifier_list(&mut self, list: &str) -> Result<(), String> {
-        for mut listed in json::list::<IdentifierJson>(list)? {
+        for mut listed in json::parse_list::<IdentifierJson>(list)? {
             let kind = match json::kind(&listed.kind) {
                 Ok(v1::IdentifierKind::Email) => IdentifierKind::Email,
                 Ok(v1::IdentifierKind::Phone) => IdentifierKind::Phone,
@@ -176,7 +176,7 @@ impl AccountDraft {
     /// If the account's only identifier was invalid and became an attribute, its owner could not
     /// log in. So this adds the invalid identifier back, and the import then rejects the account
     /// with the reason.
-    pub(in crate::providers) fn finish_identifiers(&mut self) {
+    pub(in crate::providers) fn restore_sole_demoted_identifier(&mut self) {
         if let Some(demoted) = self
             .demoted
             .take()

@@ -28,14 +28,14 @@ impl AccountDraft {
                 self.rest.note(name, what);
             }
             (LoginEffect::None, LoginBlock::Until(code)) if login_block::parse_flag(text) == Ok(true) => {
-                self.add_restriction_field(name, code, true, login_block::parse_latest_time(text));
+                self.add_restriction_field(name, code, true, login_block::parse_time_in_latest_zone(text));
             }
             (LoginEffect::None, _) => {}
             (LoginEffect::Restrict(code, end), LoginBlock::Until(_)) => {
                 self.add_restriction_field(name, &code, true, end)
             }
             (LoginEffect::Restrict(code, _), _) => {
-                self.add_restriction_field(name, &code, false, login_block::parse_latest_time(text))
+                self.add_restriction_field(name, &code, false, login_block::parse_time_in_latest_zone(text))
             }
             (LoginEffect::Deleted, _) => self.mark_deleted()?,
             (LoginEffect::Unknown, _) if self.mapping.is_confirmed => {

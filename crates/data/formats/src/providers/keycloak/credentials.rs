@@ -21,7 +21,7 @@ const ARGON2_PARAMETERS: [(&str, &str); 5] = [
     ("parallelism", "parallelism"),
 ];
 
-const DAMAGED_MESSAGE: &str = "is damaged or incomplete";
+const DAMAGED_CREDENTIAL_MESSAGE: &str = "is damaged or incomplete";
 
 /// Adds a credential of the user with this id.
 pub(super) fn add_credential(
@@ -56,9 +56,9 @@ pub(super) fn add_credential(
         }
         "otp" | "totp" | "hotp" => parse_totp(&kind, &mut fields),
         "webauthn" | "webauthn-passwordless" => {
-            parse_passkey(&mut fields, user).ok_or_else(|| DAMAGED_MESSAGE.to_owned())
+            parse_passkey(&mut fields, user).ok_or_else(|| DAMAGED_CREDENTIAL_MESSAGE.to_owned())
         }
-        "recovery-authn-codes" => parse_recovery_codes(&mut fields).ok_or_else(|| DAMAGED_MESSAGE.to_owned()),
+        "recovery-authn-codes" => parse_recovery_codes(&mut fields).ok_or_else(|| DAMAGED_CREDENTIAL_MESSAGE.to_owned()),
         _ => Err("is a kind of credential that Holdfast does not store".to_owned()),
     };
     match factor {
@@ -115,9 +115,9 @@ fn parse_totp(kind: &str, fields: &mut Fields) -> Result<Credential, String> {
     }
     let value = fields
         .take_text_with_alias(["hashedSaltedValue", "value"])?
-        .ok_or(DAMAGED_MESSAGE)?;
+        .ok_or(DAMAGED_CREDENTIAL_MESSAGE)?;
     let secret = match fields.take_text("secretEncoding")?.as_deref() {
-        Some("BASE32") => binary::base32(&value).ok_or(DAMAGED_MESSAGE)?,
+        Some("BASE32") => binary::base32(&value).ok_or(DAMAGED_CREDENTIAL_MESSAGE)?,
         Some(_) => return Err("has a secret in an unknown encoding".to_owned()),
         None => value.into_bytes(),
     };

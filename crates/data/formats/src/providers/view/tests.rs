@@ -172,7 +172,7 @@ fn a_draft_has_counts_but_no_values_and_is_read_back() {
     guess.add_hash_setting("key", "hunter2").unwrap();
     let guessed = view(&guess, columns, "").unwrap();
     let mut mapping_stats = guessed.mapping_stats();
-    guessed.count(&mut mapping_stats, &row).unwrap();
+    guessed.convert_and_count(&mut mapping_stats, &row).unwrap();
     assert_eq!(mapping_stats.undecided(), ["ban_note"]);
     let text = mapping_stats.text();
     assert!(

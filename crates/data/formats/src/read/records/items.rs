@@ -27,7 +27,7 @@ impl Records {
                 return Ok(self.truncation_error().map(UnparsedRecord::from));
             };
             if let Some(OpenContainer::Object(_)) = self.open.last() {
-                self.seek_users(UserListScanner::resume_inside_object())?;
+                self.seek_user_list(UserListScanner::resume_inside_object())?;
                 continue;
             }
             match byte {
@@ -50,7 +50,7 @@ impl Records {
                         Origin::Holdfast | Origin::Table(_) => false,
                     };
                     let piece = if may_have_users && byte == b'{' {
-                        self.seek_users(UserListScanner::default())?
+                        self.seek_user_list(UserListScanner::default())?
                     } else {
                         read_record(&mut self.text, &mut self.lines, Value::default())?
                     };
@@ -66,7 +66,7 @@ impl Records {
 
     /// Advances inside a JSON object to its next list of users. An object without such a list is
     /// itself a user, and is returned.
-    fn seek_users(&mut self, seek: UserListScanner) -> Result<Option<RecordBytes>, Error> {
+    fn seek_user_list(&mut self, seek: UserListScanner) -> Result<Option<RecordBytes>, Error> {
         let mut seek = seek.for_origin(&self.parser.origin);
         let line = self.lines.line_number();
         let is_inside = matches!(self.open.last(), Some(OpenContainer::Object(_)));

@@ -61,7 +61,7 @@ impl Parser {
     /// The account's id in the text of a record that cannot be converted, if the id is certain.
     pub fn id(&self, text: &[u8]) -> Option<String> {
         let text = String::from_utf8_lossy(text);
-        let object = || json::object(&text).ok();
+        let object = || json::parse_object(&text).ok();
         let id = match (&self.form, &self.origin) {
             (TextFormat::Table(_, Table::Users(rows)), _) => rows.id(&text)?,
             (TextFormat::Table(_, Table::Accounts(header)), _) => header.id(&text)?,
@@ -156,9 +156,9 @@ impl Parser {
                 Some(header.parse_row(text, line, is_ended)?.map(alone))
             }
             (_, Origin::Service(service, mapping)) => {
-                Some(json::object(text).and_then(|fields| service.convert_user(fields, mapping)))
+                Some(json::parse_object(text).and_then(|fields| service.convert_user(fields, mapping)))
             }
-            (_, Origin::Json(objects)) => Some(json::object(text).and_then(|object| objects.account(object))),
+            (_, Origin::Json(objects)) => Some(json::parse_object(text).and_then(|object| objects.account(object))),
             _ => Some(json::read(text).map(alone)),
         }
     }
