@@ -103,7 +103,7 @@ impl Input {
     ) -> Result<Records, Error> {
         let InputOptions { file, encoding, .. } = &self.reading;
         let (name, bytes) = text::open(file)?;
-        let records = Records::of(name, filter(bytes), *encoding, self.origin.clone());
+        let records = Records::from_reader(name, filter(bytes), *encoding, self.origin.clone());
         let records = records.map_err(|error| add_options_to_hint(error, file, std::env::args_os()))?;
         self.reading.mode.check_table(records, self.reading.replace)
     }

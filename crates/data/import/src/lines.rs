@@ -161,7 +161,7 @@ fn mark_unreadable(
                 .then(|| item.account_id.clone()),
             rules.rejection_reason(item),
         ),
-        None => (parser.id(&pending.text), pending.wrong.clone()),
+        None => (parser.extract_account_id(&pending.text), pending.wrong.clone()),
     };
     let Some((account_id, why)) = account_id.zip(why) else {
         return (pending, item);
@@ -223,7 +223,7 @@ fn convert_record(record: Record, wanted: &ConversionSettings, has_item_numbers:
             return Err(shared.message.clone());
         }
         let item = rest
-            .item(account, take, wanted.mode.mirrors())
+            .build_import_item(account, take, wanted.mode.mirrors())
             .map_err(|why| json::field_error(&why))?;
         Ok(v1::ImportItem {
             index: record.index,

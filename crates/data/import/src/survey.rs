@@ -280,9 +280,9 @@ pub fn require_mapped_fields_seen(mapping: &Mapping) -> Result<(), Error> {
 fn write_mapping(mapping_stats: Option<&MappingStats>, path: &Path, say: &dyn Fn(&str)) -> Result<(), Error> {
     let mapping_stats =
         mapping_stats.ok_or_else(|| Error::invalid("the input is empty, so there is no mapping to write"))?;
-    files::create(path, mapping_stats.text().as_bytes())
+    files::create(path, mapping_stats.draft_mapping_text().as_bytes())
         .map_err(|error| Error::io(path.display(), &error))?;
-    let (name, undecided) = (path.display(), mapping_stats.undecided());
+    let (name, undecided) = (path.display(), mapping_stats.undecided_columns());
     say(&format!(
         "wrote {name}; check each line, and then use --mapping {name}"
     ));

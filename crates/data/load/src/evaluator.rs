@@ -54,7 +54,7 @@ pub(crate) struct Evaluator {
 
 impl Evaluator {
     /// The stamp (row version) of the rows that the line at `index` writes.
-    pub(crate) fn stamp(&self, index: u64) -> Stamp {
+    pub(crate) fn stamp_for_line(&self, index: u64) -> Stamp {
         Stamp(self.state.stamp.0 + index)
     }
 

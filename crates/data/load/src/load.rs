@@ -232,7 +232,7 @@ impl Load<'_> {
         remove_temporary_files(self.params)?;
         let stamp = self
             .evaluator
-            .stamp(self.checkpoint.lock().read.index)
+            .stamp_for_line(self.checkpoint.lock().read.index)
             .next(now());
         // The stamp (row version) of the bootstrap row marks the time from which the change log is
         // complete.

@@ -260,7 +260,7 @@ impl Load<'_> {
         }
         for write in &outcome.writes {
             let (family, key) = write.row();
-            if let Some(value) = write.value(self.evaluator.stamp(index)) {
+            if let Some(value) = write.value(self.evaluator.stamp_for_line(index)) {
                 self.spill.add(
                     self.layout.file_for_row(family, key),
                     &[&[family as u8], &key[..]].concat(),

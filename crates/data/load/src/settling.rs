@@ -37,7 +37,7 @@ impl Load<'_> {
         let (params, staging) = (self.params, self.params.engine.staging());
         params
             .observer
-            .begin(Stage::Settling, 0, Some(self.spill.bytes(JOURNAL_FILE_NUMBER)));
+            .begin(Stage::Settling, 0, Some(self.spill.file_size(JOURNAL_FILE_NUMBER)));
         // Discard whatever an interrupted run wrote in this stage.
         for family in Family::STATE {
             params.runtime.block_on(staging.clear(family))?;
@@ -94,7 +94,7 @@ impl FinalStage<'_> {
         if !outcome.writes.is_empty() {
             self.has_account = true;
             self.load
-                .write(self.load.evaluator.stamp(line.index), &outcome.writes)?;
+                .write(self.load.evaluator.stamp_for_line(line.index), &outcome.writes)?;
         }
         Ok(Some(outcome.result))
     }
@@ -112,7 +112,7 @@ impl FinalStage<'_> {
             ));
         }
         self.load.write(
-            self.load.evaluator.stamp(0),
+            self.load.evaluator.stamp_for_line(0),
             &[
                 inhabited::write(realm.number),
                 usage::write(realm.number, &UsageOwner::Realm, self.usage),

@@ -55,11 +55,11 @@ impl Load<'_> {
         let next = tables.last().map_or(0, |last| last.number + 1);
         params.runtime.block_on(params.engine.staging().discard(next))?;
         let next = AtomicU64::new(next);
-        let files = self.layout.row_files().filter(|file| self.spill.bytes(*file) > 0);
+        let files = self.layout.row_files().filter(|file| self.spill.file_size(*file) > 0);
         params.observer.begin(
             Stage::Sorting,
             0,
-            Some(files.clone().map(|file| self.spill.bytes(file)).sum()),
+            Some(files.clone().map(|file| self.spill.file_size(file)).sum()),
         );
         let sort = |file: usize| {
             let rows = self.sort_file(file, earlier.get(&file).copied().unwrap_or(0), deferred, &next)?;
@@ -67,7 +67,7 @@ impl Load<'_> {
                 checkpoint.lengths[file] = 0;
                 checkpoint.sorted_rows += rows;
             })?;
-            params.observer.advance(self.spill.bytes(file));
+            params.observer.advance(self.spill.file_size(file));
             self.spill.remove(file)
         };
         map_in_order(

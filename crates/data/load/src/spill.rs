@@ -123,18 +123,18 @@ impl SpillFiles {
     }
 
     pub(crate) fn sync(&self) -> Result<()> {
-        for number in (0..self.ends.len()).filter(|number| self.bytes(*number) > 0) {
+        for number in (0..self.ends.len()).filter(|number| self.file_size(*number) > 0) {
             File::open(self.path(number))?.sync_data()?;
         }
         Ok(())
     }
 
-    pub(crate) fn bytes(&self, number: usize) -> u64 {
+    pub(crate) fn file_size(&self, number: usize) -> u64 {
         self.ends[number].lock().0
     }
 
     pub(crate) fn pairs(&self, number: usize) -> Result<impl Iterator<Item = Result<Row>> + use<>> {
-        Ok(Arc::new(self.open_file(number)?).pairs(0..self.bytes(number)))
+        Ok(Arc::new(self.open_file(number)?).pairs(0..self.file_size(number)))
     }
 
     pub(crate) fn remove(&self, number: usize) -> Result<()> {

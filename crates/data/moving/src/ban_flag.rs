@@ -34,7 +34,7 @@ impl Session<'_> {
         let mut changes = vec![change_with_only_ban(account, row, None)];
         changes.extend(bans.map(|ban| change_with_only_ban(account, row, Some(ban))));
         let mut put_back = PutBack::prepare(self.db, &self.migration.settings).await?;
-        let calls = Box::pin(put_back.arguments(self, changes)).await?;
+        let calls = Box::pin(put_back.build_arguments(self, changes)).await?;
         self.db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
         let flags = Box::pin(self.find_ban_flags(&put_back, &calls, account, now_ms)).await;
         self.db.batch_execute("ROLLBACK").await?;

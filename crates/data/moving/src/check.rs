@@ -175,7 +175,7 @@ impl Move {
             Err(_) => {
                 let first = db
                     .query(
-                        &format!("{} LIMIT {}", columns.select(), view::USERS_PER_PAGE),
+                        &format!("{} LIMIT {}", columns.select_all_as_text_sql(), view::USERS_PER_PAGE),
                         &[],
                     )
                     .await;
@@ -184,12 +184,12 @@ impl Move {
         };
         for row in &rows {
             // Ignore conversion errors here, because `check_users` reports them later.
-            drop(guess.convert_and_count(&mut mapping_stats, &view::cells(row)));
+            drop(guess.convert_and_count(&mut mapping_stats, &view::text_cells(row)));
         }
         let text = format!(
             "# The counts are those of the view's first {} rows.\n{}",
             rows.len(),
-            mapping_stats.text()
+            mapping_stats.draft_mapping_text()
         );
         let path = &self.settings.mapping;
         let written = std::fs::File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes()));

@@ -68,7 +68,7 @@ impl PageRange {
     }
 
     /// The user IDs in the rows of this page range.
-    pub(crate) async fn ids(&self, db: &Client) -> RetryableResult<BTreeSet<String>> {
+    pub(crate) async fn read_user_ids(&self, db: &Client) -> RetryableResult<BTreeSet<String>> {
         let sql = "SELECT holdfast_move.ids_in($1::oid, $2, $3)";
         let rows = db
             .query(sql, &[&self.table, &self.first_page, &HEAP_PAGES_PER_READ])

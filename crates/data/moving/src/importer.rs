@@ -65,7 +65,7 @@ impl<'m> Importer<'m> {
         }
         let users: Vec<_> = users.into_iter().collect();
         for (id, user) in &users {
-            let mut item = user.item(id);
+            let mut item = user.to_import_item(id);
             self.index += 1;
             item.index = self.index;
             self.items
@@ -74,7 +74,7 @@ impl<'m> Importer<'m> {
         }
         let mut results = ImportResults::new();
         for (id, user) in users {
-            let result = self.next().await?;
+            let result = self.next_result().await?;
             // An absent user with an invalid ID is no difference, because no such account can
             // exist.
             let is_absent =
@@ -86,7 +86,7 @@ impl<'m> Importer<'m> {
         Ok(results)
     }
 
-    async fn next(&mut self) -> RetryableResult<v1::ImportItemResult> {
+    async fn next_result(&mut self) -> RetryableResult<v1::ImportItemResult> {
         loop {
             match self.import.next().await {
                 Some(Ok(ImportEvent::Result(result))) => return Ok(result),

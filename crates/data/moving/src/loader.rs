@@ -166,7 +166,7 @@ impl Loader<'_> {
             .into_iter()
             .map(|(id, user)| match user {
                 User::Present(user) => (user.item, !user.losses.is_empty()),
-                other => (other.item(&id), matches!(other, User::Unreadable(..))),
+                other => (other.to_import_item(&id), matches!(other, User::Unreadable(..))),
             })
     }
 

@@ -50,7 +50,7 @@ impl Session<'_> {
 
     /// The users among `ids` whose accounts are merged into others.
     pub(crate) async fn merged_user_ids(&self, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
-        let accounts = self.accounts(ids).await?.into_iter();
+        let accounts = self.fetch_accounts(ids).await?.into_iter();
         Ok(accounts
             .filter(|(_, one)| one.state() == Merged)
             .map(|(id, _)| id)

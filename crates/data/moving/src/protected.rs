@@ -134,7 +134,7 @@ impl Session<'_> {
         for part in PageRange::list_for_all_tables(self.db).await? {
             let ids_without_rows = self
                 .view
-                .ids_without_rows(self.db, part.ids(self.db).await?)
+                .ids_without_rows(self.db, part.read_user_ids(self.db).await?)
                 .await?;
             self.add_to_protected_list(self.db, ids_without_rows, epoch)
                 .await?;

@@ -63,7 +63,7 @@ impl PutBack {
     }
 
     /// The arguments of `put_back` for these changes. The connection must not be in a transaction.
-    pub(crate) async fn arguments(
+    pub(crate) async fn build_arguments(
         &mut self,
         session: &Session<'_>,
         changes: Vec<v1::AccountChange>,
@@ -223,7 +223,7 @@ impl Session<'_> {
         for change in &mut message.changes {
             change.fields = writable_field_paths(change);
         }
-        for one in Box::pin(put_back.arguments(self, message.changes))
+        for one in Box::pin(put_back.build_arguments(self, message.changes))
             .await?
             .chunks(1)
         {

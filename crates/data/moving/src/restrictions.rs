@@ -152,7 +152,7 @@ impl Session<'_> {
             .iter()
             .filter(|(id, result)| differs(result) && matches!(users[*id], User::Present(_)));
         let accounts = self
-            .accounts(&Vec::from_iter(ids.map(|(id, _)| id.clone())))
+            .fetch_accounts(&Vec::from_iter(ids.map(|(id, _)| id.clone())))
             .await?;
         let now_ms = millis(SystemTime::now().into());
         for (id, user) in users.iter_mut() {
@@ -215,7 +215,7 @@ impl Session<'_> {
             .await?;
         for page in ids.chunks(USERS_PER_PAGE as usize) {
             let users = self.view.read_users(self.db, &page.iter().cloned().collect()).await?;
-            for (id, account) in self.accounts(page).await? {
+            for (id, account) in self.fetch_accounts(page).await? {
                 (self.migration.notify)(&format!(
                     "warning: the return replaces the restrictions of the user {id:?} ({}) with those of the row ({})",
                     describe_bans(&account.restrictions),

@@ -345,7 +345,7 @@ impl Session<'_> {
         }
         let mut strays = Vec::new();
         let without_problem = problems::ids_without_problem(db, &unfit).await?;
-        let accounts = Box::pin(self.accounts(&without_problem)).await?;
+        let accounts = Box::pin(self.fetch_accounts(&without_problem)).await?;
         for id in without_problem {
             // An ID that has an account is valid: the move queues accounts created in Holdfast,
             // whose IDs need not fit the view's ID type.

@@ -57,7 +57,7 @@ impl User {
     }
 
     /// This user's item for an import in the mode `MIRROR` or `COMPARE`. The caller sets its index.
-    pub(crate) fn item(&self, id: &str) -> v1::ImportItem {
+    pub(crate) fn to_import_item(&self, id: &str) -> v1::ImportItem {
         let row = match self {
             User::Present(present) => return present.item.clone(),
             User::Absent { .. } => v1::SourceRow::Absent,
@@ -126,7 +126,7 @@ fn id_query_error(error: tokio_postgres::Error) -> AttemptError {
     }
 }
 
-pub(crate) fn cells(row: &Row) -> Vec<Option<&str>> {
+pub(crate) fn text_cells(row: &Row) -> Vec<Option<&str>> {
     (0..row.len()).map(|at| row.get(at)).collect()
 }
 
@@ -154,7 +154,7 @@ impl ViewColumns {
     }
 
     /// A query that selects all columns as text.
-    pub(crate) fn select(&self) -> String {
+    pub(crate) fn select_all_as_text_sql(&self) -> String {
         let cells = self
             .names
             .iter()
@@ -212,7 +212,7 @@ impl View {
                 mapping.digest(),
                 rules.username_issuer
             ),
-            select: columns.select(),
+            select: columns.select_all_as_text_sql(),
             mapping,
             converter: Arc::new(RowConverter {
                 columns: converter,
@@ -232,7 +232,7 @@ impl View {
         Instant::now() + Duration::from_secs_f64(f64::from(self.page) / self.users_per_second_max)
     }
 
-    pub(crate) async fn page(&self, db: &Client, after: Option<&str>) -> RetryableResult<Page> {
+    pub(crate) async fn read_page(&self, db: &Client, after: Option<&str>) -> RetryableResult<Page> {
         let (rows, last) = self.page_rows(db, after).await?;
         Ok(Page {
             last,
@@ -422,7 +422,7 @@ impl RowConverter {
         let mut users: Users = failed.collect();
         for row in rows.read {
             let id: String = row.get(self.id_at);
-            let user = match self.columns.convert(&cells(&row)) {
+            let user = match self.columns.convert(&text_cells(&row)) {
                 _ if users.contains_key(&id) => {
                     User::Unreadable("the view has several rows with this ID".into(), None)
                 }

@@ -11,7 +11,7 @@ impl ExtraData {
     ///
     /// # Errors
     /// `field: why`.
-    pub fn item(
+    pub fn build_import_item(
         &mut self,
         mut account: AccountJson,
         take: ServerFields,

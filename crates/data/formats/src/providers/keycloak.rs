@@ -226,7 +226,7 @@ mod tests {
         let user = json!({ "id": "u-1", "credentials": [{ "type": "webauthn", "credentialData": data.to_string() }] });
         let user = user.as_object().unwrap().clone();
         let (_, rest) = Service::Keycloak
-            .account(user, &std::sync::Arc::default())
+            .convert_to_account(user, &std::sync::Arc::default())
             .unwrap();
         let holdfast_wire::v1::credential::Value::Passkey(passkey) = &rest.credentials[0].value else {
             panic!("a passkey")
@@ -273,7 +273,7 @@ mod tests {
             panic!("an object")
         };
         let why = Service::Keycloak
-            .account(user, &std::sync::Arc::default())
+            .convert_to_account(user, &std::sync::Arc::default())
             .unwrap_err();
         assert!(
             why.starts_with("field `id`: this user belongs to another user store"),

@@ -277,7 +277,7 @@ impl MappingStats {
     }
 
     /// The columns that the drafted mapping file marks as undecided.
-    pub fn undecided(&self) -> Vec<&str> {
+    pub fn undecided_columns(&self) -> Vec<&str> {
         let entries = self
             .visible_entries()
             .filter(|(_, ambiguity)| ambiguity.is_some());
@@ -285,7 +285,7 @@ impl MappingStats {
     }
 
     /// The text of the drafted mapping file.
-    pub fn text(&self) -> String {
+    pub fn draft_mapping_text(&self) -> String {
         let mut text = format!(
             "{MAPPING_FILE_HEADER}# Rows: {}\n{}",
             self.rows,

@@ -180,7 +180,7 @@ impl Service {
     }
 
     /// Converts a user to an account, and the extra data such as credentials.
-    fn account(
+    fn convert_to_account(
         self,
         fields: Map<String, Value>,
         mapping: &Arc<Mapping>,
@@ -202,7 +202,7 @@ impl Service {
     }
 
     /// The account id of a user whose conversion failed, or an empty text if it is unknown.
-    pub(crate) fn id(self, fields: Map<String, Value>) -> String {
+    pub(crate) fn extract_account_id(self, fields: Map<String, Value>) -> String {
         let mut draft = AccountDraft::default();
         // Ignore the error, which was reported already. Each reader sets the id before other
         // fields.
@@ -210,14 +210,14 @@ impl Service {
         draft.account.account_id
     }
 
-    /// Like [`Service::account`], for an object of a file. A realm that was exported without its
+    /// Like [`Service::convert_to_account`], for an object of a file. A realm that was exported without its
     /// users, or an error that was saved instead of an export, must not become an account.
     pub(crate) fn convert_user(
         self,
         fields: Map<String, Value>,
         mapping: &Arc<Mapping>,
     ) -> Result<(AccountJson, ExtraData), String> {
-        let (account, rest) = self.account(fields, mapping)?;
+        let (account, rest) = self.convert_to_account(fields, mapping)?;
         if account.account_id.is_empty() && account.identifiers.is_empty() {
             let why = "this is not a user, because it has neither an id nor an email address, phone number or \
                        user name; check that the export contains the users";
@@ -295,7 +295,7 @@ mod tests {
         let Value::Object(fields) = user else {
             panic!("an object")
         };
-        describe_result(service.account(fields, &Arc::new(mapping(maps))).unwrap())
+        describe_result(service.convert_to_account(fields, &Arc::new(mapping(maps))).unwrap())
     }
 
     pub(super) fn mapping(maps: &[&str]) -> Mapping {
@@ -374,7 +374,7 @@ mod tests {
         let Value::Object(user) = user else {
             panic!("an object")
         };
-        let why = Service::Auth0.account(user, &Arc::default()).unwrap_err();
+        let why = Service::Auth0.convert_to_account(user, &Arc::default()).unwrap_err();
         assert_eq!(why, "field `email`: expected text");
     }
 }

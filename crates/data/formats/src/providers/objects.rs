@@ -146,7 +146,7 @@ impl JsonLayout {
     }
 
     /// Converts a JSON object to an account, and the extra data such as credentials.
-    pub(crate) fn account(&self, object: Map<String, Value>) -> Result<(AccountJson, ExtraData), String> {
+    pub(crate) fn convert_to_account(&self, object: Map<String, Value>) -> Result<(AccountJson, ExtraData), String> {
         let row = self.to_row(object);
         let unknown = row.unknown.iter().filter(|(_, has_value)| *has_value);
         let ambiguity = |(path, _): &(String, bool)| {
@@ -175,7 +175,7 @@ impl JsonLayout {
     }
 
     /// The account's id in an object.
-    pub(crate) fn id(&self, object: Map<String, Value>) -> Option<String> {
+    pub(crate) fn extract_account_id(&self, object: Map<String, Value>) -> Option<String> {
         fields::scalar_text(&self.to_row(object).values[self.layout.id_column()?])
     }
 

@@ -120,7 +120,7 @@ impl View {
             return Err(format!("{}: is not a valid identifier", invalid.kind));
         }
         let item = rest
-            .item(account, ServerFields::All, true)
+            .build_import_item(account, ServerFields::All, true)
             .map_err(redact_value)?;
         let (mut remarks, lost_credentials) = (Vec::new(), rest.lost.len());
         for remark in rest.remarks.iter().filter(|remark| remark.why != IGNORED_REASON) {

@@ -19,7 +19,7 @@ use crate::providers::{
     MappingStats, Origin, Service, USERS_IN_HINT,
 };
 use crate::text::encoding::{NamedEncoding, TextReader};
-use crate::text::split::{Line, LineCounter, RecordBytes, Row, read_record};
+use crate::text::split::{LineSplitter, LineCounter, RecordBytes, CsvRowSplitter, read_record};
 use crate::text::{RECORD_BYTES_MAX, check, open};
 
 /// One record of the input: its text and position, and the account that was parsed from it.
@@ -68,7 +68,7 @@ impl Records {
     /// first user, and refuses the file if its fields show that another program wrote it.
     pub fn open_from(path: &Path, encoding: Option<NamedEncoding>, origin: Origin) -> Result<Self, Error> {
         let (name, input) = open(path)?;
-        Self::of(name, input, encoding, origin)
+        Self::from_reader(name, input, encoding, origin)
     }
 
     /// Builds the [`Origin`] for a JSON file of any program. Without a mapping file, this reads the
@@ -114,7 +114,7 @@ impl Records {
     }
 
     /// Like [`open_from`](Self::open_from), for an input that is open. `name` is for messages.
-    pub fn of(
+    pub fn from_reader(
         name: String,
         input: Box<dyn Read + Send>,
         encoding: Option<NamedEncoding>,
@@ -208,7 +208,7 @@ impl Records {
         self.text.consume(above);
         let line = self.lines.line_number();
         if table.has_header() {
-            let row = read_record(&mut self.text, &mut self.lines, Row::new(table.separator()))?;
+            let row = read_record(&mut self.text, &mut self.lines, CsvRowSplitter::new(table.separator()))?;
             // A header must be a single line. If the row goes on, a quotation mark is missing, and
             // the next lines may be accounts.
             if self.lines.line_number() > line + 1 {
@@ -329,9 +329,9 @@ impl Records {
         let piece = match &self.parser.form {
             TextFormat::Items => return self.next_item(),
             TextFormat::Table(_, table) => {
-                read_record(&mut self.text, &mut self.lines, Row::new(table.separator()))?
+                read_record(&mut self.text, &mut self.lines, CsvRowSplitter::new(table.separator()))?
             }
-            _ => read_record(&mut self.text, &mut self.lines, Line)?,
+            _ => read_record(&mut self.text, &mut self.lines, LineSplitter)?,
         };
         Ok(piece.map(|piece| self.unparsed_record(piece, line, line)))
     }

@@ -153,14 +153,14 @@ impl ForeignTable {
     }
 
     /// The account's id in a row.
-    pub(super) fn id(&self, row: &str) -> Option<String> {
+    pub(super) fn extract_account_id(&self, row: &str) -> Option<String> {
         let cells = self.split_row(row, 1).ok()?;
         match &self.reader {
             RowConverter::Layout(layout) => id_from_cells(&cells, layout.id_column()?, &self.names),
             RowConverter::Service(service) => {
                 self.check_cells(&cells, true).ok()?;
                 Some(
-                    service.id(self
+                    service.extract_account_id(self
                         .names
                         .iter()
                         .cloned()

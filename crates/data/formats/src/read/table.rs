@@ -92,7 +92,7 @@ impl Header {
     }
 
     /// The account's id in a row.
-    pub(super) fn id(&self, row: &str) -> Option<String> {
+    pub(super) fn extract_account_id(&self, row: &str) -> Option<String> {
         let at = self
             .columns
             .iter()

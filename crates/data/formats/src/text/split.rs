@@ -114,9 +114,9 @@ pub(crate) fn read_record(
 }
 
 /// Splits a text into lines.
-pub(crate) struct Line;
+pub(crate) struct LineSplitter;
 
-impl Splitter for Line {
+impl Splitter for LineSplitter {
     fn classify_byte(&mut self, byte: u8) -> BytePosition {
         if byte == b'\n' {
             BytePosition::Last
@@ -132,14 +132,14 @@ impl Splitter for Line {
 
 /// Finds the end of the JSON value that begins with the next byte.
 #[derive(Default)]
-pub(crate) struct Value {
+pub(crate) struct JsonValueSplitter {
     depth: usize,
     in_text: bool,
     escaped: bool,
     begun: bool,
 }
 
-impl Splitter for Value {
+impl Splitter for JsonValueSplitter {
     fn classify_byte(&mut self, byte: u8) -> BytePosition {
         let first = !std::mem::replace(&mut self.begun, true);
         if self.in_text {
@@ -177,7 +177,7 @@ impl Splitter for Value {
 
 /// Finds the end of a table's row. A quotation mark is special only at the beginning of a cell, as
 /// in RFC 4180.
-pub(crate) struct Row {
+pub(crate) struct CsvRowSplitter {
     separator: u8,
     place: CsvState,
 }
@@ -196,16 +196,16 @@ enum CsvState {
     AfterCarriageReturn,
 }
 
-impl Row {
+impl CsvRowSplitter {
     pub(crate) fn new(separator: u8) -> Self {
-        Row {
+        CsvRowSplitter {
             separator,
             place: CsvState::CellBegins,
         }
     }
 }
 
-impl Splitter for Row {
+impl Splitter for CsvRowSplitter {
     fn classify_byte(&mut self, byte: u8) -> BytePosition {
         self.place = match (self.place, byte) {
             (CsvState::AfterCarriageReturn, b'\n') => return BytePosition::Last,
@@ -243,7 +243,7 @@ pub(crate) fn check_quotes(row: &[u8], separator: u8, line: u64) -> Result<(), S
 /// The position of the first quotation mark that opens a cell but does not enclose it, and what is
 /// wrong with it.
 fn find_invalid_quote(row: &[u8], separator: u8) -> Option<(usize, &'static str)> {
-    let mut splitter = Row::new(separator);
+    let mut splitter = CsvRowSplitter::new(separator);
     let mut opened = 0;
     for (at, byte) in row.iter().enumerate() {
         let before = splitter.place;
@@ -296,7 +296,7 @@ mod tests {
     fn a_value_ends_where_its_brackets_close() {
         let mut text = r#"{"a":"}\"{","b":[1,{}]}"#.to_owned();
         text.push_str(r#"{"c":2}"#);
-        let found = split_records(&text, || Box::new(Value::default()));
+        let found = split_records(&text, || Box::new(JsonValueSplitter::default()));
         assert_eq!(found[0].0, r#"{"a":"}\"{","b":[1,{}]}"#);
         assert_eq!(found[1].0, r#"{"c":2}"#);
     }
@@ -304,7 +304,7 @@ mod tests {
     #[test]
     fn a_row_ends_outside_quotation_marks() {
         let text = "a;\"b;\r\nb\";c\r\nd;5\" pipe;e\rf;\"\"\"g\"\"\n\"\n\"h\"";
-        let found = split_records(text, || Box::new(Row::new(b';')));
+        let found = split_records(text, || Box::new(CsvRowSplitter::new(b';')));
         assert_eq!(
             found,
             [

@@ -182,7 +182,7 @@ impl Session<'_> {
         let [changed, withheld] =
             [&message.changes, &withheld].map(|changes| self.users_with_deliberate_changes(changes));
         let inactive_update = InactiveTableUpdate::from_changes(self, &message.changes);
-        let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
+        let calls = Box::pin(put_back.build_arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
                    WHERE epoch = $1";

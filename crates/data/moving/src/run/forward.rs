@@ -181,7 +181,7 @@ impl ForwardReplicator<'_> {
         let after = last.as_deref().or(state.copied_through.as_deref());
         let next_page = async {
             match reads_page {
-                true => view.page(db, after).await.map(Some),
+                true => view.read_page(db, after).await.map(Some),
                 false => Ok(None),
             }
         };

@@ -173,8 +173,8 @@ fn a_draft_has_counts_but_no_values_and_is_read_back() {
     let guessed = view(&guess, columns, "").unwrap();
     let mut mapping_stats = guessed.mapping_stats();
     guessed.convert_and_count(&mut mapping_stats, &row).unwrap();
-    assert_eq!(mapping_stats.undecided(), ["ban_note"]);
-    let text = mapping_stats.text();
+    assert_eq!(mapping_stats.undecided_columns(), ["ban_note"]);
+    let text = mapping_stats.draft_mapping_text();
     assert!(
         text.contains("1 x password (bcrypt)") && text.contains("api_token = \"ignore\""),
         "{text}"

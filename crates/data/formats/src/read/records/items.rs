@@ -5,7 +5,7 @@ use super::{Record, Records, UnparsedRecord};
 use crate::Error;
 use crate::providers::{ExtraData, Origin};
 use crate::read::users::{PaginationFields, UserListScanner};
-use crate::text::split::{RecordBytes, Value, read_record};
+use crate::text::split::{RecordBytes, JsonValueSplitter, read_record};
 
 /// A JSON array or object whose elements are read one by one, with the line in which it begins.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -52,7 +52,7 @@ impl Records {
                     let piece = if may_have_users && byte == b'{' {
                         self.seek_user_list(UserListScanner::default())?
                     } else {
-                        read_record(&mut self.text, &mut self.lines, Value::default())?
+                        read_record(&mut self.text, &mut self.lines, JsonValueSplitter::default())?
                     };
                     let Some(piece) = piece else { continue };
                     self.items += 1;

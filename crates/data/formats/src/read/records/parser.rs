@@ -59,14 +59,14 @@ impl Parser {
     }
 
     /// The account's id in the text of a record that cannot be converted, if the id is certain.
-    pub fn id(&self, text: &[u8]) -> Option<String> {
+    pub fn extract_account_id(&self, text: &[u8]) -> Option<String> {
         let text = String::from_utf8_lossy(text);
         let object = || json::parse_object(&text).ok();
         let id = match (&self.form, &self.origin) {
-            (TextFormat::Table(_, Table::Users(rows)), _) => rows.id(&text)?,
-            (TextFormat::Table(_, Table::Accounts(header)), _) => header.id(&text)?,
-            (_, Origin::Service(service, _)) => service.id(object()?),
-            (_, Origin::Json(objects)) => objects.id(object()?)?,
+            (TextFormat::Table(_, Table::Users(rows)), _) => rows.extract_account_id(&text)?,
+            (TextFormat::Table(_, Table::Accounts(header)), _) => header.extract_account_id(&text)?,
+            (_, Origin::Service(service, _)) => service.extract_account_id(object()?),
+            (_, Origin::Json(objects)) => objects.extract_account_id(object()?)?,
             _ => {
                 let mut object = object()?;
                 object.retain(|field, value| match field.as_str() {
@@ -158,7 +158,7 @@ impl Parser {
             (_, Origin::Service(service, mapping)) => {
                 Some(json::parse_object(text).and_then(|fields| service.convert_user(fields, mapping)))
             }
-            (_, Origin::Json(objects)) => Some(json::parse_object(text).and_then(|object| objects.account(object))),
+            (_, Origin::Json(objects)) => Some(json::parse_object(text).and_then(|object| objects.convert_to_account(object))),
             _ => Some(json::read(text).map(alone)),
         }
     }

@@ -15,7 +15,7 @@ fn records(content: &[u8]) -> Vec<Record> {
 
 fn open_records(content: &[u8], origin: Origin) -> Result<Records, Error> {
     let content = std::io::Cursor::new(content.to_vec());
-    Records::of("f".to_owned(), Box::new(content), None, origin)
+    Records::from_reader("f".to_owned(), Box::new(content), None, origin)
 }
 
 fn records_from(content: &[u8], origin: Origin) -> Vec<Record> {
