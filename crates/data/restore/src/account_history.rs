@@ -45,7 +45,7 @@ use self::identifiers::Claim;
 pub(crate) use self::identifiers::claim_key;
 pub(crate) use self::merge_group::MergeGroup;
 pub(crate) use self::steps::{Action, Step};
-use crate::support::damaged;
+use crate::support::damaged_row_error;
 
 pub(crate) type SharedRealm = Arc<Versioned<Realm>>;
 
@@ -68,26 +68,27 @@ pub struct Author {
     pub actor: String,
 }
 
-/// Facts about an account that its last rows do not show.
+/// Facts about an account that the latest versions of its rows do not show.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct AccountNotes {
-    /// Which successor cluster last wrote the account's credentials, other than in a merge, as the
-    /// number of its log. 0: none did.
+    /// The log number of the successor cluster that last wrote the account's credentials, other
+    /// than in a merge. `0`: no successor did.
     written_in: usize,
     /// The restrictions that the account had before a successor cluster reused its ID.
     before_creation: Vec<Restriction>,
-    /// The restored credentials that the last row lacks only because the successor that wrote it
-    /// never had them, each with its creation time.
+    /// Credentials of the restored state that a successor cluster never had, each with its creation
+    /// time. The account's latest row lacks them, but they were not revoked.
     pub(crate) unseen: Vec<(String, Millis)>,
-    /// The valid credentials of merged accounts that the last row lacks only because the successor
-    /// that wrote it never had the merge.
+    /// Valid credentials of merged accounts. The survivor's latest row lacks them only because it
+    /// was written by a successor cluster that never had the merge.
     unmoved: Vec<String>,
 }
 
 /// The log entry up to which a successor cluster was restored from its predecessor.
 #[derive(Clone, Copy)]
 pub(crate) struct RestorePoint {
-    /// The number of the cluster log that contains the entry.
+    /// Which cluster's log contains the entry: `0` for the old cluster, then `1`, `2`, … for its
+    /// successors.
     pub(crate) log: usize,
     pub(crate) index: u64,
 }
@@ -99,7 +100,8 @@ pub(crate) struct AccountHistory {
     restored: Arc<dyn View>,
     /// The time of the restored state.
     since: Millis,
-    /// The realms of the restored state. A later realm has no restored account.
+    /// The realms of the restored state. Realms that were created later contain no restored
+    /// accounts.
     pub(crate) realms: BTreeMap<RealmNumber, SharedRealm>,
     root: Option<RootKeys>,
     /// When the cluster whose log is being read diverged from the restored state.
@@ -108,13 +110,14 @@ pub(crate) struct AccountHistory {
     pub(crate) log: usize,
     /// The index of the log entry that is being read.
     index: u64,
-    /// For each successor, the entry that it was restored to. `None`: that entry is not after the
-    /// restored state.
+    /// For each successor cluster, the log entry that it was restored to. `None`: that entry is not
+    /// after the restored state.
     pub(crate) starts: Vec<Option<RestorePoint>>,
-    /// The number of successors, counted from the oldest, that have a start record.
+    /// How many successor clusters, counted from the oldest, have a start record (the stored
+    /// restrictions that the cluster began with).
     pub(crate) stored_starts: usize,
-    /// For each successor, by the number of its log: the end of the possibly incomplete archive
-    /// that its restore has read.
+    /// The successor clusters whose restore read a possibly incomplete log archive: the successor's
+    /// log number, and where that archive ended.
     open_ends: Vec<(usize, stored_start::IncompleteLogEnd)>,
     steps_added: AtomicU64,
     /// Each set of data keys, the newest last. A successor may reuse a key's id for a different
@@ -148,13 +151,13 @@ impl AccountHistory {
             rings: vec![Default::default()],
             key_error: None,
         };
-        history.open_keys(&*restored).await?;
+        history.unwrap_data_keys(&*restored).await?;
         Ok(history)
     }
 
-    /// Adds the data keys in `view` that the root keys can open. A later data key may need another
-    /// root key.
-    pub(crate) async fn open_keys(&mut self, view: &dyn View) -> Result<(), BackupError> {
+    /// Unwraps the data keys in `view` with the root keys, and keeps them for decryption. Keys that
+    /// fail to unwrap are skipped, because a later data key may need another root key.
+    pub(crate) async fn unwrap_data_keys(&mut self, view: &dyn View) -> Result<(), BackupError> {
         let Some(root) = &self.root else { return Ok(()) };
         let stored = keys::read(view)?.value;
         let (wrapped, ring) = ([stored.proposed, stored.keys].concat(), Keyring::default());
@@ -184,8 +187,9 @@ impl AccountHistory {
         self.scratch.engine.view().into()
     }
 
-    /// The view with the last version of a row. `None`: it was deleted.
-    fn view_with_row(&self, family: Family, key: &[u8]) -> Result<Option<Arc<dyn View>>, EngineError> {
+    /// The view that holds the latest version of a row: the temporary store, or else the restored
+    /// state. `None`: the row was deleted.
+    fn view_with_latest_row(&self, family: Family, key: &[u8]) -> Result<Option<Arc<dyn View>>, EngineError> {
         let later = self.view();
         Ok(match later.get(family, key)? {
             Some(value) => (!value.is_empty()).then_some(later),
@@ -194,7 +198,7 @@ impl AccountHistory {
     }
 
     /// A row of an account in `view`, or its last version if `view` is `None`.
-    fn row<K: Kind<Key = AccountId>>(
+    fn read_row<K: Kind<Key = AccountId>>(
         &self,
         view: Option<&Arc<dyn View>>,
         realm: &SharedRealm,
@@ -203,7 +207,7 @@ impl AccountHistory {
         let (family, key) = schema::key(&realm.value, &K::key(id.clone()));
         let view = match view {
             Some(view) => Some(view.clone()),
-            None => self.view_with_row(family, &key)?,
+            None => self.view_with_latest_row(family, &key)?,
         };
         let Some(view) = view else { return Ok(None) };
         let mut read = Ok(None);
@@ -218,33 +222,33 @@ impl AccountHistory {
         Ok(read?.map(|row| row.value))
     }
 
-    /// Like [`Self::row`], for a sealed row. `None`: its data key is not open.
+    /// Like [`Self::read_row`], for an encrypted row. `None`: its data key is not available.
     fn decrypted_row<K: Kind<Key = AccountId, Value: Default>>(
         &self,
         view: Option<&Arc<dyn View>>,
         realm: &SharedRealm,
         id: &AccountId,
     ) -> Result<Option<K::Value>, EngineError> {
-        match self.row::<K>(view, realm, id) {
+        match self.read_row::<K>(view, realm, id) {
             read if is_decryption_failure(&read) => Ok(None),
             read => Ok(Some(read?.unwrap_or_default())),
         }
     }
 
-    /// An account in `view`. Without a view, the version after the last change of its restrictions
-    /// or its merge.
+    /// Reads an account from `view`. If `view` is `None`, returns the account as of the last change
+    /// to its restrictions or its merge.
     pub(crate) fn account(
         &self,
         view: Option<&Arc<dyn View>>,
         realm: &SharedRealm,
         id: &AccountId,
     ) -> Result<Option<Account>, EngineError> {
-        self.row::<kind::Account>(view, realm, id)
+        self.read_row::<kind::Account>(view, realm, id)
     }
 
     /// Follows the merges of an account. Returns the last survivor, or the account itself, and the
     /// IDs of all accounts on the way.
-    pub(crate) fn survivor(
+    pub(crate) fn follow_merges(
         &self,
         view: Option<&Arc<dyn View>>,
         realm: &SharedRealm,
@@ -262,8 +266,8 @@ impl AccountHistory {
         Ok(last.map(|last| (last, holders)))
     }
 
-    /// The credentials in `view`, or the last ones if `view` is `None`. Returns `None` if their
-    /// data key is not open.
+    /// Reads an account's credentials from `view`, or their latest version if `view` is `None`.
+    /// Returns `None` if they cannot be decrypted.
     pub(crate) fn credentials(
         &self,
         view: Option<&Arc<dyn View>>,
@@ -288,13 +292,13 @@ impl AccountHistory {
     }
 
     /// The final restrictions of an account. `last` is its last version.
-    fn restrictions(&self, realm: &Realm, last: &Account) -> Result<Vec<Restriction>, EngineError> {
+    fn final_restrictions(&self, realm: &Realm, last: &Account) -> Result<Vec<Restriction>, EngineError> {
         let mut all = last.restrictions.clone();
         add_stricter_restrictions(&mut all, &self.notes(realm, &last.id)?.before_creation);
         Ok(all)
     }
 
-    pub(crate) fn restrictions_in(
+    pub(crate) fn restrictions_in_view(
         &self,
         view: &Arc<dyn View>,
         realm: &SharedRealm,
@@ -307,7 +311,7 @@ impl AccountHistory {
     pub(crate) fn notes(&self, realm: &Realm, id: &AccountId) -> Result<AccountNotes, EngineError> {
         let stored = self.view().get(Family::Activity, &account::key(realm, id))?;
         stored.map_or(Ok(AccountNotes::default()), |json| {
-            serde_json::from_slice(&json).map_err(damaged)
+            serde_json::from_slice(&json).map_err(damaged_row_error)
         })
     }
 
@@ -325,9 +329,9 @@ impl AccountHistory {
         Ok(all)
     }
 
-    /// The credentials that a merge in this view has brought to the survivor. `None`: that is not
-    /// known, because the merge is final or the key is not open.
-    pub(crate) fn moved_credentials(
+    /// The credentials that a merge in `view` has moved from `merged` to `survivor`. `None`: they
+    /// are unknown, because the merge is final or the data key is not available.
+    pub(crate) fn credentials_moved_by_merge(
         &self,
         view: &Arc<dyn View>,
         realm: &SharedRealm,
@@ -346,7 +350,7 @@ impl AccountHistory {
     }
 }
 
-/// Whether `all` has a restriction with the code of `other` that does not end earlier.
+/// Whether `all` has a restriction with the same code as `other` that lasts at least as long.
 pub(crate) fn covers_restriction(all: &[Restriction], other: &Restriction) -> bool {
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     all.iter()
@@ -373,7 +377,7 @@ fn is_decryption_failure<T>(read: &Result<T, EngineError>) -> bool {
 }
 
 /// The last change of each caller and actor, oldest first.
-pub(crate) fn latest_per_author(mut all: Vec<Author>) -> Vec<Author> {
+pub(crate) fn latest_change_per_author(mut all: Vec<Author>) -> Vec<Author> {
     all.sort_by_key(|one| one.time);
     let last = all
         .into_iter()
@@ -398,17 +402,17 @@ pub(crate) fn has_same_secret(one: &Credential, other: &Credential) -> bool {
 }
 
 /// When each recovery code was used. Empty for other kinds.
-pub(crate) fn code_use_times(credential: &Credential) -> Vec<Option<Millis>> {
+pub(crate) fn recovery_code_use_times(credential: &Credential) -> Vec<Option<Millis>> {
     match &credential.value {
         CredentialValue::RecoveryCodes(codes) => codes.iter().map(|code| code.use_time).collect(),
         _ => Vec::new(),
     }
 }
 
-/// When a recovery code was last used that the old credential would still accept. `later` are the
-/// [`code_use_times`] of a later version.
-pub(crate) fn last_code_use(old: &Credential, later: &[Option<Millis>]) -> Option<Millis> {
-    let unused = code_use_times(old)
+/// The latest use of a recovery code that is still unused in `old`. `later` holds the
+/// [`recovery_code_use_times`] of a later version of the credential.
+pub(crate) fn last_recovery_code_use(old: &Credential, later: &[Option<Millis>]) -> Option<Millis> {
+    let unused = recovery_code_use_times(old)
         .into_iter()
         .zip(later)
         .filter(|(old, _)| old.is_none());
@@ -416,7 +420,7 @@ pub(crate) fn last_code_use(old: &Credential, later: &[Option<Millis>]) -> Optio
 }
 
 /// Whether a credential in `last` accepts every secret that `old` accepts.
-pub(crate) fn is_still_accepted(old: &Credential, last: &[Credential]) -> bool {
+pub(crate) fn is_secret_still_accepted(old: &Credential, last: &[Credential]) -> bool {
     last.iter()
-        .any(|new| has_same_secret(old, new) && last_code_use(old, &code_use_times(new)).is_none())
+        .any(|new| has_same_secret(old, new) && last_recovery_code_use(old, &recovery_code_use_times(new)).is_none())
 }

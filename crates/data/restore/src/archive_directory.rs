@@ -16,9 +16,9 @@ use crate::support::{SHARD, local_error};
 /// A file ends once it has this many bytes, before compression.
 const FILE_BYTES: usize = 32 << 20;
 
-/// Archives what only a stopped node has, and confirms its shutdown record for a `restore`. `copy`
-/// is a copy of its directory. Returns whether enough directories have confirmed that the backup
-/// location has every acknowledged write.
+/// Archives the log entries that only a stopped node has, and confirms the node's shutdown record
+/// for the restore named `restore`. `copy` is a copy of the node's data directory. Returns whether
+/// enough nodes have confirmed that the backup location has every acknowledged write.
 ///
 /// The last entries of the log may not be committed. So the cluster must not run again, unless it
 /// had shut down cleanly, in which case nothing is archived.
@@ -35,8 +35,8 @@ pub async fn archive_log_of_stopped_node(
     let (id, places) = (survivor.cluster_id.to_string(), std::slice::from_ref(place));
     let (stops, life) = (StopRecords::new(place, &id), Liveness::find(places, &id).await?);
     let last = life.as_ref().and_then(Liveness::stop);
-    // A standby writes no shutdown record. Its directory can only disprove the voters' last
-    // shutdown record.
+    // A standby node writes no shutdown record. So compare its data directory with the voters' last
+    // record, which the standby can only show to be stale.
     let as_standby = last
         .filter(|last| !last.voter_sets.concat().contains(&survivor.node_id))
         .map(|last| StopRecord {
@@ -48,7 +48,8 @@ pub async fn archive_log_of_stopped_node(
         .as_ref()
         .is_some_and(|own| has_run_since_shutdown(survivor, own));
     if is_stale {
-        // The other voters may have failed to withdraw their records, too.
+        // This node restarted without withdrawing its shutdown record, so other voters may have
+        // done the same.
         stops.withdraw_before(survivor.applied_index, restore).await?;
     }
     let mut own = match own.filter(|_| !is_stale && last.is_some()) {
@@ -114,12 +115,13 @@ async fn archive_whole_log(
     })
 }
 
-/// Whether a node's directory has an entry that it lacked at this shutdown.
+/// Whether the node's data directory has a log entry that is newer than its shutdown record `stop`.
 fn has_run_since_shutdown(survivor: &Survivor, stop: &StopRecord) -> bool {
     survivor.applied_index > stop.log_index || stop.is_whole_log && survivor.last_log.index > stop.log_index
 }
 
-/// Archives the entries of a survivor's log that follow the archive, if there is one.
+/// Appends the rest of a surviving node's Raft log to the log archive. Does nothing if the archive
+/// is empty.
 pub(crate) async fn archive_remaining_log(
     archive: &LogArchive,
     view: &dyn View,
@@ -132,7 +134,7 @@ pub(crate) async fn archive_remaining_log(
     let own = archive.encryption(&end).await.ok().flatten();
     let own = own.and_then(|one| keys.with_fingerprint(&one.key_fingerprint?));
     let (key, format) = (own.or(keys.keys.first()), Format::at_level(state.feature_level));
-    while let Some((file, mut content)) = next_file(view, &end)? {
+    while let Some((file, mut content)) = build_next_log_file(view, &end)? {
         let is_last = stored_entries(view, SHARD, file.last + 1).next().is_none();
         content.state_digest = is_last.then_some(state.digest);
         archive.write(&file, &content, format, key).await?;
@@ -141,8 +143,9 @@ pub(crate) async fn archive_remaining_log(
     archive.grant_access().await
 }
 
-/// The entries after this file. If the log is purged beyond it, the archive gets a gap.
-fn next_file(view: &dyn View, end: &LogFile) -> Result<Option<(LogFile, LogContent)>, BackupError> {
+/// Builds the archive file that follows `end` from the node's Raft log. If the node has already
+/// purged the next entries, the archive gets a gap.
+fn build_next_log_file(view: &dyn View, end: &LogFile) -> Result<Option<(LogFile, LogContent)>, BackupError> {
     let (mut file, mut entries, mut bytes) = (end.clone(), Vec::new(), 0);
     for stored in stored_entries(view, SHARD, end.last) {
         let stored = stored?;

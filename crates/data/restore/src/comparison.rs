@@ -13,8 +13,8 @@ use holdfast_types::{
 use serde::Serialize;
 
 use crate::account_history::{
-    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_key, code_use_times,
-    covers_restriction, has_same_secret, is_still_accepted, last_code_use, latest_per_author,
+    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_key, recovery_code_use_times,
+    covers_restriction, has_same_secret, is_secret_still_accepted, last_recovery_code_use, latest_change_per_author,
 };
 use crate::sparing::ExemptedChanges;
 
@@ -93,9 +93,9 @@ pub enum Part {
 }
 
 impl Finding {
-    /// The change that makes the restored account as safe as its last version. The account is also
-    /// restricted if it lacks a newer secret, which is not carried over, or would lose its last
-    /// second factor.
+    /// The change that makes the restored account as safe as its latest version. A restore does not
+    /// copy newer secrets. So the change also restricts the account if a secret was replaced, or if
+    /// the account would lose its last second factor.
     pub fn repair(&self, now: Millis) -> Option<Reinstatement> {
         let outdated = Restriction {
             code: CREDENTIALS_OUTDATED_RESTRICTION.into(),
@@ -135,8 +135,9 @@ pub(crate) struct AccountFindings {
     pub(crate) is_sealed: bool,
 }
 
-/// All later changes that the state in `view` lacks. `later` is the view of the history.
-pub(crate) fn findings<'t>(
+/// Finds the changes after the restored point in time that the state in `view` lacks. `later` is a
+/// view of `history`'s temporary store.
+pub(crate) fn find_missing_changes<'t>(
     history: &'t AccountHistory,
     later: &'t dyn View,
     view: Arc<dyn View>,
@@ -164,7 +165,7 @@ pub(crate) fn findings<'t>(
 #[derive(Default)]
 struct Attribution {
     authors: Vec<Author>,
-    /// Whether the operator has spared all of these changes.
+    /// Whether the operator has excluded (spared) all of these changes from being re-applied.
     is_spared: bool,
 }
 
@@ -172,7 +173,7 @@ impl Attribution {
     /// `None` if none of the steps has an author.
     fn from_steps<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Option<Self> {
         let steps = Vec::from_iter(steps);
-        let authors = latest_per_author(steps.iter().flat_map(|step| step.authors.clone()).collect());
+        let authors = latest_change_per_author(steps.iter().flat_map(|step| step.authors.clone()).collect());
         let is_spared = steps.iter().all(|step| step.is_spared);
         (!authors.is_empty()).then_some(Attribution { authors, is_spared })
     }
@@ -184,8 +185,9 @@ struct AccountComparison<'t> {
     group: MergeGroup,
     realm: &'t SharedRealm,
     restored: Account,
-    /// The changed account, if the restored state has merged it into `restored`. A successor that
-    /// began before the merge kept the two accounts apart.
+    /// The ID of the changed account, if it is merged into `restored` in the restored state. A
+    /// successor cluster that was restored to a time before the merge kept the two accounts
+    /// separate.
     merged: Option<AccountId>,
     /// The last version of the account, or of the survivor that it was merged into.
     last: Account,
@@ -194,8 +196,8 @@ struct AccountComparison<'t> {
 }
 
 impl<'t> AccountComparison<'t> {
-    /// `None` if nobody can log in to the account in the new cluster: it is purged, or was created
-    /// later.
+    /// Prepares the comparison of the account with this key. `None` if nobody can log in to it in
+    /// the new cluster, because it is purged or was created later.
     fn for_account(
         history: &'t AccountHistory,
         sparing: &ExemptedChanges,
@@ -208,10 +210,10 @@ impl<'t> AccountComparison<'t> {
         let Some(realm) = history.realms.get(&key.realm).filter(|_| exists) else {
             return Ok(None);
         };
-        let Some((restored, _)) = history.survivor(Some(view), realm, &key.id)? else {
+        let Some((restored, _)) = history.follow_merges(Some(view), realm, &key.id)? else {
             return Ok(None);
         };
-        let Some((mut last, mut holders)) = history.survivor(None, realm, &key.id)? else {
+        let Some((mut last, mut holders)) = history.follow_merges(None, realm, &key.id)? else {
             return Ok(None);
         };
         if matches!(restored.state(), AccountState::Deleted | AccountState::Merged) {
@@ -238,14 +240,16 @@ impl<'t> AccountComparison<'t> {
         self.last.id != *self.merged.as_ref().unwrap_or(&self.restored.id)
     }
 
-    /// The authors of the wanted steps of the account and its survivors.
-    fn attribution(&self, is_wanted: impl Fn(&Step) -> bool) -> Option<Attribution> {
+    /// The authors of the steps that match `is_wanted`, in this account and the accounts that it
+    /// was merged into.
+    fn authors_of_steps(&self, is_wanted: impl Fn(&Step) -> bool) -> Option<Attribution> {
         let steps = self.holders.iter().flat_map(|id| self.group.steps_of(id));
         Attribution::from_steps(steps.filter(|step| is_wanted(step)))
     }
 
-    /// The callers that have changed a credential, in whichever account. If none is known, this
-    /// falls back on those who moved it, changed any credential, or merged the account.
+    /// The callers that changed this credential, in any account of the merge group. If none is
+    /// known, falls back to the callers that moved it in a merge, then to those that changed any
+    /// credential, then to those that merged the account.
     fn callers_that_changed_credential(&self, id: Option<CredentialId>) -> Attribution {
         let id = id.map(|id| id.to_string()).unwrap_or_default();
         let changes = |moves: bool| {
@@ -255,13 +259,13 @@ impl<'t> AccountComparison<'t> {
         };
         changes(false)
             .or_else(|| changes(true))
-            .or_else(|| self.attribution(|step| matches!(step.action, Action::ChangeCredentials { .. })))
-            .or_else(|| self.attribution(|step| is_merge(step) && !id.is_empty()))
+            .or_else(|| self.authors_of_steps(|step| matches!(step.action, Action::ChangeCredentials { .. })))
+            .or_else(|| self.authors_of_steps(|step| is_merge(step) && !id.is_empty()))
             .unwrap_or_default()
     }
 
-    /// Whether `old` was revoked or replaced, and no unspared step has brought its secret back as
-    /// `new`.
+    /// Whether `old` was revoked or replaced, and `new` did not validly bring its secret back
+    /// afterwards. Changes that the operator has spared count for neither.
     fn is_revoked_secret(&self, old: &Credential, new: &Credential) -> bool {
         let changes = |one: &Credential| {
             let id = one.id.to_string();
@@ -277,14 +281,15 @@ impl<'t> AccountComparison<'t> {
         ended.is_some_and(|ended| last.is_none_or(|last| last.is_spared || last.number < ended))
     }
 
-    /// When one of these recovery codes was last used before a step changed the set.
-    fn earlier_code_use(&self, old: &Credential) -> Option<Millis> {
+    /// The latest use of a recovery code that is unused in `old`, as recorded when a later step
+    /// changed that set of codes.
+    fn earlier_recovery_code_use(&self, old: &Credential) -> Option<Millis> {
         let sets = self.group.steps().flat_map(|step| match &step.action {
             Action::ChangeCredentials { used, .. } => &used[..],
             _ => &[],
         });
         let own = sets.filter(|(id, _)| *id == old.id.to_string());
-        own.filter_map(|(_, times)| last_code_use(old, times)).max()
+        own.filter_map(|(_, times)| last_recovery_code_use(old, times)).max()
     }
 
     /// The accounts that have held this account's credentials, in order. The last one still has
@@ -316,7 +321,7 @@ impl<'t> AccountComparison<'t> {
         Ok(all)
     }
 
-    fn finding(&self, change: Change, part: Option<Part>, attribution: Attribution) -> Finding {
+    fn new_finding(&self, change: Change, part: Option<Part>, attribution: Attribution) -> Finding {
         Finding {
             change,
             outcome: if attribution.is_spared {
@@ -335,14 +340,14 @@ impl<'t> AccountComparison<'t> {
         }
     }
 
-    /// Finds the restrictions in force that the restored account lacks or ends earlier, and the
-    /// restored ones that were lifted.
+    /// Finds two kinds of differences: later restrictions in force that the restored account lacks
+    /// or that end earlier there, and restored restrictions that were lifted later.
     fn diff_restrictions(&self, view: &Arc<dyn View>, now: Millis) -> Result<AccountFindings, EngineError> {
         let restored = &self.restored.restrictions;
         let (id, starts) = (&self.holders[0], &self.history.starts);
         let first = self
             .group
-            .initial_state(|id| self.history.restrictions_in(view, self.realm, id))?;
+            .initial_state(|id| self.history.restrictions_in_view(view, self.realm, id))?;
         let last = self.group.final_state(&first, starts, GroupState::apply_step);
         let real = match self.merged.is_some() && *last.last_survivor(id) == self.restored.id {
             // The survivor of the merge is compared separately.
@@ -357,7 +362,7 @@ impl<'t> AccountComparison<'t> {
             .chain(mistakes.map(|one| (one, true)));
         let mut findings = Vec::new();
         let mut name = |change, one: &Restriction, attribution| {
-            findings.push(self.finding(change, Some(Part::Restriction(one.clone())), attribution));
+            findings.push(self.new_finding(change, Some(Part::Restriction(one.clone())), attribution));
         };
         for (new, is_spared) in
             all.filter(|(new, _)| new.is_in_force(now) && !covers_restriction(restored, new))
@@ -378,7 +383,7 @@ impl<'t> AccountComparison<'t> {
                 step.changes_restriction(&old.code)
                     && matches!(step.action, Action::Restrict { lifts: true, .. })
             };
-            if let Some(attribution) = self.attribution(lifts) {
+            if let Some(attribution) = self.authors_of_steps(lifts) {
                 let is_spared = covers_restriction(&wanted, old);
                 name(
                     Change::Lifted,
@@ -396,15 +401,15 @@ impl<'t> AccountComparison<'t> {
         })
     }
 
-    /// Finds the removed identifiers. An address may belong to a stranger by now, who could use it
-    /// to reset the password.
+    /// Finds the identifiers that were removed later. A removed email address may belong to a
+    /// stranger by now, who could use it to reset the password.
     fn diff_identifiers(&self) -> AccountFindings {
         let removed = self.restored.identifiers.iter().filter_map(|one| {
             let attribution = Attribution::from_steps(
                 self.group
-                    .removal_step(&claim_key(&self.realm.value, one), &self.holders),
+                    .identifier_removal_step(&claim_key(&self.realm.value, one), &self.holders),
             )?;
-            Some(self.finding(
+            Some(self.new_finding(
                 Change::Removed,
                 Some(Part::Identifier(one.clone().into())),
                 attribution,
@@ -420,7 +425,7 @@ impl<'t> AccountComparison<'t> {
         match &self.merged {
             Some(id) => self
                 .history
-                .moved_credentials(view, self.realm, (id, &self.restored.id)),
+                .credentials_moved_by_merge(view, self.realm, (id, &self.restored.id)),
             None => self
                 .history
                 .credentials(Some(view), self.realm, &self.restored.id),
@@ -436,7 +441,7 @@ impl<'t> AccountComparison<'t> {
             let attribution =
                 Some(self.callers_that_changed_credential(None)).filter(|one| !one.authors.is_empty());
             let changed =
-                attribution.map(|attribution| self.finding(Change::CredentialsChanged, None, attribution));
+                attribution.map(|attribution| self.new_finding(Change::CredentialsChanged, None, attribution));
             return Ok(AccountFindings {
                 findings: Vec::from_iter(changed),
                 is_sealed: self.merged.is_none(),
@@ -463,7 +468,7 @@ impl<'t> AccountComparison<'t> {
         };
         let keeps_factor = restored
             .iter()
-            .any(|old| is_factor(old) && (is_still_accepted(old, &last) || is_unseen(old)));
+            .any(|old| is_factor(old) && (is_secret_still_accepted(old, &last) || is_unseen(old)));
         let mut found = Vec::new();
         let mut name = |change, one: &Credential, used: Option<Millis>| {
             let attribution = match used {
@@ -474,7 +479,7 @@ impl<'t> AccountComparison<'t> {
             found.push(Finding {
                 use_time: used,
                 is_last_second_factor: is_factor(one) && !keeps_factor,
-                ..self.finding(change, Some(part), attribution)
+                ..self.new_finding(change, Some(part), attribution)
             });
         };
         for old in restored.iter().filter(|old| !is_unseen(old)) {
@@ -482,8 +487,8 @@ impl<'t> AccountComparison<'t> {
                 .iter()
                 .find(|new| has_same_secret(old, new) && !self.is_revoked_secret(old, new));
             let is_back = || new.is_some() || self.callers_that_changed_credential(Some(old.id)).is_spared;
-            let used = new.and_then(|new| last_code_use(old, &code_use_times(new)));
-            match used.or_else(|| self.earlier_code_use(old).filter(|_| is_back())) {
+            let used = new.and_then(|new| last_recovery_code_use(old, &recovery_code_use_times(new)));
+            match used.or_else(|| self.earlier_recovery_code_use(old).filter(|_| is_back())) {
                 Some(time) => name(Change::CodesUsed, old, Some(time)),
                 None if new.is_some() => {}
                 None if is_replaced(old) => name(Change::Replaced, old, None),

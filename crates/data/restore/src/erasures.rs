@@ -35,7 +35,7 @@ use holdfast_types::{
 };
 
 pub(crate) use self::exemptions::{Exemption, StatesBeforeSparing};
-use self::final_states::{FinalStates, name_of, subjects};
+use self::final_states::{FinalStates, resource_name, parse_subjects};
 pub use self::losses::{ErasureToReapply, losses};
 use self::realm_writer::{Edit, RealmWriter};
 
@@ -46,21 +46,22 @@ const CALLER: &str = "holdfast";
 
 /// The erasures to re-apply, and the operator's decisions about them.
 pub(crate) struct ErasureReplay<'e> {
-    /// The cluster that had the state.
+    /// The ID of the old cluster, whose state is restored.
     pub(crate) cluster_id: &'e str,
     /// The later ledger entries. The operator has accepted any gaps in them.
     pub(crate) later: &'e LaterErasures,
     /// The names of the accounts and realms that stay although they were deleted or purged.
     pub(crate) spared: &'e BTreeSet<String>,
-    /// The accounts and realms whose erasure was removed from `later` by a spared line of the plan.
+    /// The accounts and realms whose erasure is missing from `later` because the operator excluded
+    /// it in the restore plan.
     pub(crate) exemptions: &'e [Exemption],
-    /// For how long nothing is purged and no rule for retention applies, in milliseconds.
+    /// How long purges and retention rules are paused after the restore, in milliseconds.
     pub(crate) pause_ms: u64,
-    /// Who has accepted gaps or spared accounts, and why.
+    /// The operator who has accepted ledger gaps or spared accounts from erasure, and the reason.
     pub(crate) actor: &'e Actor,
     /// The operator's other decisions, for the audit log.
     pub(crate) decisions: &'e [serde_json::Value],
-    /// The clusters that the new one is a copy of.
+    /// The clusters that the new cluster is a test copy of.
     pub(crate) copy_of: &'e [String],
     /// The data keys that decrypt the state's sealed rows.
     pub(crate) ring: &'e Arc<Keyring>,
@@ -89,14 +90,14 @@ pub struct ReappliedErasures {
     pub due: u64,
     /// The accounts and realms whose purge was postponed to the end of the pause.
     pub postponed: u64,
-    /// The accounts that inherit a deletion or a hold through a later merge, each with its
-    /// survivor. They are separate in the new cluster, so the operator must undo the deletion or
-    /// the hold for both.
+    /// The accounts that inherit a deletion or a legal hold through a later merge, each with its
+    /// merge survivor. The two are separate accounts in the new cluster, so an operator who undoes
+    /// the deletion or the hold must do so for both.
     pub unmerged: BTreeMap<String, String>,
 }
 
 impl ReappliedErasures {
-    fn count(&mut self, before: Option<Deletion>, after: Option<Deletion>) {
+    fn count_deletion_change(&mut self, before: Option<Deletion>, after: Option<Deletion>) {
         self.deletions += u64::from(before.is_none() && after.is_some());
         self.undeletions += u64::from(before.is_some() && after.is_none());
     }
@@ -123,7 +124,8 @@ enum ReplayFailure {
 }
 
 impl ErasureReplay<'_> {
-    /// Re-applies the erasures, and resets the erasure stages for a new cluster.
+    /// Re-applies the erasures, and resets the stored erasure progress (`Stages`) for the new
+    /// cluster.
     ///
     /// # Errors
     /// If the disk fails, a key is missing, or the rules refuse a change. The state must then not
@@ -136,7 +138,7 @@ impl ErasureReplay<'_> {
 
     /// Re-applies a restriction, a revocation or the removal of an identifier. Call it after
     /// [`ErasureReplay::apply`].
-    pub(crate) async fn reapply_protection(
+    pub(crate) async fn reapply_security_change(
         &self,
         state: &mut AmendableState,
         realm: &Arc<Versioned<Realm>>,
@@ -172,7 +174,7 @@ impl ErasureReplay<'_> {
         // Undo the merges first. The other edits advance the log clock, possibly past the deadline
         // for undoing a merge.
         for realm in &all {
-            let spared = subjects(&realm.value, self.spared);
+            let spared = parse_subjects(&realm.value, self.spared);
             let mut final_states =
                 FinalStates::read(&*state.view(), &realm.value, self.later, spared.clone())?;
             spared
@@ -181,12 +183,12 @@ impl ErasureReplay<'_> {
             RealmWriter::new(self, state, realm)
                 .undo_merges(&mut final_states, &mut repeated)
                 .await?;
-            repeated.unmerged.extend(unmerged_accounts(
+            repeated.unmerged.extend(accounts_affected_by_later_merges(
                 &RowView::new(state.view(), realm.clone()),
                 &final_states,
             )?);
             edits.extend(
-                self.edits(&realm.value, &final_states)
+                self.edits_for_realm(&realm.value, &final_states)
                     .into_iter()
                     .map(|(time, edit)| (time, realm, edit)),
             );
@@ -194,15 +196,16 @@ impl ErasureReplay<'_> {
         edits.sort_by_key(|(time, ..)| *time);
         for (time, realm, edit) in edits {
             RealmWriter::new(self, state, realm)
-                .apply_edit(edit, self.plausible_time(time), &mut repeated)
+                .apply_edit(edit, self.clamp_future_time(time), &mut repeated)
                 .await?;
         }
-        self.advance_past_ledger(state).await?;
+        self.advance_clock_past_ledger(state).await?;
         self.postpone_purges(state, &mut repeated).await?;
-        // Ledger entries up to this number count as inherited. The entries about spared accounts
-        // come after it, as the new cluster's own, because related clusters must learn of them.
+        // Ledger entries up to this number count as inherited from the old cluster. The entries
+        // that spare accounts from erasure follow as the new cluster's own, because related
+        // clusters must learn of them.
         let inherited = ledger::last(&*state.view())?;
-        self.record_spared(state).await?;
+        self.record_spared_in_ledger(state).await?;
         let mut stages = ledger::stages(&*state.view())?;
         let paused_until = if self.pause_ms > 0 {
             self.now.plus(self.pause_ms).0
@@ -212,8 +215,8 @@ impl ErasureReplay<'_> {
         stages.value = Stages {
             ancestors: [&stages.value.ancestors[..], &[self.cluster_id.to_owned()]].concat(),
             inherited,
-            // Request a compaction even for a clean state, because replaying the log has written
-            // older versions of rows.
+            // Request a compaction even if nothing was erased, because replaying the log has left
+            // older versions of rows on disk.
             asked: ledger::last(&*state.view())?,
             repeated: self.later.repeated.clone(),
             forks: stages.value.forks.into_iter().chain([fork]).collect(),
@@ -227,8 +230,8 @@ impl ErasureReplay<'_> {
         Ok(repeated)
     }
 
-    /// The newest feature that the changes need. The cluster that wrote an entry already had its
-    /// feature.
+    /// The newest cluster feature that re-applying the erasures needs. The cluster that wrote a
+    /// ledger entry already had the feature for it.
     fn needed_feature(&self) -> Option<Feature> {
         let of_entries = self.later.entries.iter().map(|entry| match entry.erasure {
             Erasure::Deleted { .. }
@@ -245,8 +248,8 @@ impl ErasureReplay<'_> {
     }
 
     /// The edits that give a realm and its accounts their final states, each with its time.
-    fn edits(&self, realm: &Realm, final_states: &FinalStates) -> Vec<(Millis, Edit)> {
-        let mut edits = withdrawals::edits(self.later, realm, &final_states.merges);
+    fn edits_for_realm(&self, realm: &Realm, final_states: &FinalStates) -> Vec<(Millis, Edit)> {
+        let mut edits = withdrawals::withdrawal_edits(self.later, realm, &final_states.merges);
         // Copy the entries that cancelled a deletion into the new ledger, because no later restore
         // reads them from the related cluster's ledger again.
         edits.extend(
@@ -264,7 +267,7 @@ impl ErasureReplay<'_> {
                 );
             }
         }
-        let changes = final_states.changes().into_iter();
+        let changes = final_states.changes_to_apply().into_iter();
         edits.extend(changes.map(|(account, (time, change))| (time, Edit::Reinstate(account, change))));
         let Some(final_state) = final_states.all.get(&None) else {
             return edits;
@@ -286,8 +289,9 @@ impl ErasureReplay<'_> {
         edits
     }
 
-    /// Moves the purges that are due before the end of the pause to its end, so that each deletion
-    /// can be undone until then. Without a pause, it only counts them.
+    /// Postpones the purges that would be due during the pause (`pause_ms`) to its end, so that
+    /// each deletion can be undone until then. Without a pause, only counts the purges that are
+    /// due.
     async fn postpone_purges(
         &self,
         state: &mut AmendableState,
@@ -327,21 +331,21 @@ impl ErasureReplay<'_> {
         Ok(())
     }
 
-    async fn record_spared(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
+    async fn record_spared_in_ledger(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         // The ledger entries about spared accounts must sort after the erasures that they overrule,
         // even if this machine's clock is behind.
         let newest = self
             .later
             .entries
             .last()
-            .map(|entry| self.plausible_time(entry.stamp.millis().plus(1)));
+            .map(|entry| self.clamp_future_time(entry.stamp.millis().plus(1)));
         let time = self.now.max(newest.unwrap_or_default());
         for realm in unpurged_realms(&*state.view())? {
-            let mut spared: Vec<_> = subjects(&realm.value, self.spared)
+            let mut spared: Vec<_> = parse_subjects(&realm.value, self.spared)
                 .into_iter()
                 .map(Erasure::Spared)
                 .collect();
-            spared.extend(exemptions::entries(
+            spared.extend(exemptions::exemption_ledger_entries(
                 self.exemptions,
                 &RowView::new(state.view(), realm.clone()),
             )?);
@@ -412,13 +416,13 @@ impl ErasureReplay<'_> {
 
 /// Finds the accounts that inherit a deletion or a hold through a later merge, for
 /// [`ReappliedErasures::unmerged`].
-fn unmerged_accounts(
+fn accounts_affected_by_later_merges(
     rows: &RowView,
     final_states: &FinalStates,
 ) -> Result<Vec<(String, String)>, EngineError> {
-    let name = |account: &AccountId| name_of(rows.realm(), &Some(account.clone()));
+    let name = |account: &AccountId| resource_name(rows.realm(), &Some(account.clone()));
     let mut found = Vec::new();
-    for (account, (_, change)) in final_states.changes() {
+    for (account, (_, change)) in final_states.changes_to_apply() {
         if let Some(survivor) = final_states
             .survivors
             .get(&account)

@@ -38,11 +38,12 @@ pub(crate) struct LaterChanges<'a> {
     relatives: Vec<LogReader<'a>>,
     /// The log entry that each successor was restored to, see [`AccountHistory::starts`].
     starts: Vec<Option<RestorePoint>>,
-    /// `None`: no later entry is archived.
+    /// The recorded changes of each account. `None`: no later log entry is archived.
     history: Option<AccountHistory>,
     /// Why changes may be missing, apart from errors in reading the logs.
     pub(crate) unknown: Vec<String>,
-    /// The clusters that have confirmed the fence, and have archived every write before it.
+    /// The clusters that have confirmed that the fence stopped their writes, and have archived
+    /// every earlier write.
     pub(crate) fenced: BTreeSet<String>,
 }
 
@@ -70,7 +71,7 @@ impl<'a> LaterChanges<'a> {
             preflight,
             view,
             since,
-            newest_index: preflight.origin.newest().map(|_| position.index),
+            newest_index: preflight.origin.backup_if_restoring_newest().map(|_| position.index),
             logs,
             relatives: Vec::new(),
             starts,
@@ -80,7 +81,8 @@ impl<'a> LaterChanges<'a> {
         }
     }
 
-    /// Marks the state as inexact: it may lack the last entries up to its position.
+    /// Notes that the state may not have applied the last log entries up to its position, so that
+    /// the log readers cannot verify it against archived digests.
     pub(crate) fn mark_inexact(mut self) -> Self {
         self.logs = self.logs.into_iter().map(LogReader::mark_inexact).collect();
         self
@@ -91,7 +93,7 @@ impl<'a> LaterChanges<'a> {
     }
 
     /// Returns the history, and creates an empty one if there is none yet.
-    pub(crate) async fn open_history(
+    pub(crate) async fn get_or_create_history(
         &mut self,
         host: &mut dyn RestoreHost,
     ) -> Result<&mut AccountHistory, BackupError> {
@@ -102,9 +104,9 @@ impl<'a> LaterChanges<'a> {
                 let mut history =
                     AccountHistory::new(host.scratch()?, self.view.clone(), self.since, root).await?;
                 history.starts.clone_from(&self.starts);
-                // A successor that was restored to an earlier point in time may use the keys of the
-                // backup.
-                history.open_keys(&self.preflight.metadata.meta).await?;
+                // Also unwrap the backup's data keys. A successor cluster that was restored to an
+                // earlier point in time may still use them.
+                history.unwrap_data_keys(&self.preflight.metadata.meta).await?;
                 for (at, log) in self.logs.iter().enumerate().skip(1) {
                     if !Box::pin(self.read_start_record(&mut history, at, log.cluster_id(), host)).await? {
                         break;
@@ -117,8 +119,8 @@ impl<'a> LaterChanges<'a> {
         Ok(self.history.insert(history))
     }
 
-    /// Loads the start record of the successor with this log into the history. Returns whether the
-    /// successor has such a record.
+    /// Loads the start record (the initial restrictions) of the successor cluster `id` into
+    /// `history`. Returns whether the successor has such a record.
     async fn read_start_record(
         &self,
         history: &mut AccountHistory,
@@ -137,15 +139,15 @@ impl<'a> LaterChanges<'a> {
                     let entries = start.read(file, &kin.keys).await?;
                     entries
                         .iter()
-                        .try_for_each(|entry| history.add_start_entry(log, entry))?;
+                        .try_for_each(|entry| history.add_start_record_entry(log, entry))?;
                 }
                 return Ok(true);
             }
             Ok::<_, BackupError>(false)
         };
         match read.await {
-            // Only warn of a damaged start record, as of a damaged log file: the operator may be
-            // restoring because of that damage.
+            // A damaged start record only causes a warning, like a damaged log file. The operator
+            // may be restoring because of that damage.
             Err(error) if !error.is_outage() => {
                 host.note(format!(
                     "warning: what cluster {id} began with is worked out from the logs: {error}"
@@ -173,7 +175,7 @@ impl<'a> LaterChanges<'a> {
         let mut writer = start.begin(key.as_ref(), host.now()).await?;
         let last = self.logs.last().filter(|_| !ending.is_complete);
         let open_end = last.map(|log| (log.cluster_id().to_owned(), log.last_index()));
-        let history = Box::pin(self.open_history(host)).await?;
+        let history = Box::pin(self.get_or_create_history(host)).await?;
         if !is_known || history.stored_starts < successors {
             return writer.abandon().await;
         }
@@ -191,7 +193,7 @@ impl<'a> LaterChanges<'a> {
                 host.note(
                     "reading the archived log for later restrictions and changes of credentials".into(),
                 );
-                self.open_history(host).await?;
+                self.get_or_create_history(host).await?;
             }
             if let Some(history) = &mut self.history {
                 (history.log, history.fork) = (at, self.logs[at].fork);
@@ -203,7 +205,7 @@ impl<'a> LaterChanges<'a> {
     }
 
     /// Up to which time the archived logs show the later changes, and why some may be missing.
-    pub(crate) async fn coverage(&self) -> Result<Changes, BackupError> {
+    pub(crate) async fn log_coverage(&self) -> Result<Changes, BackupError> {
         let mut unknown = Vec::new();
         for (at, log) in self.logs.iter().enumerate() {
             let id = log.cluster_id();
@@ -280,7 +282,8 @@ impl<'a> LaterChanges<'a> {
         })
     }
 
-    /// The clusters that may have served later, but whose logs are not read.
+    /// The clusters that may have served users after the restored point in time, but whose logs
+    /// this restore does not read, each with the evidence.
     async fn clusters_with_unread_logs(&self) -> Result<BTreeMap<String, &'static str>, BackupError> {
         let (kin, mut others) = (&self.preflight.kin, BTreeMap::new());
         for place in &kin.places {
@@ -310,8 +313,9 @@ impl<'a> LaterChanges<'a> {
         Ok(others)
     }
 
-    /// Compares the accounts of the new cluster with their last versions. With `erasure_replay`, it
-    /// re-applies the changes that are not spared.
+    /// Compares the accounts of the new cluster with their latest versions, and reports the
+    /// differences. If `erasure_replay` is given, also re-applies the changes that the operator has
+    /// not spared.
     pub(crate) async fn reapply(
         mut self,
         state: &mut AmendableState,
@@ -319,7 +323,7 @@ impl<'a> LaterChanges<'a> {
         host: &mut dyn RestoreHost,
     ) -> Result<Changes, BackupError> {
         let has_news = Box::pin(self.find_related_logs()).await?;
-        let mut changes = self.coverage().await?;
+        let mut changes = self.log_coverage().await?;
         Box::pin(self.report_differences(state, erasure_replay, &mut changes, host)).await?;
         if erasure_replay.is_some() {
             let is_known = changes.unknown.is_empty() && !has_news;
@@ -330,7 +334,8 @@ impl<'a> LaterChanges<'a> {
         Ok(changes)
     }
 
-    /// Counts and reports the differences between the state and the history.
+    /// Counts and reports the later changes that the restored state lacks. If `erasure_replay` is
+    /// given, also re-applies those that the operator has not spared.
     async fn report_differences(
         &self,
         state: &mut AmendableState,
@@ -340,7 +345,7 @@ impl<'a> LaterChanges<'a> {
     ) -> Result<(), BackupError> {
         if let Some(history) = &self.history {
             let (later, now, mut sealed) = (history.view(), host.now(), 0);
-            for found in comparison::findings(
+            for found in comparison::find_missing_changes(
                 history,
                 &*later,
                 state.view(),
@@ -355,7 +360,7 @@ impl<'a> LaterChanges<'a> {
                         && let Some(repair) = finding.repair(now)
                     {
                         erasure_replay
-                            .reapply_protection(state, &finding.realm, &finding.account, repair)
+                            .reapply_security_change(state, &finding.realm, &finding.account, repair)
                             .await?;
                         reached!("restore.ban-repeated");
                         finding.outcome = Outcome::Repeated;

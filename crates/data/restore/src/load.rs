@@ -61,15 +61,15 @@ pub async fn restore(
     let log = match until {
         Some(until) => {
             let log = ContiguousLogSuffix::after(position.index, &archive.files().await?);
-            require_reachable(place, &log, until, manifest, shard)?;
+            require_log_reaches_target(place, &log, until, manifest, shard)?;
             Some((until, log))
         }
         None => None,
     };
-    let mut restored = load(place, manifest, keys, engine.clone(), &mut progress).await?;
+    let mut restored = load_backup(place, manifest, keys, engine.clone(), &mut progress).await?;
     if is_replayed_past(&restored, until.unwrap_or(PointInTime::Index(position.index))) {
         restored.forget().await?;
-        restored = load(place, manifest, keys, engine, &mut progress).await?;
+        restored = load_backup(place, manifest, keys, engine, &mut progress).await?;
     }
     let Some((until, log)) = log else {
         return Ok(ReplayOutcome {
@@ -104,7 +104,7 @@ pub async fn restore(
     let replayed = replay.finish();
     match log.gap {
         _ if replayed.is_complete => Ok(replayed),
-        Some(gap) => Err(log_gap(gap, manifest)),
+        Some(gap) => Err(log_gap_error(gap, manifest)),
         None => Err(BackupError::LogEnds {
             location: place.shown().to_owned(),
             index: replayed.position.index,
@@ -127,8 +127,8 @@ pub(crate) struct ReplayEstimate {
 }
 
 impl ReplayEstimate {
-    /// Fails if the point in time cannot be reached, or the keys do not fit the first or the last
-    /// file.
+    /// Estimates where the replay will end. Fails if the point in time cannot be reached, or if
+    /// `keys` cannot decrypt the first or the last log file.
     pub(crate) async fn estimate(chosen: &ChosenBackup, keys: &Keys) -> Result<Self, BackupError> {
         let ChosenBackup {
             place,
@@ -147,9 +147,9 @@ impl ReplayEstimate {
         let files = archive.files().await?;
         reach.has_log = !files.is_empty();
         let log = ContiguousLogSuffix::after(shard.log_index, &files);
-        require_reachable(place, &log, until, manifest, shard)?;
+        require_log_reaches_target(place, &log, until, manifest, shard)?;
         if let PointInTime::Time(time) = until {
-            reach.expected_error = require_reachable(
+            reach.expected_error = require_log_reaches_target(
                 place,
                 &log,
                 PointInTime::Time(time.plus(CLOCK_SLACK_MS + 1)),
@@ -175,7 +175,7 @@ impl ReplayEstimate {
 
 /// Prepares the engine, and keeps the rows of an interrupted restore. Fails if the engine belongs
 /// to a node, or its disk is too small.
-pub(crate) async fn begin(
+pub(crate) async fn begin_restore(
     manifest: &Manifest,
     engine: Arc<dyn Engine>,
 ) -> Result<BackupRestore, BackupError> {
@@ -186,7 +186,8 @@ pub(crate) async fn begin(
         shard.authenticated(),
         shard.rows_digest
     );
-    // Release 0.2.0 did not compress its backups, but RocksDB compresses its tables.
+    // A manifest of release 0.2.0 has no disk size, so estimate it. Those backups are uncompressed,
+    // but RocksDB compresses its tables.
     let disk_bytes = shard.disk_bytes.unwrap_or(manifest.bytes() / 4);
     Ok(BackupRestore::begin(engine, ShardId(shard.shard), &source, disk_bytes).await?)
 }
@@ -201,7 +202,7 @@ fn is_replayed_past(restored: &RestoredBackupState, moment: PointInTime) -> bool
 }
 
 /// Loads the rows of a backup, and compares them with its manifest.
-async fn load(
+async fn load_backup(
     place: &Place,
     manifest: &Manifest,
     keys: &Keys,
@@ -217,7 +218,7 @@ async fn load(
         .summary()
         .ok_or_else(|| damaged("its manifest has no digest of the rows"))?;
     let reader = Reader::new(place, manifest, keys)?;
-    let mut restoration = begin(manifest, engine).await?;
+    let mut restoration = begin_restore(manifest, engine).await?;
     let first = match restoration.needed() {
         NeededChunks::All => 0,
         NeededChunks::After(row) => reader.find_file_with_row(&row).await?,
@@ -244,7 +245,7 @@ async fn load(
 
 /// Fails if the archive certainly ends before the point in time, so that the backup is not loaded
 /// in vain.
-fn require_reachable(
+fn require_log_reaches_target(
     place: &Place,
     log: &ContiguousLogSuffix,
     until: PointInTime,
@@ -264,7 +265,7 @@ fn require_reachable(
     };
     match log.gap {
         _ if is_reached => Ok(()),
-        Some(gap) => Err(log_gap(gap, manifest)),
+        Some(gap) => Err(log_gap_error(gap, manifest)),
         None => Err(BackupError::LogEnds {
             location: place.shown().to_owned(),
             index: last_index,
@@ -273,7 +274,7 @@ fn require_reachable(
     }
 }
 
-fn log_gap((first, last): (u64, u64), manifest: &Manifest) -> BackupError {
+fn log_gap_error((first, last): (u64, u64), manifest: &Manifest) -> BackupError {
     BackupError::LogGap {
         name: manifest.name.clone(),
         first,

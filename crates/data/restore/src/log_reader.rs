@@ -33,8 +33,8 @@ pub(crate) struct LogReader<'k> {
     is_exact: bool,
     /// The last entry that was read.
     last: LogPosition,
-    /// Whether no entry was read yet, and `last` is only the position that the cluster was restored
-    /// from.
+    /// Whether no entry has been read yet. `last` is then only the position that the cluster was
+    /// restored from.
     is_before_start: bool,
     /// The log clock after `last`.
     time: Millis,
@@ -64,7 +64,8 @@ impl<'k> LogReader<'k> {
         }
     }
 
-    /// Marks the state as inexact: it may lack the last entries up to `last`.
+    /// Notes that `state` may not have applied the last entries up to `last`. The reader then
+    /// assumes that every entry takes effect, and checks no digests.
     pub(crate) fn mark_inexact(self) -> Self {
         LogReader {
             is_exact: false,
@@ -120,7 +121,7 @@ impl<'k> LogReader<'k> {
     }
 
     /// The state after the entries that were read, and the position of the last entry.
-    pub(crate) fn end(self) -> (State, LogPosition) {
+    pub(crate) fn into_final_state(self) -> (State, LogPosition) {
         (self.state, self.last)
     }
 
@@ -259,8 +260,8 @@ impl<'k> LogReader<'k> {
     ) -> Result<Vec<SequencedRow>, BackupError> {
         match &mut command.body {
             Body::Sequenced(sequenced) => {
-                // Remove the guards that test builds add, because the sink lacks the rows that they
-                // check.
+                // Remove the consistency checks that test builds attach to a command, because the
+                // sink lacks the rows that they compare.
                 sequenced.evaluated.clear();
                 if !self.is_exact {
                     self.state.digest = sequenced.base;
@@ -291,13 +292,14 @@ impl<'k> LogReader<'k> {
     }
 }
 
-/// Whether a state that ends at `last` lacks an entry. A survivor's log may end with entries that
-/// a later leader has replaced.
+/// Whether the entry with this index and term is new to a state that ends at `last`. The term
+/// counts too, because a surviving node's log may end with entries that a later leader has
+/// replaced.
 fn is_unread_entry(index: u64, term: u64, last: LogPosition) -> bool {
     index > last.index || term > last.term
 }
 
-/// Why the row of a guard cannot be read.
+/// Why the row that a command's precondition (guard) checks cannot be read.
 #[derive(Debug, thiserror::Error)]
 enum GuardReadError {
     #[error("it has the form of release 0.1.0")]

@@ -66,7 +66,8 @@ impl Metadata {
         })
     }
 
-    /// The metadata at the wanted point in time. `self` is that of the backup or the survivor.
+    /// Replays the archived log on this metadata up to the wanted point in time. `self` is the
+    /// metadata of the backup or of the surviving node.
     pub(crate) async fn at_target_time(
         &self,
         origin: &Origin,
@@ -79,7 +80,7 @@ impl Metadata {
             let mut log = LogReader::after(kin, metadata.state, metadata.position);
             log.list_files().await?;
             Box::pin(log.read_into(&mut metadata.meta, until)).await?;
-            (metadata.state, metadata.position) = log.end();
+            (metadata.state, metadata.position) = log.into_final_state();
         }
         Ok(metadata)
     }

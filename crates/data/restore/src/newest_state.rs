@@ -9,8 +9,8 @@ use holdfast_consensus::PointInTime;
 
 use crate::load::ReplayEstimate;
 
-/// The archived log may lag this far behind the ledger's heartbeat, or five heartbeat intervals if
-/// that is more.
+/// How far the archived log may lag behind the leader's last heartbeat in the backup location. The
+/// limit is five heartbeat intervals if that is longer.
 const TOLERATED_LAG_MIN: Duration = Duration::from_secs(30);
 
 /// Fails if the newest state is wanted, but the backup locations show a later one.

@@ -32,7 +32,7 @@ pub struct RootKeyChoice {
     pub keys: Option<RootKeys>,
     /// Whether the configuration also has `[previous_root_key]`.
     pub has_previous: bool,
-    /// The old root key is lost, so the secrets are given up.
+    /// Whether the operator accepts losing all encrypted secrets, because the old root key is lost.
     pub gives_up_secrets: bool,
 }
 
@@ -43,7 +43,8 @@ pub struct RestoreOptions {
     pub new: NewCluster,
     /// The backup location in the new cluster's configuration.
     pub new_place: Option<String>,
-    /// `Some` if the new cluster archives its log, with the key that it uses, if any.
+    /// `None`: the new cluster does not archive its log. `Some(key)`: it does, encrypted with `key`
+    /// if there is one.
     pub archives_with: Option<Option<Key>>,
     /// Whether the new cluster is a test copy or a replacement. `None`: later restores must ask the
     /// operator.
@@ -60,7 +61,7 @@ pub struct RestoreOptions {
     pub spared: BTreeSet<String>,
     /// The later changes that are not re-applied.
     pub sparing: ExemptedChanges,
-    /// For how long nothing is purged, in milliseconds.
+    /// How long purges are paused after the restore, in milliseconds.
     pub pause_ms: u64,
     /// Whether the restored sessions and codes stay valid, although some have ended since.
     pub keeps_sessions: bool,
@@ -71,7 +72,8 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// The default options: no purpose, and nothing spared or accepted.
+    /// The default options: neither `--replace` nor `--copy`, no change excluded, and no ledger gap
+    /// accepted.
     pub fn new(new: NewCluster) -> Self {
         RestoreOptions {
             new,
@@ -122,14 +124,14 @@ impl Origin {
     }
 
     /// The chosen backup, if the whole archived log is to be replayed after it.
-    pub(crate) fn newest(&self) -> Option<&ChosenBackup> {
+    pub(crate) fn backup_if_restoring_newest(&self) -> Option<&ChosenBackup> {
         match self {
             Origin::Backup(chosen) if chosen.until == Some(PointInTime::Newest) => Some(chosen),
             _ => None,
         }
     }
 
-    /// The cluster that had the state.
+    /// The ID of the old cluster, whose state is restored.
     pub fn cluster_id(&self) -> &str {
         match self {
             Origin::Backup(chosen) => &chosen.manifest.cluster_id,

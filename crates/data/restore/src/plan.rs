@@ -17,7 +17,7 @@ use crate::preflight::Preflight;
 use crate::report::Changes;
 use crate::sparing::{
     PlanLine, TOPIC_ERASED, UNDELETED, VERB_ALWAYS, VERB_ONLY_WITH_REPLACE, VERB_REPEAT, VERB_SPARE,
-    plan_line_error, topic,
+    plan_line_error, change_topic,
 };
 use crate::support::local_error;
 
@@ -44,7 +44,7 @@ impl Preflight<'_> {
         )
         .map_err(local_error)?;
         let write = |line: PlanLine| {
-            let verb = match topic(&line.what).as_deref() {
+            let verb = match change_topic(&line.what).as_deref() {
                 None => VERB_ALWAYS,
                 Some(topic)
                     if sparing.spares_line(&line)
@@ -68,15 +68,15 @@ impl Preflight<'_> {
 
     /// Computes the plan again, and checks that it contains every line and actor that the operator
     /// has marked.
-    pub(crate) async fn check_sparing(&self, host: &mut dyn RestoreHost) -> Result<(), BackupError> {
+    pub(crate) async fn check_spared_lines_and_actors(&self, host: &mut dyn RestoreHost) -> Result<(), BackupError> {
         let sparing = &self.options.sparing;
         if sparing.is_empty() {
             return Ok(());
         }
         let (mut unknown, mut unseen) = (sparing.lines.clone(), sparing.actors.clone());
-        // Accept an actor that a later generation has spared, even if the plan has no line for it.
-        // The operator must name such an actor again, although its changes may precede the restored
-        // point in time.
+        // Accept an actor whose changes a later restore has already excluded (spared), even if the
+        // plan has no line for that actor. The operator must name such an actor again, although the
+        // changes may precede the restored point in time.
         for later in self.later_generations() {
             unseen.retain(|actor| !later.spared_actors.contains(actor));
         }

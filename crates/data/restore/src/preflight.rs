@@ -24,9 +24,10 @@ pub struct Preflight<'o> {
     pub(crate) origin: Origin,
     pub(crate) generations: Generations,
     pub(crate) kin: ClusterFamily,
-    /// The meta family of the backup or the survivor.
+    /// The meta column family of the backup or of the surviving node.
     pub(crate) metadata: Metadata,
-    /// The new cluster's backup location, if the restore has a purpose to record there.
+    /// The new cluster's backup location. Set only for a restore with `--replace` or `--copy`,
+    /// which records its origin there.
     pub(crate) new_place: Option<Place>,
     /// The clusters to replace, each with the location in which its nodes check for a fence.
     pub(crate) replaces: BTreeMap<String, Option<Place>>,
@@ -91,7 +92,7 @@ impl<'o> Preflight<'o> {
                 other => other?,
             }
         }
-        if let Some(warning) = preflight.warn_if_location_is_ahead().await? {
+        if let Some(warning) = preflight.stale_survivor_warning().await? {
             host.note(warning);
         }
         preflight.require_same_options()?;
@@ -162,15 +163,15 @@ impl<'o> Preflight<'o> {
         Ok(later)
     }
 
-    /// Whether the data keys must be open: the restore changes accounts, or its cluster is meant to
+    /// Whether the restore needs the data keys: it changes accounts, or the new cluster is meant to
     /// serve at once.
-    pub(crate) fn needs_secrets(&self, later: &LaterErasures) -> bool {
+    pub(crate) fn needs_data_keys(&self, later: &LaterErasures) -> bool {
         let options = self.options;
         options.purpose.is_some() || later.has_changes() || options.pause_ms > 0 || !options.spared.is_empty()
     }
 
     async fn check_root_key(&self, later: &LaterErasures) -> Result<(), BackupError> {
-        let (options, is_needed) = (self.options, self.needs_secrets(later));
+        let (options, is_needed) = (self.options, self.needs_data_keys(later));
         match DataKeys::open(&self.metadata.meta, options, is_needed).await {
             // Ignore the result for a surviving node: its unapplied entries may change the keys,
             // and the full check follows within seconds.
@@ -234,9 +235,9 @@ impl<'o> Preflight<'o> {
         Ok(())
     }
 
-    /// Finds the clusters to fence: the newest generation of each lineage whose erasures count.
-    /// That includes an ancestor without a successor, so that no later restore takes it for the
-    /// newest.
+    /// Finds the clusters whose writes this restore must stop (fence): the last cluster in each
+    /// chain of replacements whose erasures are re-applied. That includes an ancestor that was
+    /// never replaced, so that no later restore takes it for the newest cluster.
     async fn find_clusters_to_fence(
         &mut self,
         stages: &Stages,
@@ -251,8 +252,8 @@ impl<'o> Preflight<'o> {
                 self.replaces.insert(head.clone(), home);
             }
         }
-        // A restore without `--replace` or `--copy` may have taken over from a related successor,
-        // so those are fenced too.
+        // Also fence related clusters that were restored as replacements. A restore without
+        // `--replace` or `--copy` may have taken over from one of them.
         let is_replacement = |id: &&String| {
             self.generations.provenance(id).is_some() && self.generations.originals_of_copy(id).is_none()
         };
@@ -289,15 +290,16 @@ impl<'o> Preflight<'o> {
                 "`holdfast backup list` shows the generations",
             ));
         }
-        self.require_newest_survivor()?;
+        self.refuse_node_of_replaced_cluster()?;
         let replaced = Vec::from_iter(self.replaces.keys());
         self.decisions
             .push(json!({ "replace": replaced, "fence": !self.options.without_fence }));
-        self.require_keys_of_logs().await
+        self.require_log_decryption_keys().await
     }
 
-    /// A warning if a survivor lacks writes that were certainly acknowledged.
-    async fn warn_if_location_is_ahead(&self) -> Result<Option<String>, BackupError> {
+    /// Returns a warning if the backup location has acknowledged writes that the surviving node
+    /// lacks.
+    async fn stale_survivor_warning(&self) -> Result<Option<String>, BackupError> {
         let Origin::Survivor {
             cluster_id, survivor, ..
         } = &self.origin
@@ -334,7 +336,7 @@ impl<'o> Preflight<'o> {
 
     /// Refuses a surviving node of a replaced cluster. Its directory looks like any other, so the
     /// operator may have chosen it by mistake.
-    fn require_newest_survivor(&self) -> Result<(), BackupError> {
+    fn refuse_node_of_replaced_cluster(&self) -> Result<(), BackupError> {
         match (&self.origin, self.kin.successors.last()) {
             (Origin::Survivor { cluster_id, .. }, Some(newest)) if !self.options.running.contains(newest) => {
                 Err(RefusalKind::State.because(
@@ -349,9 +351,9 @@ impl<'o> Preflight<'o> {
         }
     }
 
-    /// Fails if the key of a later log is missing, because the restore would then lift that log's
-    /// bans.
-    async fn require_keys_of_logs(&self) -> Result<(), BackupError> {
+    /// Fails if the backup key for a later archived log is missing. The restore could not re-apply
+    /// the bans in that log, and so would lift them.
+    async fn require_log_decryption_keys(&self) -> Result<(), BackupError> {
         let line = [&self.kin.lineage.cluster_id]
             .into_iter()
             .chain(&self.kin.successors);
@@ -381,7 +383,8 @@ impl<'o> Preflight<'o> {
         let Some(earlier) = self.generations.provenance_of_earlier_attempt(&id) else {
             return Ok(());
         };
-        // Later restores learn from the first attempt's record what was spared.
+        // Later restores read which changes were excluded (spared) from the first attempt's record.
+        // So this attempt must not exclude more than that record shows.
         let sparing = &self.options.sparing;
         let spares_more = sparing.has_lines() || !sparing.actors.is_subset(&earlier.spared_actors);
         if spares_more && !earlier.has_spared_lines && !earlier.is_copy {

@@ -39,7 +39,8 @@ pub struct EndedSessions {
     /// For each realm, the collections in which sessions were ended, and those in which they were
     /// not.
     pub realms: Vec<(RealmId, SessionStampScope)>,
-    /// Whether the state rules out nodes of earlier releases, which would accept the ended codes.
+    /// Whether the state's feature level rules out nodes of earlier releases, which would still
+    /// accept the invalidated one-time codes.
     pub is_upgraded: bool,
 }
 
@@ -56,17 +57,19 @@ pub struct ErasureReport {
     pub repeated: ReappliedErasures,
     /// Nothing is purged before this time.
     pub paused_until: Option<Millis>,
-    /// Whether all credentials, codes, items and consents were given up.
+    /// Whether all credentials, codes, items and consents were deleted because the root key is
+    /// lost.
     pub secrets_given_up: bool,
     /// The names of the spared accounts and realms.
     pub spared: BTreeSet<String>,
-    /// The names of the accounts and realms that a spared line of the plan exempts from an erasure.
+    /// The names of the accounts and realms that are not erased because the operator excluded a
+    /// line of the restore plan.
     pub saved: BTreeSet<String>,
     /// The missing parts of the ledgers.
     pub gaps: Vec<String>,
 }
 
-/// What a restore has found in the archived log after its state.
+/// The changes that a restore has found in the archived log after the restored point in time.
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
     /// The number of findings for each outcome and kind of change.

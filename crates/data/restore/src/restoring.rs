@@ -75,7 +75,7 @@ impl<'o> Preflight<'o> {
         if let Some(place) = &self.new_place {
             place.require_writable().await?;
         }
-        Box::pin(self.check_sparing(host)).await?;
+        Box::pin(self.check_spared_lines_and_actors(host)).await?;
         self.decisions.extend(options.sparing.decisions());
         self.decisions
             .extend(options.keeps_sessions.then(|| json!({ "keep_sessions": true })));
@@ -129,7 +129,7 @@ impl Restore<'_> {
             later_changes.fenced = last_writes.confirmed;
             Box::pin(
                 self.preflight
-                    .complete_old_location(&*later_changes.view, &copied.state, host),
+                    .complete_old_backup_location(&*later_changes.view, &copied.state, host),
             )
             .await?;
             let mut pending = pending;
@@ -153,7 +153,7 @@ impl Restore<'_> {
             if let Origin::Backup(chosen) = &self.preflight.origin {
                 // Check the directory first, so that a wrong one leaves no claim on the old
                 // cluster.
-                load::begin(&chosen.manifest, engine.clone()).await?;
+                load::begin_restore(&chosen.manifest, engine.clone()).await?;
             }
             fence.claim(host.now()).await?;
         }
@@ -198,14 +198,14 @@ impl Restore<'_> {
         })
     }
 
-    /// If the newest state is wanted, applies the entries that were archived during the copy or the
-    /// wait at the fence. Returns whether there were any.
+    /// If the newest state is wanted, applies the log entries that were archived during the copy,
+    /// or while the restore waited for the old cluster to stop. Returns whether there were any.
     async fn replay_new_entries(
         &self,
         copied: &mut CopiedState,
         host: &mut dyn RestoreHost,
     ) -> Result<bool, BackupError> {
-        let Some(chosen) = self.preflight.origin.newest() else {
+        let Some(chosen) = self.preflight.origin.backup_if_restoring_newest() else {
             return Ok(false);
         };
         if ReplayEstimate::estimate(chosen, &self.preflight.kin.keys)
@@ -226,8 +226,8 @@ impl Restore<'_> {
         LaterChanges::after(&self.preflight, (view, copied.state.clone(), copied.position))
     }
 
-    /// Reads the later erasures from the ledgers. Fails if a ledger is incomplete, or the spared
-    /// names are wrong.
+    /// Reads the later erasures from the ledgers. Fails if a ledger is incomplete, or the
+    /// operator's list of accounts and realms to spare is wrong.
     async fn read_erasures(
         &self,
         later_changes: &LaterChanges<'_>,
@@ -241,14 +241,14 @@ impl Restore<'_> {
                 .sparing
                 .remove_spared_entries(view, later_changes.history(), &mut later)?;
         spared.extend(kept);
-        let is_needed = self.preflight.needs_secrets(&later) || !spared.is_empty();
+        let is_needed = self.preflight.needs_data_keys(&later) || !spared.is_empty();
         let pending = PendingErasures {
             secrets: DataKeys::open(&**view, options, is_needed).await?,
             later,
             spared,
             exemptions,
         };
-        let wrong = self.erasure_replay(&pending, host).sparing_errors(view)?;
+        let wrong = self.erasure_replay(&pending, host).check_spared_names(view)?;
         let lines: Vec<_> = wrong
             .iter()
             .map(|(name, why)| format!("--spare: {name} {why}"))
@@ -278,8 +278,9 @@ impl Restore<'_> {
         }
     }
 
-    /// Records the state that the new cluster really begins with. It may differ from the one that
-    /// was stored before the wait at the fence, or by an earlier attempt.
+    /// Records the log position that the new cluster really begins with. It may differ from the
+    /// position that was stored before the wait for the old cluster to stop, or by an earlier
+    /// attempt.
     async fn record_final_state(
         &self,
         copied: &CopiedState,
@@ -326,7 +327,7 @@ impl Restore<'_> {
             Box::pin(later_changes.reapply(&mut state, repeats.then_some(&erasure_replay), host)).await?;
         let ended = match options.keeps_sessions || planted!("restore-keeps-sessions") {
             true => None,
-            false => Some(sessions::end_all(&mut state).await?),
+            false => Some(sessions::end_sessions_and_codes(&mut state).await?),
         };
         let (amended, now) = (state.position(), erasure_replay.now);
         drop(state);
@@ -337,8 +338,8 @@ impl Restore<'_> {
                 .map_err(local_error)?,
         }
         let log_time = copied.state.stamp.millis();
-        // The ledger's own time is that of the leader's last regular copy. After a clean shutdown,
-        // the ledger is complete up to the end of the log.
+        // `known_until` of the ledger is only the time when the leader last copied it. After a
+        // clean shutdown, the ledger is complete up to the end of the log.
         let end = changes.ending.is_complete.then_some(changes.known_until);
         Ok(Report {
             position: copied.position,

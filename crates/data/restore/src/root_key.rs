@@ -48,7 +48,7 @@ fn root_key_refusal(what: &str, error: &RootKeyError, advice: &str) -> BackupErr
     obstacle.because(format!("{what}: {error}"), advice)
 }
 
-/// The data keys that a restore will use. Making this value changes nothing in the state.
+/// The data keys that a restore will use. Opening them changes nothing in the restored state.
 #[derive(Default)]
 pub(crate) struct DataKeys {
     /// The keys with which later changes are re-applied.
@@ -140,8 +140,8 @@ impl DataKeys {
         })
     }
 
-    /// Deletes the secrets if this restore or the old cluster has given them up. Returns whether it
-    /// did.
+    /// Deletes the encrypted secrets if this restore or the old cluster has declared their root key
+    /// lost. Returns whether it did.
     pub(crate) async fn apply(
         &self,
         state: &mut AmendableState,

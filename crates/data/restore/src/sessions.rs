@@ -13,7 +13,7 @@ use crate::support::local_error;
 
 /// Ends all sessions and codes. This changes the rows of the realms, so it must follow all changes
 /// of accounts.
-pub(crate) async fn end_all(state: &mut AmendableState) -> Result<EndedSessions, BackupError> {
+pub(crate) async fn end_sessions_and_codes(state: &mut AmendableState) -> Result<EndedSessions, BackupError> {
     let all: Vec<_> = realm::all(&*state.view()).collect::<Result<_, _>>()?;
     let mut ended = EndedSessions {
         realms: Vec::new(),
@@ -24,8 +24,9 @@ pub(crate) async fn end_all(state: &mut AmendableState) -> Result<EndedSessions,
         .iter()
         .filter(|one| one.value.deletion.is_none_or(|deletion| !deletion.purged))
     {
-        // Derive the new code generation from the log stamp. A plain counter could repeat a value,
-        // because a node of 0.6.0 drops this field when it rewrites the realm's row.
+        // Derive the new generation of one-time codes from the log timestamp. A plain counter could
+        // repeat a value, because a node of release 0.6.0 drops this field when it rewrites the
+        // realm's row.
         let generation = match planted!("restore-keeps-codes") {
             true => one.value.code_generation,
             false => state.state().stamp.0.max(one.value.code_generation + 1),

@@ -16,11 +16,12 @@ use crate::account_history::{AccountHistory, Action, Author, Step};
 
 pub(crate) const VERB_SPARE: &str = "spare";
 pub(crate) const VERB_REPEAT: &str = "repeat";
-/// The first word of a line that cannot be spared.
+/// The first word of a plan line that is always re-applied: the operator cannot exclude it.
 pub(crate) const VERB_ALWAYS: &str = "always";
 /// The first word of a line that only a restore with `--replace` re-applies.
 pub(crate) const VERB_ONLY_WITH_REPLACE: &str = "name";
-/// A deletion and its purge share this [`topic`], because the operator spares both or neither.
+/// The [`change_topic`] that a deletion and its purge share, because the operator excludes both or
+/// neither.
 pub(crate) const TOPIC_ERASED: &str = "erased";
 pub(crate) const UNDELETED: &str = "undeleted";
 
@@ -36,8 +37,8 @@ pub(crate) struct PlanLine {
 }
 
 impl PlanLine {
-    /// The line of a step. `None` for erasures, whose lines come from the ledgers, and for steps
-    /// without an author.
+    /// The plan line for a step. `None` for erasures, whose lines come from the ledgers, and for
+    /// steps without an author.
     pub(crate) fn from_step(name: String, step: &Step) -> Option<Self> {
         let what = match &step.action {
             Action::Restrict {
@@ -66,23 +67,23 @@ impl PlanLine {
 
     /// The key by which an edited plan names this line. `None`: the line cannot be spared.
     pub(crate) fn key(&self) -> Option<LineKey> {
-        Some((self.name.clone(), topic(&self.what)?, self.time))
+        Some((self.name.clone(), change_topic(&self.what)?, self.time))
     }
 }
 
 /// The name, the topic and the time of a line.
 pub(crate) type LineKey = (String, String, Millis);
 
-pub(crate) fn name_of(realm: &Realm, id: Option<&AccountId>) -> String {
+pub(crate) fn resource_name(realm: &Realm, id: Option<&AccountId>) -> String {
     match id {
         Some(id) => format!("realms/{}/accounts/{id}", realm.id),
         None => format!("realms/{}", realm.id),
     }
 }
 
-/// The topic of a change: lines with the same topic overrule each other. `None`: the change cannot
-/// be spared.
-pub(crate) fn topic(what: &str) -> Option<String> {
+/// What a plan line changes. Of the lines about an account with the same topic, the later overrules
+/// the earlier. `None`: the operator cannot exclude this change.
+pub(crate) fn change_topic(what: &str) -> Option<String> {
     match what.split_once(':').unwrap_or((what, "")) {
         ("deleted" | "purged", "") => Some(TOPIC_ERASED.into()),
         ("credentials" | "identifiers" | "merged" | UNDELETED, "") => Some(what.into()),
@@ -96,7 +97,8 @@ pub(crate) fn topic(what: &str) -> Option<String> {
 impl fmt::Display for PlanLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.name, self.what, time_text(self.time))?;
-        // Callers choose these texts, so JSON keeps them on one line.
+        // Callers choose their name and actor freely, so quote both as JSON to keep them on one
+        // line.
         let mut authors = self.authors.iter();
         authors.try_for_each(|one| write!(f, " caller={} actor={}", json!(one.caller), json!(one.actor)))
     }
@@ -107,9 +109,9 @@ impl fmt::Display for PlanLine {
 pub struct ExemptedChanges {
     /// The actors whose changes are all spared.
     pub actors: BTreeSet<String>,
-    /// The marked lines, each with its number in the file.
+    /// The plan lines that the operator has marked `spare`, each with its line number in the file.
     pub(crate) lines: BTreeMap<LineKey, usize>,
-    /// Whether the operator has given a plan, even one without marks.
+    /// Whether the operator has passed a plan, even one with no line marked `spare`.
     has_plan: bool,
 }
 
@@ -139,7 +141,7 @@ impl ExemptedChanges {
                 }
             };
             let time = parse_time(time).ok_or_else(|| wrong(format!("`{time}` is not a time")))?;
-            match (verb.as_str(), topic(what)) {
+            match (verb.as_str(), change_topic(what)) {
                 (VERB_SPARE, Some(topic)) => {
                     sparing.lines.insert((name.to_owned(), topic, time), number);
                 }
@@ -163,8 +165,8 @@ impl ExemptedChanges {
         !self.lines.is_empty()
     }
 
-    /// Fails if the restore of a later generation spared changes, and the operator has not decided
-    /// about them again.
+    /// Fails if the restore that created the cluster `later` excluded (spared) changes, and the
+    /// operator has not decided about them again.
     pub(crate) fn require_sparing_decision(&self, later: &Provenance) -> Result<(), BackupError> {
         let actors = later.spared_actors.difference(&self.actors);
         let spared: Vec<String> = actors
@@ -191,7 +193,7 @@ impl ExemptedChanges {
             .is_some_and(|mark| is_of_actors || self.lines.contains_key(&mark))
     }
 
-    /// The steps of an account. Each says whether it is spared.
+    /// Reads the steps of an account, and sets `is_spared` on those that the operator has excluded.
     pub(crate) fn steps(
         &self,
         history: &AccountHistory,
@@ -200,7 +202,7 @@ impl ExemptedChanges {
     ) -> Result<Vec<Step>, EngineError> {
         let mut steps = history.steps(realm, id)?;
         for step in steps.iter_mut().filter(|_| !self.is_empty()) {
-            step.is_spared = PlanLine::from_step(name_of(realm, Some(id)), step)
+            step.is_spared = PlanLine::from_step(resource_name(realm, Some(id)), step)
                 .is_some_and(|line| self.spares_line(&line));
         }
         Ok(steps)

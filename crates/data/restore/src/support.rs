@@ -15,7 +15,7 @@ pub(crate) fn local_error(error: impl ToString) -> BackupError {
 }
 
 /// A row that cannot be decoded or encoded.
-pub(crate) fn damaged(error: impl Display) -> EngineError {
+pub(crate) fn damaged_row_error(error: impl Display) -> EngineError {
     let message = error.to_string();
     EngineError::Damaged { message }
 }

@@ -1,4 +1,5 @@
-//! The restrictions and merges of a merge group at one point in one generation.
+//! The restrictions and merges of a group of accounts that merges connect, at one point in the log
+//! of one cluster.
 //!
 //! A successor's log does not continue the previous log. It begins at the restored point in time,
 //! plus the changes that its restore re-applied. No log contains those, so
@@ -93,7 +94,7 @@ impl GroupState {
         }
     }
 
-    /// Undoes the merge of an account if it is older than the step with this number.
+    /// Undoes an account's merge, unless the merge happened after the step `number`.
     pub(crate) fn undo_merge_up_to(&mut self, id: &AccountId, number: u64) {
         let Some((survivor, _)) = self.member(id).merge.take_if(|(_, made)| *made <= number) else {
             return;
@@ -105,11 +106,12 @@ impl GroupState {
         add_stricter_restrictions(&mut self.member(id).restrictions, &brought);
     }
 
-    /// Adds the final restrictions of the `replaced` cluster, as a restore of this state does.
+    /// Adds the final restrictions of the `replaced` cluster, as a restore does when it re-applies
+    /// later bans.
     pub(crate) fn inherit_restrictions(&mut self, replaced: &GroupState) {
         for (owner, theirs) in replaced.0.iter().filter(|(_, one)| !one.restrictions.is_empty()) {
-            // The owner gets the restrictions even if it is merged in this state, because the
-            // restore may have undone that merge as disputed.
+            // Give `owner` the restrictions even if it is merged in this state. The restore may
+            // have undone that merge, because related clusters disagreed about it.
             add_stricter_restrictions(&mut self.member(owner).restrictions, &theirs.restrictions);
             for part in replaced
                 .0

@@ -1,4 +1,4 @@
-//! All guesses about the restrictions that a successor began with.
+//! Estimates the restrictions that accounts had when a successor cluster was restored.
 //!
 //! Restores of release 0.5.0 did not store them. Later restores do (`stored_start`), and need these
 //! guesses only if that record is damaged or incomplete. The first change of an account in the
@@ -12,14 +12,14 @@ use super::restrictions::RestrictionDiff;
 use super::{AccountHistory, Action, GroupState, MergeGroup, SharedRealm};
 
 impl AccountHistory {
-    /// The restrictions that a successor's restore may have given the account. `None` if the
-    /// successor's log has already changed them.
+    /// The restrictions that the account may have had right after the successor cluster was
+    /// restored. `None` if the successor's log has already changed them.
     pub(super) fn guess_initial_restrictions(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
     ) -> Result<Option<Vec<Restriction>>, EngineError> {
-        let restored = |id: &AccountId| self.restrictions_in(&self.restored, realm, id);
+        let restored = |id: &AccountId| self.restrictions_in_view(&self.restored, realm, id);
         let mut all = restored(id)?;
         for step in self.steps(&realm.value, id)? {
             match step.action {
@@ -41,12 +41,12 @@ impl AccountHistory {
 }
 
 impl RestrictionDiff<'_> {
-    /// Records the steps of a log entry, given that a restore may have re-applied any of the
-    /// `guessed` restrictions before it.
-    pub(super) fn store_steps_with_guessed_start(&self, guessed: &[Restriction]) -> Result<(), EngineError> {
-        let maybe_lifted = self.lifted_codes(guessed);
-        // The entry has changed some restriction. If there is only one candidate, the entry made
-        // that change, not the restore.
+    /// Records the restriction changes of a log entry when the account's previous restrictions are
+    /// uncertain: a restore may have re-applied any of those in `guessed`.
+    pub(super) fn record_steps_from_guessed_restrictions(&self, guessed: &[Restriction]) -> Result<(), EngineError> {
+        let maybe_lifted = self.lifted_restriction_codes(guessed);
+        // The log entry is known to have changed a restriction. If only one restriction may have
+        // changed, the entry made that change, not the restore.
         let is_unambiguous = self.changed_restrictions().count() == 1 && maybe_lifted.is_empty();
         let (mut has_set, mut named) = (false, 0);
         for (new, mut authors) in self.newly_set_restrictions() {
@@ -58,20 +58,20 @@ impl RestrictionDiff<'_> {
             }
             has_set |= !authors.is_empty();
             named += usize::from(!authors.is_empty() && !new.actor.is_empty());
-            self.store_set_step(new, authors)?;
+            self.record_restriction_set(new, authors)?;
         }
-        // A request that adds a restriction under its own actor seldom lifts another one, so
-        // attribute the lifting to the restore.
+        // A request that adds a restriction in its own actor's name seldom removes another one too.
+        // So assume that the earlier restore removed any missing restriction.
         if self.has_merge || named == self.authors.len() {
             return Ok(());
         }
-        let lifted = self.lifted_codes(&self.old);
-        // The log entry changed restrictions, but no difference is visible. So it lifted a
-        // restriction that a restore had re-applied. With several candidates, no lifting is
-        // recorded: sparing then brings back too many restrictions, not too few.
+        let lifted = self.lifted_restriction_codes(&self.old);
+        // If no difference is visible, the log entry must have removed a restriction that a restore
+        // had re-applied. With several candidates, record no removal. Excluding (sparing) this
+        // entry then brings back too many restrictions rather than too few.
         match lifted.is_empty() && !has_set && maybe_lifted.len() == 1 {
-            true => self.store_lift_steps(&maybe_lifted),
-            false => self.store_lift_steps(&lifted),
+            true => self.record_restrictions_lifted(&maybe_lifted),
+            false => self.record_restrictions_lifted(&lifted),
         }
     }
 }

@@ -13,9 +13,9 @@ use holdfast_storage::schema::{self, account};
 use holdfast_types::{Account, AccountId, Family, Identifier, Realm};
 
 use super::{AccountHistory, Action, Author, SharedRealm};
-use crate::support::damaged;
+use crate::support::damaged_row_error;
 
-/// The key of an identifier's claim.
+/// The key of the row that reserves an identifier for one account (the identifier's claim).
 pub(crate) type Claim = Vec<u8>;
 
 pub(crate) fn claim_key(realm: &Realm, identifier: &Identifier) -> Claim {
@@ -32,10 +32,10 @@ fn claim_keys(realm: &Realm, account: &Account) -> BTreeSet<Claim> {
 }
 
 impl AccountHistory {
-    /// Adds the step of an entry that changed the identifiers in this row, and wrote the claims in
-    /// `written`. `authors` is empty for a merge or its undoing, which remove no identifier from a
-    /// person.
-    pub(super) fn store_identifiers(
+    /// Records which identifiers a log entry added to or removed from the account in `row`.
+    /// `written` holds the claim keys that the entry wrote. `authors` is empty for a merge or an
+    /// unmerge, because those take no identifier away from a person.
+    pub(super) fn record_identifier_step(
         &self,
         realm: &SharedRealm,
         (id, row): (&AccountId, &Bytes),
@@ -44,12 +44,12 @@ impl AccountHistory {
     ) -> Result<(), EngineError> {
         let (key, record) = (
             account::key(&realm.value, id),
-            envelope::decode(row).map_err(damaged)?.body,
+            envelope::decode(row).map_err(damaged_row_error)?.body,
         );
         let after = claim_keys(&realm.value, &account::decode(id.clone(), record)?);
         let mut ever = match self.view().get(Family::Search, &key)? {
-            Some(json) => serde_json::from_slice(&json).map_err(damaged)?,
-            None => self.restored_claims(realm, id)?,
+            Some(json) => serde_json::from_slice(&json).map_err(damaged_row_error)?,
+            None => self.restored_identifier_keys(realm, id)?,
         };
         let is_removed = |claim: &&Claim| !authors.is_empty() && written.contains(*claim);
         let action = Action::ChangeIdentifiers {
@@ -61,13 +61,14 @@ impl AccountHistory {
         self.put(
             Family::Search,
             key,
-            serde_json::to_vec(&ever).map_err(damaged)?.into(),
+            serde_json::to_vec(&ever).map_err(damaged_row_error)?.into(),
         )
     }
 
-    /// The claims of the account or its survivor in the restored state.
-    fn restored_claims(&self, realm: &SharedRealm, id: &AccountId) -> Result<BTreeSet<Claim>, EngineError> {
-        let found = self.survivor(Some(&self.restored), realm, id)?;
+    /// The claim keys of the identifiers that the account, or its merge survivor, has in the
+    /// restored state.
+    fn restored_identifier_keys(&self, realm: &SharedRealm, id: &AccountId) -> Result<BTreeSet<Claim>, EngineError> {
+        let found = self.follow_merges(Some(&self.restored), realm, id)?;
         Ok(found.map_or_else(BTreeSet::new, |(account, _)| claim_keys(&realm.value, &account)))
     }
 }

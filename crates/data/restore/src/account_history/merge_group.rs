@@ -1,4 +1,5 @@
-//! Computes the restrictions that an account would have without the spared steps.
+//! Computes the restrictions that an account would have without the changes (steps) that the
+//! operator has excluded (spared).
 //!
 //! For each code, the last step that is not spared counts. A step on a survivor also applies to the
 //! accounts that were merged into it at that time. Accounts that end up merged share their
@@ -13,7 +14,7 @@ use holdfast_types::{AccountId, Restriction};
 use super::group_state::{GroupState, MemberState};
 use super::{Action, Claim, RestorePoint, Step, add_stricter_restrictions};
 
-/// The steps of an account, and of all accounts that later merges connect with it.
+/// The recorded changes of an account, and of all accounts that later merges connect with it.
 pub(crate) struct MergeGroup(BTreeMap<AccountId, Vec<Step>>);
 
 impl MergeGroup {
@@ -47,9 +48,9 @@ impl MergeGroup {
         self.0.values().flatten()
     }
 
-    /// The step that removed an identifier from one of these accounts, unless one of the `holders`
-    /// got it back. A step that is not spared takes precedence.
-    pub(crate) fn removal_step(&self, claim: &Claim, holders: &[AccountId]) -> Option<&Step> {
+    /// The step that removed an identifier from an account of this group, unless one of the
+    /// `holders` got the identifier back. Steps that the operator has not spared take precedence.
+    pub(crate) fn identifier_removal_step(&self, claim: &Claim, holders: &[AccountId]) -> Option<&Step> {
         let last = |with_spared: bool| {
             let all = self
                 .0
@@ -69,14 +70,16 @@ impl MergeGroup {
         last(false).or_else(|| last(true))
     }
 
-    /// The group in the restored state. `restored` reads an account's restrictions there.
+    /// The group's restrictions and merges in the restored state. `restored` reads an account's
+    /// restrictions from that state.
     pub(crate) fn initial_state(
         &self,
         restored: impl Fn(&AccountId) -> Result<Vec<Restriction>, EngineError>,
     ) -> Result<GroupState, EngineError> {
         let mut first = GroupState::default();
         for (id, steps) in &self.0 {
-            // The account is merged in the restored state if its first merge step is an unmerge.
+            // If the account's first merge or unmerge is an unmerge, the account was already merged
+            // in the restored state.
             let merge = steps.iter().find_map(|step| match &step.action {
                 Action::Merge(_) => Some(None),
                 Action::Unmerge(survivor) => Some(Some((survivor.clone(), 0))),
@@ -93,8 +96,8 @@ impl MergeGroup {
         Ok(first)
     }
 
-    /// The group's state after the restored cluster's log and the logs of its successors, which
-    /// were restored to `starts`. `follow` applies one step.
+    /// The group's state after replaying the old cluster's log, and then each successor's log.
+    /// `starts` has the log entry that each successor was restored to. `follow` applies one step.
     pub(crate) fn final_state(
         &self,
         first: &GroupState,
@@ -134,8 +137,8 @@ impl MergeGroup {
         at(&starts_by_log, starts.len(), u64::MAX)
     }
 
-    /// The restrictions that `id` must get. `real` are its final ones, including those of spared
-    /// steps.
+    /// The restrictions that the restore must give the account `id`. `real` holds its actual final
+    /// restrictions, including those set by changes that the operator has spared.
     pub(crate) fn restrictions(
         &self,
         id: &AccountId,

@@ -11,11 +11,11 @@ use holdfast_storage::schema::{account, change};
 use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::{
-    AccountHistory, AccountNotes, Action, Author, Claim, SharedRealm, code_use_times, has_same_secret,
-    is_still_accepted,
+    AccountHistory, AccountNotes, Action, Author, Claim, SharedRealm, recovery_code_use_times, has_same_secret,
+    is_secret_still_accepted,
 };
 use crate::log_reader::RowSink;
-use crate::support::damaged;
+use crate::support::damaged_row_error;
 
 /// The rows and events of one account in one log entry. An entry has only the last version of each
 /// row.
@@ -34,7 +34,7 @@ impl AccountWrites {
         self.events.iter().any(|(event, _)| is_merge(event))
     }
 
-    /// The events that name this field.
+    /// The change events that list `field` as changed.
     fn events_changing(&self, field: &str) -> impl Iterator<Item = &(ChangeEvent, Millis)> {
         let events = self.events.iter();
         events.filter(move |(event, _)| event.fields.iter().any(|name| name == field))
@@ -62,11 +62,11 @@ impl AccountHistory {
     ) -> Result<(), EngineError> {
         let mut notes = self.notes(realm, id)?;
         change(&mut notes);
-        let json = serde_json::to_vec(&notes).map_err(damaged)?;
+        let json = serde_json::to_vec(&notes).map_err(damaged_row_error)?;
         self.put(Family::Activity, account::key(realm, id), json.into())
     }
 
-    fn store(&self, index: u64, rows: Vec<SequencedRow>) -> Result<(), EngineError> {
+    fn record_log_entry(&self, index: u64, rows: Vec<SequencedRow>) -> Result<(), EngineError> {
         let mut accounts: BTreeMap<(RealmNumber, AccountId), AccountWrites> = BTreeMap::new();
         let mut claims = BTreeSet::new();
         let owner = |key: &[u8]| account::decode_key(key).map(|key| (key.realm, key.id));
@@ -87,7 +87,7 @@ impl AccountHistory {
                 (Family::Change, Some(value))
                     if layout::decode_change_key(&key).is_some_and(|at| at.1 == index) =>
                 {
-                    let stored = envelope::decode(&value).map_err(damaged)?;
+                    let stored = envelope::decode(&value).map_err(damaged_row_error)?;
                     let (realm, event) = change::decode(stored.body)?;
                     let writes = accounts.entry((realm, event.account.clone())).or_default();
                     writes.events.push((event, stored.stamp.millis()));
@@ -112,19 +112,19 @@ impl AccountHistory {
             let Some(realm) = self.realms.get(realm).filter(is_same) else {
                 continue;
             };
-            self.store_lifecycle(realm, id, writes)?;
+            self.record_lifecycle_events(realm, id, writes)?;
             if !is_purged {
-                self.store_account(realm, id, writes)?;
-                self.store_identifier_changes(realm, id, writes, &claims)?;
+                self.record_account_change(realm, id, writes)?;
+                self.record_identifier_changes(realm, id, writes, &claims)?;
                 kept.push((realm, id, writes));
             }
         }
         // Credentials come last, because recording them needs all merges of the entry.
         kept.into_iter()
-            .try_for_each(|(realm, id, writes)| self.store_credentials(realm, id, writes))
+            .try_for_each(|(realm, id, writes)| self.record_credential_changes(realm, id, writes))
     }
 
-    fn store_lifecycle(
+    fn record_lifecycle_events(
         &self,
         shared: &SharedRealm,
         id: &AccountId,
@@ -133,8 +133,8 @@ impl AccountHistory {
         let realm = &shared.value;
         for event in &writes.events {
             match event.0.kind {
-                // This cluster diverged before the restored state, so it may reuse the ID of a
-                // restored account.
+                // The cluster that wrote this log diverged before the restored point in time. So it
+                // may have reused the ID of a restored account.
                 ChangeKind::Created if self.fork < self.since => {
                     if self
                         .view()
@@ -142,7 +142,7 @@ impl AccountHistory {
                         .is_some()
                         && let Some(last) = self.account(None, shared, id)?
                     {
-                        let all = self.restrictions(realm, &last)?;
+                        let all = self.final_restrictions(realm, &last)?;
                         self.update_notes(realm, id, |notes| notes.before_creation = all)?;
                     }
                 }
@@ -155,7 +155,8 @@ impl AccountHistory {
                 ChangeKind::Undeleted => {
                     self.add_step(realm, id, Action::Undelete, vec![author_of_event(event)])?
                 }
-                // A purge at the end of a grace period has no author.
+                // An automatic purge at the end of a grace period has no author, so no step is
+                // recorded.
                 ChangeKind::Purged if event.0.request_id.is_none() => {}
                 ChangeKind::DeletionRequested | ChangeKind::Purged => {
                     self.add_step(realm, id, Action::Erase, vec![author_of_event(event)])?;
@@ -166,15 +167,15 @@ impl AccountHistory {
         Ok(())
     }
 
-    fn store_account(
+    fn record_account_change(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
         writes: &AccountWrites,
     ) -> Result<(), EngineError> {
         let is_changed = |field| writes.events_changing(field).next().is_some();
-        // Record a survivor that was created later. Otherwise the credentials that it took over
-        // would count as revoked.
+        // Also record a merge survivor that was created after the restored state. Otherwise the
+        // credentials that the merge moved to it would count as revoked.
         let is_new_survivor = writes.has_merge() && self.account(None, realm, id)?.is_none();
         let is_needed = is_new_survivor || is_changed("restrictions") || is_changed("merged_into");
         let Some(row) = writes.account.clone().filter(|_| is_needed) else {
@@ -185,12 +186,12 @@ impl AccountHistory {
         let Some(after) = self.account(None, realm, id)? else {
             return Ok(());
         };
-        // The expiry of a restriction has no author.
+        // Skip events without a request ID: a restriction that expires has no author.
         let restricting = writes
             .events_changing("restrictions")
             .filter(|(event, _)| !is_merge(event) && event.request_id.is_some());
         let authors = Vec::from_iter(restricting.map(author_of_event));
-        self.store_restrictions(realm, (before.as_ref(), &after), &authors, writes.has_merge())?;
+        self.diff_and_record_restrictions(realm, (before.as_ref(), &after), &authors, writes.has_merge())?;
         for event in writes.events_changing("merged_into") {
             // The event of an imported merge does not name the survivor, so take it from the row.
             let mut stored = [&after]
@@ -213,17 +214,17 @@ impl AccountHistory {
                     vec![author_of_event(event)],
                 )?;
             } else {
-                self.store_merge(&realm.value, (id, survivor), author_of_event(event))?;
+                self.record_merge(&realm.value, (id, survivor), author_of_event(event))?;
             }
         }
         let row = Action::Write {
-            restrictions: self.restrictions(&realm.value, &after)?,
+            restrictions: self.final_restrictions(&realm.value, &after)?,
             survivor: after.merge.map(|merge| merge.survivor),
         };
         self.add_step(&realm.value, id, row, Vec::new())
     }
 
-    fn store_identifier_changes(
+    fn record_identifier_changes(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
@@ -236,10 +237,10 @@ impl AccountHistory {
             return Ok(());
         };
         let decided = changes.into_iter().filter(|(event, _)| !is_merge(event));
-        self.store_identifiers(realm, (id, row), claims, decided.map(author_of_event).collect())
+        self.record_identifier_step(realm, (id, row), claims, decided.map(author_of_event).collect())
     }
 
-    fn store_merge(
+    fn record_merge(
         &self,
         realm: &Realm,
         (merged, survivor): (&AccountId, &AccountId),
@@ -275,9 +276,9 @@ impl AccountHistory {
         Ok(restored.is_some() && restored == survivor(None)?)
     }
 
-    /// Updates [`AccountNotes::unseen`]: the restored credentials that the current log's cluster
-    /// never had.
-    fn note_unseen_credentials(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
+    /// Updates [`AccountNotes::unseen`]: the credentials that the restored state has, but that the
+    /// cluster whose log is being read never had.
+    fn note_credentials_unknown_to_successor(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
         let before = self.notes(&realm.value, id)?.unseen;
         let mut unseen = before.clone();
         unseen.retain(|(_, time)| *time > self.fork);
@@ -288,7 +289,7 @@ impl AccountHistory {
             restored.retain(|one| is_later(one) && before.iter().all(|(id, _)| *id != one.id.to_string()));
             if !restored.is_empty() {
                 let last = self.credentials(None, realm, id)?.unwrap_or_default();
-                let intact = restored.iter().filter(|one| is_still_accepted(one, &last));
+                let intact = restored.iter().filter(|one| is_secret_still_accepted(one, &last));
                 unseen.extend(intact.map(|one| (one.id.to_string(), one.create_time)));
             }
         }
@@ -298,9 +299,9 @@ impl AccountHistory {
         }
     }
 
-    /// Updates [`AccountNotes::unmoved`]: the credentials from merges that the current log's
-    /// cluster lacks.
-    fn note_unmoved_credentials(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
+    /// Updates [`AccountNotes::unmoved`]: the credentials that the cluster whose log is being read
+    /// lacks because it never had the merge that moved them.
+    fn note_credentials_of_missed_merges(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
         let mut parts = BTreeMap::new();
         for step in self.steps(&realm.value, id)? {
             if let Action::Absorb(part) = &step.action {
@@ -314,7 +315,7 @@ impl AccountHistory {
         let last = self.credentials(None, realm, id)?.unwrap_or_default();
         let is_intact = |one: &Credential| {
             before.contains(&one.id.to_string())
-                || (is_still_accepted(one, &last) && last.iter().any(|new| new.id == one.id))
+                || (is_secret_still_accepted(one, &last) && last.iter().any(|new| new.id == one.id))
         };
         let mut unmoved = Vec::new();
         for (part, _) in parts.iter().filter(|(_, is_merged)| !**is_merged) {
@@ -329,7 +330,7 @@ impl AccountHistory {
         self.update_notes(&realm.value, id, |notes| notes.unmoved = unmoved)
     }
 
-    fn store_credentials(
+    fn record_credential_changes(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
@@ -346,15 +347,15 @@ impl AccountHistory {
             None if has_left && self.view().get(Family::Credential, &key)?.is_none() => Bytes::new(),
             None => return Ok(()),
         };
-        // A realm's purge has deleted the row, or a successor has redone a merge that the restored
-        // state has.
+        // Ignore a deleted row that revokes nothing: either a realm's purge deleted it, or a
+        // successor cluster repeated a merge that the restored state already has.
         if row.is_empty() && (writes.events.is_empty() || self.repeats_restored_merge(realm, id, writes)?) {
             return Ok(());
         }
-        self.note_unseen_credentials(realm, id)?;
+        self.note_credentials_unknown_to_successor(realm, id)?;
         let is_first = self.log > 0 && self.notes(&realm.value, id)?.written_in != self.log;
         if is_first || writes.has_merge() {
-            self.note_unmoved_credentials(realm, id)?;
+            self.note_credentials_of_missed_merges(realm, id)?;
         }
         if is_first && !writes.has_merge() {
             self.update_notes(&realm.value, id, |notes| notes.written_in = self.log)?;
@@ -367,8 +368,9 @@ impl AccountHistory {
         self.put(Family::Credential, key, row)?;
         let (mut ids, mut used) = (BTreeSet::new(), Vec::new());
         if let Some((before, after)) = before.zip(self.credentials(None, realm, id)?) {
-            // The successor's restore may have brought back the credentials of the restored state.
-            // So its first write of this row is compared with those credentials too.
+            // The restore that created this successor cluster may have brought back the credentials
+            // of the restored state. So compare the successor's first write of this row with those
+            // credentials too.
             let restored = match is_first {
                 true => self
                     .credentials(Some(&self.restored), realm, id)?
@@ -387,7 +389,7 @@ impl AccountHistory {
                         .map(|one| one.id.to_string()),
                 );
             }
-            let uses = before.iter().map(|one| (one.id.to_string(), code_use_times(one)));
+            let uses = before.iter().map(|one| (one.id.to_string(), recovery_code_use_times(one)));
             used.extend(uses.filter(|(id, times)| ids.contains(id) && !times.is_empty()));
         }
         let authors = Vec::from_iter(writes.events_changing("credentials").map(author_of_event));
@@ -407,7 +409,7 @@ impl AccountHistory {
 
 impl RowSink for AccountHistory {
     fn meta(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let view = self.view_with_row(Family::Meta, key)?;
+        let view = self.view_with_latest_row(Family::Meta, key)?;
         view.map_or(Ok(None), |view| view.get(Family::Meta, key))
     }
 
@@ -416,9 +418,9 @@ impl RowSink for AccountHistory {
             *family == Family::Meta && RowKind::Keys.has_key(key) && value.is_some()
         });
         self.index = index;
-        self.store(index, rows)?;
+        self.record_log_entry(index, rows)?;
         if has_keys {
-            self.open_keys(&*self.view()).await?;
+            self.unwrap_data_keys(&*self.view()).await?;
         }
         Ok(())
     }

@@ -18,9 +18,9 @@ pub(super) struct RestrictionDiff<'d> {
     realm: &'d Realm,
     /// The account after the entry.
     account: &'d Account,
-    /// The restrictions before the entry, without those that have only expired.
+    /// The restrictions before the log entry, except those that are gone only because they expired.
     pub(super) old: Vec<Restriction>,
-    /// `false`: `old` is empty only because the earlier row is missing.
+    /// Whether the account's previous row is known. If it is not, `old` is empty but means nothing.
     is_old_known: bool,
     /// The callers that have changed restrictions in this entry.
     pub(super) authors: &'d [Author],
@@ -31,7 +31,7 @@ pub(super) struct RestrictionDiff<'d> {
 
 impl AccountHistory {
     /// Adds a step for each restriction that these authors have set or lifted.
-    pub(super) fn store_restrictions(
+    pub(super) fn diff_and_record_restrictions(
         &self,
         realm: &SharedRealm,
         (before, account): (Option<&Account>, &Account),
@@ -59,15 +59,16 @@ impl AccountHistory {
         diff.old
             .retain(|one| one.is_in_force(last.time) || after.contains(one));
         match guessed {
-            Some(guessed) => diff.store_steps_with_guessed_start(&guessed),
-            None => diff.store(),
+            Some(guessed) => diff.record_steps_from_guessed_restrictions(&guessed),
+            None => diff.record_restriction_changes(),
         }
     }
 }
 
 impl RestrictionDiff<'_> {
-    /// Compares with the restrictions in a successor's start record. A restriction that its restore
-    /// has re-applied becomes a step without an author.
+    /// Uses `start`, the restrictions that a successor cluster began with, as the previous
+    /// restrictions. A restriction that the successor's restore re-applied is recorded as a step
+    /// without an author.
     fn diff_with_start_record(&mut self, start: Vec<Restriction>) -> Result<(), EngineError> {
         for reapplied in self.changed_restrictions().filter(|one| start.contains(one)) {
             self.add_step(&reapplied.code, Some(reapplied), false, Vec::new())?;
@@ -76,16 +77,16 @@ impl RestrictionDiff<'_> {
         Ok(())
     }
 
-    fn store(&self) -> Result<(), EngineError> {
+    fn record_restriction_changes(&self) -> Result<(), EngineError> {
         for (new, own_authors) in self.newly_set_restrictions() {
             match own_authors.is_empty() {
-                true => self.store_set_step(new, self.authors.to_vec())?,
-                false => self.store_set_step(new, own_authors)?,
+                true => self.record_restriction_set(new, self.authors.to_vec())?,
+                false => self.record_restriction_set(new, own_authors)?,
             }
         }
         match self.has_merge {
             true => Ok(()),
-            false => self.store_lift_steps(&self.lifted_codes(&self.old)),
+            false => self.record_restrictions_lifted(&self.lifted_restriction_codes(&self.old)),
         }
     }
 
@@ -95,9 +96,9 @@ impl RestrictionDiff<'_> {
         after.filter(|new| !self.old.contains(new))
     }
 
-    /// The changed restrictions that this log entry may have set, each with the entry's authors
-    /// whose actor the restriction names. A restriction without such an author may instead come
-    /// from a merge or from the restored state.
+    /// The restrictions that this log entry may have set, each with the entry's authors whose actor
+    /// matches the restriction's. A restriction without a matching author is left out if it may
+    /// come from a merge or from the restored state.
     pub(super) fn newly_set_restrictions(&self) -> impl Iterator<Item = (&Restriction, Vec<Author>)> {
         self.changed_restrictions().filter_map(|new| {
             let own = Vec::from_iter(self.authors.iter().filter(|by| by.actor == new.actor).cloned());
@@ -109,19 +110,19 @@ impl RestrictionDiff<'_> {
 
     /// The codes of the restrictions in `earlier` that were still in force, and that the account
     /// lacks after the entry.
-    pub(super) fn lifted_codes(&self, earlier: &[Restriction]) -> BTreeSet<String> {
+    pub(super) fn lifted_restriction_codes(&self, earlier: &[Restriction]) -> BTreeSet<String> {
         let in_force = earlier.iter().filter(|one| one.is_in_force(self.time));
         let is_gone = |code: &String| self.account.restrictions.iter().all(|one| one.code != *code);
         in_force.map(|one| one.code.clone()).filter(is_gone).collect()
     }
 
-    pub(super) fn store_set_step(&self, new: &Restriction, authors: Vec<Author>) -> Result<(), EngineError> {
+    pub(super) fn record_restriction_set(&self, new: &Restriction, authors: Vec<Author>) -> Result<(), EngineError> {
         let mut replaced = self.old.iter().filter(|one| one.code == new.code);
         let is_shorter = replaced.any(|one| !covers_restriction(&self.account.restrictions, one));
         self.add_step(&new.code, Some(new), is_shorter, authors)
     }
 
-    pub(super) fn store_lift_steps(&self, codes: &BTreeSet<String>) -> Result<(), EngineError> {
+    pub(super) fn record_restrictions_lifted(&self, codes: &BTreeSet<String>) -> Result<(), EngineError> {
         let mut codes = codes.iter();
         codes.try_for_each(|code| self.add_step(code, None, true, self.authors.to_vec()))
     }

@@ -1,5 +1,5 @@
-//! The later changes of an account, as single steps. The operator can spare each step, which
-//! excludes it from being re-applied.
+//! The changes of an account after the restored point in time, each recorded as one *step*. The
+//! operator can *spare* a step, so that the restore does not re-apply it.
 
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::identifiers::Claim;
 use super::{AccountHistory, Author, RestorePoint};
-use crate::support::damaged;
+use crate::support::damaged_row_error;
 
 /// The change that one [`Step`] has made to an account.
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,7 +43,8 @@ pub(crate) enum Action {
     /// Requests a deletion or a purge.
     Erase,
     Undelete,
-    /// The account's row after the entry. The other steps of the entry say why it changed.
+    /// The account's restrictions and merge survivor after the log entry. The entry's other steps
+    /// say why they changed.
     Write {
         restrictions: Vec<Restriction>,
         survivor: Option<AccountId>,
@@ -55,7 +56,8 @@ pub(crate) enum Action {
 pub(crate) struct Step {
     /// The step's position among the steps of all accounts.
     pub(crate) number: u64,
-    /// The number of the log with the step's entry.
+    /// Which cluster's log has the step's entry: `0` for the old cluster, then `1`, `2`, … for its
+    /// successors.
     pub(crate) log: usize,
     /// The index of the step's log entry.
     pub(crate) index: u64,
@@ -68,7 +70,7 @@ pub(crate) struct Step {
 
 impl Step {
     pub(crate) fn decode(json: &[u8]) -> Result<Self, EngineError> {
-        serde_json::from_slice(json).map_err(damaged)
+        serde_json::from_slice(json).map_err(damaged_row_error)
     }
 
     pub(crate) fn time(&self) -> Option<Millis> {
@@ -157,7 +159,7 @@ impl AccountHistory {
         self.put(
             Family::Change,
             key.into(),
-            serde_json::to_vec(&step).map_err(damaged)?.into(),
+            serde_json::to_vec(&step).map_err(damaged_row_error)?.into(),
         )
     }
 }

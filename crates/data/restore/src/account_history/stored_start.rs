@@ -1,4 +1,5 @@
-//! The *start* of a successor: the restrictions that its accounts had right after its restore.
+//! Reads and writes *start records*. A start record has the restrictions that the accounts of a
+//! successor cluster had right after its restore.
 //!
 //! A restore with `--replace` stores them for every account that a later log entry has changed, and
 //! for every account in the start of a replaced successor. All other accounts keep the restrictions
@@ -15,7 +16,7 @@ use holdfast_types::{AccountId, Family, Realm, Restriction};
 use serde::{Deserialize, Serialize};
 
 use super::{AccountHistory, Action, SharedRealm, Step};
-use crate::support::damaged;
+use crate::support::damaged_row_error;
 
 /// An entry of [`holdfast_backup::StartRecord`], as JSON.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -33,43 +34,45 @@ enum StartEntry {
 
 impl StartEntry {
     fn encode(&self) -> Result<Bytes, EngineError> {
-        Ok(serde_json::to_vec(self).map_err(damaged)?.into())
+        Ok(serde_json::to_vec(self).map_err(damaged_row_error)?.into())
     }
 }
 
-/// A cluster whose archive may have been incomplete, and the index of the last entry that was read.
+/// The end of a log archive that may have been incomplete: the cluster's ID, and the index of the
+/// last entry that was read.
 pub(crate) type IncompleteLogEnd = (String, u64);
 
-/// The restrictions that an account began with in each successor, in the order of the logs.
-type StartsByLog = Vec<(usize, Vec<Restriction>)>;
+/// For each successor cluster, oldest first: its log number, and the restrictions that an account
+/// began with there.
+type InitialRestrictionsByLog = Vec<(usize, Vec<Restriction>)>;
 
 impl AccountHistory {
-    fn starts_by_log(&self, key: &[u8]) -> Result<StartsByLog, EngineError> {
+    fn initial_restrictions_by_log(&self, key: &[u8]) -> Result<InitialRestrictionsByLog, EngineError> {
         let stored = self.view().get(Family::Audit, key)?;
         stored.map_or(Ok(Vec::new()), |json| {
-            serde_json::from_slice(&json).map_err(damaged)
+            serde_json::from_slice(&json).map_err(damaged_row_error)
         })
     }
 
     /// Adds an entry from the start record of the successor whose log has the number `log`. The
     /// records of earlier successors must be added first.
-    pub(crate) fn add_start_entry(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
-        let (key, restrictions) = match serde_json::from_slice(json).map_err(damaged)? {
+    pub(crate) fn add_start_record_entry(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
+        let (key, restrictions) = match serde_json::from_slice(json).map_err(damaged_row_error)? {
             StartEntry::Account { key, restrictions } => (key, restrictions),
             StartEntry::OpenEnd { open_end } => {
                 self.open_ends.push((log, open_end));
                 return Ok(());
             }
         };
-        let mut all = self.starts_by_log(&key)?;
+        let mut all = self.initial_restrictions_by_log(&key)?;
         all.retain(|(earlier, _)| *earlier != log);
         all.push((log, restrictions));
-        let json = serde_json::to_vec(&all).map_err(damaged)?;
+        let json = serde_json::to_vec(&all).map_err(damaged_row_error)?;
         self.put(Family::Audit, key.into(), json.into())
     }
 
-    /// Notes the last index of a cluster's log. A start record is no longer valid if that log has
-    /// grown since the record was stored.
+    /// Notes that a cluster's archived log ends at `index`. This invalidates the start record of
+    /// each successor whose restore saw only a shorter, possibly incomplete version of that log.
     pub(crate) fn note_log_end(&mut self, cluster_id: &str, index: u64) {
         for (log, (cluster, seen)) in &self.open_ends {
             if cluster == cluster_id && index > *seen {
@@ -83,14 +86,14 @@ impl AccountHistory {
         self.log <= self.stored_starts
     }
 
-    /// The restrictions of an account, if a restore has set them and no later log entry has changed
-    /// them.
+    /// The restrictions that an account began with in a successor cluster, according to the start
+    /// record. `None` if none are recorded, or a later log entry has changed them.
     pub(super) fn initial_restrictions(
         &self,
         realm: &Realm,
         id: &AccountId,
     ) -> Result<Option<Vec<Restriction>>, EngineError> {
-        let all = self.starts_by_log(&account::key(realm, id))?;
+        let all = self.initial_restrictions_by_log(&account::key(realm, id))?;
         let Some((log, restrictions)) = all.into_iter().rfind(|(log, _)| *log <= self.log) else {
             return Ok(None);
         };
@@ -99,8 +102,8 @@ impl AccountHistory {
         Ok((!steps.iter().any(is_written)).then_some(restrictions))
     }
 
-    /// Writes the start record of the new cluster, whose state is `view`. `open_end` becomes the
-    /// record's first entry.
+    /// Writes the start record of the new cluster: the restrictions that its accounts have in
+    /// `view`. `open_end`, the end of a possibly incomplete log archive, becomes the first entry.
     pub(crate) async fn write_start_record(
         &self,
         view: &Arc<dyn View>,
@@ -128,7 +131,7 @@ impl AccountHistory {
                 let Some(last) = keys.last() else { break };
                 after = Bound::Excluded(last.clone());
                 for key in keys {
-                    for entry in self.start_entries_for(view, &key)? {
+                    for entry in self.start_record_entries_for(view, &key)? {
                         writer.add(entry.encode()?).await?;
                     }
                 }
@@ -137,20 +140,20 @@ impl AccountHistory {
         Ok(())
     }
 
-    /// The entries for the account with this key, and for its survivors, which receive its
-    /// restrictions.
-    fn start_entries_for(&self, view: &Arc<dyn View>, key: &[u8]) -> Result<Vec<StartEntry>, EngineError> {
+    /// The start record entries for the account with this key, and for the accounts that it is
+    /// merged into, which receive its restrictions.
+    fn start_record_entries_for(&self, view: &Arc<dyn View>, key: &[u8]) -> Result<Vec<StartEntry>, EngineError> {
         let owner = account::decode_key(key)?;
         let is_same = |realm: &&SharedRealm| account::key(&realm.value, &owner.id) == key;
         let Some(realm) = self.realms.get(&owner.realm).filter(is_same) else {
             return Ok(Vec::new());
         };
-        let holders = self.survivor(Some(view), realm, &owner.id)?;
+        let holders = self.follow_merges(Some(view), realm, &owner.id)?;
         let holders = holders.map_or(vec![owner.id], |(_, holders)| holders);
         let entry = |id: &AccountId| {
             Ok(StartEntry::Account {
                 key: account::key(&realm.value, id).to_vec(),
-                restrictions: self.restrictions_in(view, realm, id)?,
+                restrictions: self.restrictions_in_view(view, realm, id)?,
             })
         };
         holders.iter().map(entry).collect()

@@ -16,7 +16,7 @@ impl ErasureReplay<'_> {
 
     /// Replaces a time in the future with the present, so that it does not move the log clock
     /// forward.
-    pub(super) fn plausible_time(&self, time: Millis) -> Millis {
+    pub(super) fn clamp_future_time(&self, time: Millis) -> Millis {
         if time > self.latest_plausible_time() {
             self.now
         } else {
@@ -24,8 +24,9 @@ impl ErasureReplay<'_> {
         }
     }
 
-    /// Undoes an unconfirmed clock leap that has moved the state into the future. The new cluster
-    /// would only set its time back to the present, which revives sessions that have expired since.
+    /// Undoes an unconfirmed forward jump of the log clock that has moved the state into the
+    /// future. Otherwise the new cluster would set its clock back only to the present, which would
+    /// revive sessions that have expired since.
     pub(super) async fn undo_clock_leap(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         let (own, mut record) = (state.state().stamp, schema::clock::read(&*state.view())?);
         let (by_ms, since) = (record.value.unconfirmed_ms, Stamp(record.value.since_stamp));
@@ -43,9 +44,9 @@ impl ErasureReplay<'_> {
         set_clock(state, record, correction).await
     }
 
-    /// Begins a new era if the ledger has stamps ahead of the new cluster's clock. The cluster's
-    /// own entries must sort after the re-applied ones.
-    pub(super) async fn advance_past_ledger(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
+    /// Begins a new era of the log clock if a ledger entry's timestamp is ahead of the new
+    /// cluster's clock. The cluster's own entries must sort after the re-applied ones.
+    pub(super) async fn advance_clock_past_ledger(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         let own = state.state().stamp;
         let newest = self.later.entries.iter().map(|entry| entry.stamp).max();
         let Some(newest) = newest.filter(|newest| *newest > own.next(self.latest_plausible_time())) else {

@@ -13,21 +13,23 @@ use holdfast_types::{CaseId, Erasure};
 
 use super::final_states::Subject;
 
-/// The history and number of each entry that protects a subject from a purge. A hold is listed
-/// under its case.
+/// The ledger entries that protect an account or realm from a purge, each as the writing cluster's
+/// history and the entry's number. The key is the case of a legal hold, or `None` for other
+/// entries.
 type PurgeProtections = BTreeMap<Option<CaseId>, (Arc<LedgerHistory>, u64)>;
 
-/// The entries that protect or purge the subjects of one realm.
+/// The ledger entries that purge a realm or its accounts, and those that protect them from a purge.
 #[derive(Default)]
 pub(super) struct ContestedPurges {
     protections: BTreeMap<Subject, PurgeProtections>,
-    /// The histories with a purge that the state lacks.
+    /// For each account or realm, the histories of the clusters that purged it after the restored
+    /// state.
     purges: BTreeMap<Subject, Vec<Arc<LedgerHistory>>>,
 }
 
 impl ContestedPurges {
-    /// Adds the next entry in the order of time. `is_new` is false if the restored state already
-    /// has it.
+    /// Adds a ledger entry. Call it in time order. `is_new` is `false` if the restored state
+    /// already has the entry.
     pub(super) fn apply_entry(
         &mut self,
         subject: Subject,
@@ -58,8 +60,8 @@ impl ContestedPurges {
         }
     }
 
-    /// Whether an entry protects one of `covered`, and no cluster that purged `subject` knew of it.
-    /// Any legal hold also protects the realm.
+    /// Whether `subject` was purged only by clusters that did not know of a ledger entry that
+    /// protects one of `covered`. A legal hold on any account also protects the realm.
     pub(super) fn is_contested(&self, subject: &Subject, covered: &[Subject]) -> bool {
         let Some(purges) = self.purges.get(subject) else {
             return false;

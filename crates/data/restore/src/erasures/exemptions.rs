@@ -1,4 +1,5 @@
-//! Records the accounts and realms that spared lines of a plan exempt from an erasure.
+//! Records the accounts and realms whose erasure the operator has excluded (spared) in the restore
+//! plan.
 //!
 //! Sparing a line removes entries from those that this restore re-applies. The old ledger still has
 //! them, so the new ledger must overrule them. Otherwise the next restore would erase those people.
@@ -12,7 +13,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountState, Deletion, Erasure, RealmNumber};
 
-use super::final_states::{FinalStates, Subject, name_of};
+use super::final_states::{FinalStates, Subject, resource_name};
 use super::losses::has_personal_data;
 use super::unpurged_realms;
 
@@ -21,15 +22,17 @@ pub(crate) struct Exemption {
     pub(crate) name: String,
     realm: RealmNumber,
     subject: Subject,
-    /// Whether the account's merge was spared.
+    /// Whether the operator has excluded the account's merge, so that the account stays separate.
     is_separated: bool,
-    /// The account's last survivor, or the subject itself.
+    /// The account that this one ends up merged into, or else `subject` itself.
     person: Subject,
-    /// The pending deletion that the remaining ledger entries still give `person`.
+    /// The pending deletion that `person` still gets from the ledger entries that were not
+    /// excluded.
     deletion: Option<Deletion>,
 }
 
-/// The final states in each realm if no line were spared.
+/// Each realm's erasure states as they would be if the operator had excluded nothing in the restore
+/// plan.
 pub(crate) struct StatesBeforeSparing(Vec<(RowView, FinalStates)>);
 
 impl StatesBeforeSparing {
@@ -42,7 +45,8 @@ impl StatesBeforeSparing {
         Ok(StatesBeforeSparing(all))
     }
 
-    /// The subjects that the `amended` entries no longer erase, or only delete and no longer purge.
+    /// The accounts and realms that the operator's exclusions save: the remaining ledger entries in
+    /// `amended` no longer erase them, or delete them without a purge.
     pub(crate) fn exemptions(self, amended: &LaterErasures) -> Result<Vec<Exemption>, EngineError> {
         let mut found = Vec::new();
         for (rows, before) in self.0 {
@@ -61,7 +65,7 @@ impl StatesBeforeSparing {
                     .as_ref()
                     .is_some_and(|one| before.survivors.contains_key(one));
                 found.push(Exemption {
-                    name: name_of(rows.realm(), &subject),
+                    name: resource_name(rows.realm(), &subject),
                     realm: rows.realm().number,
                     is_separated: was_merged && person == subject,
                     deletion: changed.flatten(),
@@ -74,7 +78,7 @@ impl StatesBeforeSparing {
     }
 }
 
-/// All subjects that the entries erase, each with whether it is purged.
+/// All accounts and realms that end up purged or pending deletion. The value is `true` for a purge.
 fn erased_subjects(final_states: &FinalStates) -> BTreeMap<Subject, bool> {
     let mut all = BTreeMap::new();
     for (subject, final_state) in final_states
@@ -92,9 +96,9 @@ fn erased_subjects(final_states: &FinalStates) -> BTreeMap<Subject, bool> {
     all
 }
 
-/// The entries for the new cluster's erasure ledger that record which erasures in one realm this
-/// restore does not re-apply.
-pub(super) fn entries(exemptions: &[Exemption], rows: &RowView) -> Result<Vec<Erasure>, EngineError> {
+/// Builds the ledger entries that tell later restores which erasures in this realm the operator has
+/// excluded.
+pub(super) fn exemption_ledger_entries(exemptions: &[Exemption], rows: &RowView) -> Result<Vec<Erasure>, EngineError> {
     let (mut entries, mut deletions) = (Vec::new(), Vec::new());
     for one in exemptions.iter().filter(|one| one.realm == rows.realm().number) {
         let deletion = match &one.subject {

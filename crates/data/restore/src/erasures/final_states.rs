@@ -17,20 +17,20 @@ use holdfast_types::{AccountId, CaseId, Erasure, Millis, Realm};
 use super::contested_purges::ContestedPurges;
 use super::merges::Merges;
 
-/// An account. `None`: the realm itself.
+/// What a ledger entry is about: an account, or the realm itself (`None`).
 pub(super) type Subject = Option<AccountId>;
 
 /// The resource name of an account or realm, as operators write it.
-pub(super) fn name_of(realm: &Realm, subject: &Subject) -> String {
+pub(super) fn resource_name(realm: &Realm, subject: &Subject) -> String {
     match subject {
         Some(account) => format!("realms/{}/accounts/{account}", realm.id),
         None => format!("realms/{}", realm.id),
     }
 }
 
-/// The subjects in this realm that these names refer to.
-pub(super) fn subjects(realm: &Realm, names: &BTreeSet<String>) -> Vec<Subject> {
-    let own = name_of(realm, &None);
+/// Parses the resource names that refer to this realm or its accounts, and ignores the others.
+pub(super) fn parse_subjects(realm: &Realm, names: &BTreeSet<String>) -> Vec<Subject> {
+    let own = resource_name(realm, &None);
     let subject = |name: &String| match name.strip_prefix(&own)? {
         "" => Some(None),
         rest => AccountId::new(rest.strip_prefix("/accounts/")?).ok().map(Some),
@@ -44,15 +44,15 @@ pub(super) struct FinalState {
     /// When the account or realm was purged.
     pub(super) purged: Option<Millis>,
     pub(super) change: Reinstatement,
-    /// Whether a rule for retention has requested its deletion.
+    /// Whether a retention rule requested the deletion.
     pub(super) is_by_rule: bool,
     pub(super) is_spared: bool,
-    /// Whether the last ledger entry about the deletion is missing from the restored state, and
-    /// spares the subject or undoes the deletion.
+    /// Whether the deletion was cancelled after the restored state: the last ledger entry about it
+    /// is a new `Spared` or `Undeleted` entry.
     is_deletion_cancelled: bool,
     /// The account's holds in the restored state, if other accounts were merged into it.
     pub(super) stored_holds: Vec<(CaseId, Option<Millis>)>,
-    /// The time of the last entry.
+    /// The time of the last ledger entry about the account or realm.
     pub(super) time: Millis,
 }
 
@@ -66,8 +66,8 @@ impl FinalState {
         self.change.deletion = (!planted!("spared-stays-pending")).then_some(None);
     }
 
-    /// Applies the next ledger entry. Unless `is_new`, the restored state already has the entry, so
-    /// it only overrules earlier entries.
+    /// Applies the next ledger entry. If `is_new` is `false`, the restored state already has the
+    /// entry, so it only overrules earlier entries.
     fn apply_entry(&mut self, entry: &Entry, is_new: bool) {
         self.time = entry.stamp.millis();
         self.is_deletion_cancelled = match entry.erasure {
@@ -113,29 +113,31 @@ fn subject_of(erasure: &Erasure) -> Option<Subject> {
     }
 }
 
-/// The final states in one realm.
+/// The final erasure states of a realm and its accounts.
 #[derive(Default)]
 pub(super) struct FinalStates {
     pub(super) all: BTreeMap<Subject, FinalState>,
     /// The survivor of each account that ends up merged, unless related clusters disagree about the
     /// merge.
     pub(super) survivors: BTreeMap<AccountId, AccountId>,
-    /// The accounts that were merged into each last survivor.
+    /// For each final merge survivor, the accounts that end up merged into it.
     parts: BTreeMap<AccountId, Vec<AccountId>>,
     pub(super) contested_purges: ContestedPurges,
     pub(super) merges: Merges,
-    /// The accounts of disputed merges that inherit a deletion or a hold, each with the survivor
-    /// that it comes from.
+    /// The accounts that inherit a deletion or a legal hold through a merge that related clusters
+    /// disagree about, each with the survivor that it inherits from.
     pub(super) shared: BTreeMap<AccountId, AccountId>,
-    /// Only filled if merges are disputed: the accounts that were erased directly, not through a
-    /// survivor. The value is the time of the deletion request, or `None` for a purge.
+    /// The accounts that were erased directly, not through a merge survivor. The value is the time
+    /// of the deletion request, or `None` for a purge. Filled only if related clusters disagree
+    /// about a merge.
     requests: BTreeMap<AccountId, Option<Millis>>,
-    /// The holds in force of the survivors of disputed merges.
+    /// The legal holds in force on each survivor of a merge that related clusters disagree about.
     holds: BTreeMap<AccountId, BTreeMap<CaseId, Entry>>,
 }
 
 impl FinalStates {
-    /// The final states of all subjects of the later entries, and of `others`.
+    /// Computes the final state of each account or realm that a later ledger entry is about, and of
+    /// those in `others`.
     pub(super) fn read(
         view: &dyn View,
         realm: &Realm,
@@ -200,7 +202,7 @@ impl FinalStates {
             &later.own
         };
         if let Some(account) = subject.as_ref().filter(|_| !self.merges.disputed.is_empty()) {
-            self.apply_to_disputed(account, entry, is_new, history);
+            self.apply_to_disputed_merges(account, entry, is_new, history);
         }
         self.apply_to_subject(subject, entry, is_new, history);
     }
@@ -218,8 +220,9 @@ impl FinalStates {
         self.contested_purges.apply_entry(subject, entry, is_new, history);
     }
 
-    /// Passes an entry about a survivor on to the accounts of disputed merges that it covers.
-    fn apply_to_disputed(
+    /// Applies a ledger entry about a merge survivor to its merged accounts too, where related
+    /// clusters disagree about the merge.
+    fn apply_to_disputed_merges(
         &mut self,
         account: &AccountId,
         entry: &Entry,
@@ -254,7 +257,7 @@ impl FinalStates {
                 return;
             }
             Erasure::Deleted { .. } | Erasure::Purged { .. } => {
-                covered.retain(|part| !self.merges.is_undone(part, account));
+                covered.retain(|part| !self.merges.is_merge_undone(part, account));
             }
             Erasure::Spared(_) => covered.extend(self.accounts_sharing_erasure(account)),
             _ => {}
@@ -285,9 +288,9 @@ impl FinalStates {
         };
     }
 
-    /// Whether a merged account has an erasure of its own, which no entry about its survivor may
-    /// undo. A deletion that an earlier restore copied from the survivor has the survivor's request
-    /// time.
+    /// Whether the merged account `part` was erased directly, so that no ledger entry about
+    /// `survivor` may undo that. A deletion with the survivor's request time does not count: an
+    /// earlier restore copied it from the survivor.
     fn has_own_erasure(&self, part: &AccountId, survivor: &AccountId) -> bool {
         self.requests
             .get(part)
@@ -305,9 +308,9 @@ impl FinalStates {
             .collect()
     }
 
-    /// The ledger entries after the restored state that have cancelled a deletion, with their
-    /// times. The next restore needs them to detect a contested purge, even if this state has never
-    /// had the deletion.
+    /// The ledger entries that cancelled a deletion after the restored state, with their times. The
+    /// next restore needs them to detect a purge by a cluster that missed the cancellation, even if
+    /// this state never had the deletion.
     pub(super) fn cancelled_deletions(&self) -> impl Iterator<Item = (Millis, Erasure)> {
         let reprieved = self
             .all
@@ -336,7 +339,7 @@ impl FinalStates {
             | Erasure::Undeleted(Some(account)) => drop(self.survivors.remove(account)),
             Erasure::Purged { account, merged } => {
                 self.survivors.remove(account);
-                let parts = merged.iter().filter(|one| !self.merges.is_undone(one, account));
+                let parts = merged.iter().filter(|one| !self.merges.is_merge_undone(one, account));
                 self.survivors
                     .extend(parts.map(|one| (one.clone(), account.clone())));
             }
@@ -344,7 +347,8 @@ impl FinalStates {
         }
     }
 
-    /// Spares a subject at this time, together with the accounts that inherit its erasure.
+    /// Cancels the erasure of an account or realm as of `now`, and of the merged accounts that
+    /// inherit that erasure.
     pub(super) fn spare(&mut self, subject: Subject, now: Millis) {
         let parts = subject
             .as_ref()
@@ -375,8 +379,9 @@ impl FinalStates {
         [account].into_iter().chain(parts).cloned().collect()
     }
 
-    /// Records that the restore has undone a merge. That copies the survivor's restored holds to
-    /// the account, so those that were lifted later must be lifted there too.
+    /// Records that the restore has undone a merge. Undoing it copies the survivor's legal holds to
+    /// `merged`, so holds that were later lifted from the survivor must be lifted from `merged`
+    /// too.
     pub(super) fn record_undone_merge(&mut self, merged: &AccountId, survivor: &AccountId) {
         let holds = self
             .all
@@ -388,9 +393,9 @@ impl FinalStates {
         }
     }
 
-    /// The changes of the accounts that are not purged, with their times. A survivor's deletion and
-    /// holds also cover the accounts that were merged into it.
-    pub(super) fn changes(&self) -> BTreeMap<AccountId, (Millis, Reinstatement)> {
+    /// The deletion and legal hold changes to apply to each account that is not purged, with their
+    /// times. A survivor's deletion and holds also cover the accounts that were merged into it.
+    pub(super) fn changes_to_apply(&self) -> BTreeMap<AccountId, (Millis, Reinstatement)> {
         let kept = || {
             self.account_states()
                 .filter(|(_, final_state)| final_state.purged.is_none())

@@ -1,5 +1,5 @@
-//! Finds the accounts and realms that a restore would erase, which are those that an operator can
-//! spare.
+//! Finds the accounts and realms that a restore would erase. The operator can exclude (spare) these
+//! from erasure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::{RowView, merge};
 use holdfast_types::{AccountId, AccountState, Erasure, Millis, RowKind, ShardId};
 
-use super::final_states::{FinalStates, Subject, name_of, subjects};
+use super::final_states::{FinalStates, Subject, resource_name, parse_subjects};
 use super::{ErasureReplay, due_purges, unpurged_realms};
 
 /// A later erasure of an account or a realm that the restored state still has.
@@ -46,15 +46,15 @@ pub fn losses(
         let rows = RowView::new(view.clone(), realm.clone());
         for subject in final_states.all.keys() {
             losses.extend(
-                loss_of_subject(&rows, &final_states, subject)?
-                    .map(|loss| (name_of(&realm.value, subject), loss)),
+                erasure_to_reapply(&rows, &final_states, subject)?
+                    .map(|loss| (resource_name(&realm.value, subject), loss)),
             );
         }
     }
     Ok(losses)
 }
 
-fn loss_of_subject(
+fn erasure_to_reapply(
     rows: &RowView,
     final_states: &FinalStates,
     subject: &Subject,
@@ -78,7 +78,8 @@ fn loss_of_subject(
     }))
 }
 
-/// Whether the state has more than a tombstone of this person.
+/// Whether the restored state still has data of this person, and not only a tombstone. Always
+/// `true` for a realm.
 pub(super) fn has_personal_data(
     rows: &RowView,
     final_states: &FinalStates,
@@ -97,9 +98,9 @@ pub(super) fn has_personal_data(
     Ok(subject.is_none())
 }
 
-/// Whether the account ends up separate, but its merge in the restored state can no longer be
+/// Whether the account should end up unmerged, but its merge in the restored state can no longer be
 /// undone.
-fn stays_merged(
+fn has_irreversible_merge(
     rows: &RowView,
     final_states: &FinalStates,
     account: &AccountId,
@@ -162,7 +163,7 @@ fn conflicting_erasures(
     for entry in &later.entries {
         if let Erasure::MergeUndone(account) = &entry.erasure
             && entry.is_of(rows.realm())
-            && stays_merged(rows, final_states, account)?
+            && has_irreversible_merge(rows, final_states, account)?
         {
             found.insert(Some(account.clone()), FINAL_MERGE_HINT);
         }
@@ -171,12 +172,13 @@ fn conflicting_erasures(
 }
 
 impl ErasureReplay<'_> {
-    /// The spared names for which sparing would do nothing, and those that must be spared because
-    /// two clusters disagree, each with the reason.
+    /// Checks the operator's list of accounts and realms to spare from erasure. Returns, each with
+    /// the reason, the listed names that sparing would not affect, and the missing names that must
+    /// be spared because two clusters disagree.
     ///
     /// # Errors
     /// If the state cannot be read.
-    pub(crate) fn sparing_errors(
+    pub(crate) fn check_spared_names(
         &self,
         view: &Arc<dyn View>,
     ) -> Result<BTreeMap<String, &'static str>, EngineError> {
@@ -191,7 +193,7 @@ impl ErasureReplay<'_> {
             .map(|name| (name.clone(), ABSENT_HINT))
             .collect();
         for realm in unpurged_realms(&**view)? {
-            let spared = subjects(&realm.value, self.spared);
+            let spared = parse_subjects(&realm.value, self.spared);
             if spared.is_empty() && !self.later.entries.iter().any(|entry| entry.is_of(&realm.value)) {
                 continue;
             }
@@ -199,15 +201,15 @@ impl ErasureReplay<'_> {
                 FinalStates::read(&**view, &realm.value, self.later, [&spared[..], &[None]].concat())?;
             let rows = RowView::new(view.clone(), realm.clone());
             let loses_realm =
-                !spared.contains(&None) && loss_of_subject(&rows, &final_states, &None)?.is_some();
+                !spared.contains(&None) && erasure_to_reapply(&rows, &final_states, &None)?.is_some();
             let conflicts = conflicting_erasures(&rows, &final_states, self.later)?;
             for (subject, why) in &conflicts {
                 if (!loses_realm || subject.is_none()) && has_personal_data(&rows, &final_states, subject)? {
-                    wrong.insert(name_of(&realm.value, subject), *why);
+                    wrong.insert(resource_name(&realm.value, subject), *why);
                 }
             }
             for subject in &spared {
-                let name = name_of(&realm.value, subject);
+                let name = resource_name(&realm.value, subject);
                 // An earlier restore may have spared the subject, or someone has undone its
                 // deletion.
                 let was_deleted = final_states
@@ -221,7 +223,7 @@ impl ErasureReplay<'_> {
                     Some(account) if final_states.survivors.contains_key(account) => {
                         wrong.insert(name, MERGED_HINT)
                     }
-                    _ if was_deleted || loss_of_subject(&rows, &final_states, subject)?.is_some() => {
+                    _ if was_deleted || erasure_to_reapply(&rows, &final_states, subject)?.is_some() => {
                         wrong.remove(&name)
                     }
                     _ => wrong.insert(name, NOT_ERASED_HINT),

@@ -18,12 +18,12 @@ struct MergeEvent {
     stamp: Stamp,
     number: u64,
     history: Arc<LedgerHistory>,
-    /// `None`: the event undoes a merge.
+    /// The account that was merged into. `None`: the event undoes a merge.
     survivor: Option<AccountId>,
     /// Whether an earlier restore of this state has read the event, and has not re-applied it.
     is_earlier: bool,
-    /// The entries that dispute the merge. A cluster that has re-applied one has separated the
-    /// accounts.
+    /// The ledger entries about either account that were written by a cluster without this merge. A
+    /// cluster that has re-applied such an entry has separated the accounts.
     disputes: Vec<(Arc<LedgerHistory>, u64)>,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Merges {
     /// The merged accounts whose merge is disputed: a cluster without the merge has a ledger entry
     /// about one of the two accounts.
     pub(super) disputed: BTreeSet<AccountId>,
-    /// The accounts whose merge a new entry undoes.
+    /// The accounts whose merge was undone after the restored state.
     pub(super) undone: BTreeSet<AccountId>,
 }
 
@@ -88,9 +88,9 @@ impl Merges {
         }
         for (entry, history, is_earlier) in read {
             for account in accounts_treated_as_unmerged(&entry.erasure) {
-                let mut found = merges.note_disputes(entry, history, account);
-                // Also dispute the merges that an earlier restore skipped: the state lacks them,
-                // and no new ledger entry has them.
+                let mut found = merges.mark_disputed_merges(entry, history, account);
+                // Also mark as disputed the merges that an earlier restore read but did not
+                // re-apply. The restored state lacks them, and no new ledger entry has them.
                 let parts = merges
                     .accounts_merged_into(history, account, entry.stamp)
                     .into_iter();
@@ -128,8 +128,9 @@ impl Merges {
         events.insert(events.partition_point(|one| one.stamp <= entry.stamp), event);
     }
 
-    /// Notes which merges an entry about this account disputes, and returns their merged accounts.
-    fn note_disputes(
+    /// Marks the merges of or into `account` that the cluster which wrote `entry` did not have.
+    /// Returns the merged account of each such merge.
+    fn mark_disputed_merges(
         &mut self,
         entry: &Entry,
         history: &Arc<LedgerHistory>,
@@ -160,8 +161,8 @@ impl Merges {
         found
     }
 
-    /// Whether the account has a merge in this history that an earlier restore read from the ledger
-    /// but did not re-apply, so that the restored state lacks it.
+    /// Whether `account` is merged in `history`, but not in the restored state, because an earlier
+    /// restore read the merge from the ledger without re-applying it.
     fn is_merge_skipped(
         &self,
         account: &AccountId,
@@ -174,7 +175,8 @@ impl Merges {
             .is_some_and(|merge| merge.is_earlier && own.is_none_or(|own| own.survivor != merge.survivor))
     }
 
-    /// The merge that an account had in a history at this time.
+    /// The merge of `account` that was in force at the time `at`, in the cluster with this ledger
+    /// history.
     fn merge_in_history(
         &self,
         history: &LedgerHistory,
@@ -193,7 +195,8 @@ impl Merges {
         (last.survivor.is_some() && !is_separated).then_some(last)
     }
 
-    /// The accounts that were merged into this one, directly or not, in a history at this time.
+    /// The accounts that were merged into `account`, directly or indirectly, at the time `at` in
+    /// the cluster with this ledger history.
     pub(super) fn accounts_merged_into(
         &self,
         history: &LedgerHistory,
@@ -217,7 +220,7 @@ impl Merges {
 
     /// Whether some cluster has undone the last merge of an account into this survivor. A cluster
     /// that still has the merge would then erase another person with the survivor.
-    pub(super) fn is_undone(&self, account: &AccountId, survivor: &AccountId) -> bool {
+    pub(super) fn is_merge_undone(&self, account: &AccountId, survivor: &AccountId) -> bool {
         let events = self.events.get(account).map_or(&[][..], Vec::as_slice);
         let is_merge = |one: &&MergeEvent| one.survivor.as_ref() == Some(survivor);
         // A merge from before the ledger began has no entry.
@@ -226,7 +229,8 @@ impl Merges {
         since.any(|one| one.survivor.is_none() && merge.is_none_or(|merge| merge.applies_in(&one.history)))
     }
 
-    /// The accounts of disputed merges into this one, in any history.
+    /// The accounts that any cluster has merged into `account`, and whose merge related clusters
+    /// disagree about.
     pub(super) fn disputed_accounts(&self, account: &AccountId) -> impl Iterator<Item = &AccountId> {
         self.ever_merged
             .get(account)

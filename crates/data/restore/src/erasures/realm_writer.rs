@@ -54,8 +54,9 @@ impl<'r> RealmWriter<'r> {
             .for_write_evaluation(self.state.state(), 0)
     }
 
-    /// Undoes the merges that were undone later or are disputed, and separates the accounts of each
-    /// erased or held person from those of other people.
+    /// Undoes the merges that were undone later, or that related clusters disagree about. Also
+    /// separates the accounts of each person who is erased or under a legal hold from those of
+    /// other people.
     pub(super) async fn undo_merges(
         mut self,
         final_states: &mut FinalStates,
@@ -94,8 +95,9 @@ impl<'r> RealmWriter<'r> {
                 .chain(remains.map(|one| (one.account.id, account.clone())))
                 .collect();
             for (merged, survivor) in merges {
-                // Undo a merge that was undone and then redone, because the entries in between
-                // apply to single accounts.
+                // Keep a merge that is still in force at the end. But if it was undone and redone
+                // in between, undo it, because the ledger entries of that period apply to the
+                // separate accounts.
                 let is_merged_in_the_end = final_states.survivors.get(&merged) == Some(&survivor);
                 if is_merged_in_the_end && !final_states.merges.undone.contains(&merged) {
                     continue;
@@ -114,7 +116,7 @@ impl<'r> RealmWriter<'r> {
                 }
             }
         }
-        self.read_holds(final_states)
+        self.read_survivor_legal_holds(final_states)
     }
 
     /// For a merge that can no longer be undone: fails if only one of its two accounts is to be
@@ -149,9 +151,9 @@ impl<'r> RealmWriter<'r> {
         })
     }
 
-    /// Reads the survivors' restored holds, because they also cover the accounts that were merged
-    /// in later.
-    fn read_holds(&self, final_states: &mut FinalStates) -> Result<(), ReplayFailure> {
+    /// Reads the legal holds that merge survivors have in the restored state, because these holds
+    /// also cover the accounts that were merged into them later.
+    fn read_survivor_legal_holds(&self, final_states: &mut FinalStates) -> Result<(), ReplayFailure> {
         let survivors: BTreeSet<&AccountId> = final_states.survivors.values().collect();
         for (subject, final_state) in &mut final_states.all {
             if let Some(account) = subject.as_ref().filter(|account| survivors.contains(account))
@@ -168,7 +170,7 @@ impl<'r> RealmWriter<'r> {
         Ok(())
     }
 
-    /// Applies an edit as of this time, and counts it.
+    /// Applies an edit as of `time`, and counts it in `repeated`.
     pub(super) async fn apply_edit(
         mut self,
         edit: Edit,
@@ -202,7 +204,7 @@ impl<'r> RealmWriter<'r> {
                     change.deletion = None;
                     change.holds.retain(|_, placed| placed.is_some());
                 }
-                repeated.count(before.deletion, change.deletion.unwrap_or(before.deletion));
+                repeated.count_deletion_change(before.deletion, change.deletion.unwrap_or(before.deletion));
                 let has_holds = !change.holds.is_empty();
                 self.finish_item_move(&before.id).await?;
                 let changed = self
@@ -220,7 +222,7 @@ impl<'r> RealmWriter<'r> {
                 let entry = Erasure::of_deletion(None, deletion, false);
                 mutation.extend(ledger::append(&*self.state.view(), [(Some(&after), &entry)])?);
                 self.state.apply(Body::Mutate(mutation), time).await?;
-                repeated.count(self.realm.value.deletion, deletion);
+                repeated.count_deletion_change(self.realm.value.deletion, deletion);
             }
             Edit::Note(entry) => {
                 // Skip an `Undeleted` entry for a merged account, because it would tell the next
@@ -302,8 +304,8 @@ impl<'r> RealmWriter<'r> {
             other => return Err(refused(format!("{:?}", other.err()))),
         };
         match &plan.outcome {
-            // The merge is final. If another cluster has undone it, the operator has already had to
-            // spare the account.
+            // The merge can no longer be undone. If another cluster has undone it, an earlier check
+            // has already made the operator spare the account.
             Outcome::Refused {
                 refusal: Refusal::MergeForbidden(MergeObstacle::Final),
                 ..

@@ -35,8 +35,8 @@ impl LaterChanges<'_> {
                 stages.logs.get(id),
                 self.preflight.options.relatives.contains_key(id),
             );
-            // A restore by an earlier release has already fenced this ancestor and re-applied its
-            // log, but did not store how far it had read.
+            // Skip this ancestor cluster. A restore by an earlier release has already fenced it and
+            // re-applied its log, but did not store how far it had read.
             if mark.is_none() && !is_named && stages.ancestors.contains(id) {
                 continue;
             }
@@ -52,7 +52,8 @@ impl LaterChanges<'_> {
         Ok(has_news)
     }
 
-    /// Compares the state with each related log, and stores how far all logs were read.
+    /// Compares the restored state with the log of each related cluster, and stores how far each
+    /// log was read.
     pub(super) async fn read_related_logs(
         &mut self,
         state: &mut AmendableState,

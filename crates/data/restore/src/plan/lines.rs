@@ -16,8 +16,8 @@ use crate::later_changes::LaterChanges;
 use crate::options::RestoreHost;
 use crate::preflight::Preflight;
 use crate::report::Changes;
-use crate::sparing::{LedgerEvent, PlanLine, erasure_lines, lifecycle_event, name_of};
-use crate::support::damaged;
+use crate::sparing::{LedgerEvent, PlanLine, erasure_lines, lifecycle_event, resource_name};
+use crate::support::damaged_row_error;
 
 /// The key of an account has this many bytes before its id.
 const KEY_PREFIX_BYTES: usize = 8;
@@ -38,7 +38,7 @@ impl Preflight<'_> {
             later_changes = later_changes.mark_inexact();
         }
         Box::pin(later_changes.read_new_files(host)).await?;
-        let mut coverage = later_changes.coverage().await?;
+        let mut coverage = later_changes.log_coverage().await?;
         coverage.unknown.extend(
             later
                 .gaps
@@ -46,7 +46,7 @@ impl Preflight<'_> {
                 .filter(|gap| !self.kin.gaps.contains(gap))
                 .cloned(),
         );
-        let (history, mut of_realms) = (&*later_changes.open_history(host).await?, BTreeMap::new());
+        let (history, mut of_realms) = (&*later_changes.get_or_create_history(host).await?, BTreeMap::new());
         let mut sources = later.sources;
         sources.sort_by_key(|(_, file, _)| file.time);
         for (ledger, file, after) in sources {
@@ -66,7 +66,7 @@ impl Preflight<'_> {
         let view = history.view();
         for family in [Family::Due, Family::Change] {
             for row in view.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward) {
-                lines_of_row(history, family, &row?, now)?
+                plan_lines_for_row(history, family, &row?, now)?
                     .into_iter()
                     .try_for_each(&mut take)?;
             }
@@ -100,7 +100,7 @@ fn add_ledger_event(
     let events = (what.to_owned(), entry.stamp.millis());
     let Some(account) = account else {
         of_realms
-            .entry(name_of(&realm.value, None))
+            .entry(resource_name(&realm.value, None))
             .or_default()
             .push(events);
         return Ok(());
@@ -108,9 +108,10 @@ fn add_ledger_event(
     let key = account::key(&realm.value, account);
     let before = history.view().get(Family::Due, &key)?;
     let mut all: Vec<LedgerEvent> = before.map_or(Ok(Vec::new()), |json| {
-        serde_json::from_slice(&json).map_err(damaged)
+        serde_json::from_slice(&json).map_err(damaged_row_error)
     })?;
-    // One withdrawal has an entry for each key, and one for its purpose.
+    // Show a withdrawal of consent only once, although it has a ledger entry for each key and one
+    // for its purpose.
     if what == "withdrawn" && all.contains(&events) {
         return Ok(());
     }
@@ -118,12 +119,13 @@ fn add_ledger_event(
     history.put(
         Family::Due,
         key,
-        serde_json::to_vec(&all).map_err(damaged)?.into(),
+        serde_json::to_vec(&all).map_err(damaged_row_error)?.into(),
     )
 }
 
-/// The lines for a row of the history. There are none if the restore would ignore the change.
-fn lines_of_row(
+/// The plan lines for one row of the account history. There are none if the restore would ignore
+/// the change.
+fn plan_lines_for_row(
     history: &AccountHistory,
     family: Family,
     (key, value): &Row,
@@ -142,9 +144,9 @@ fn lines_of_row(
     if history.is_new_account(owner)? {
         return Ok(Vec::new());
     }
-    let name = name_of(&realm.value, Some(&account.id));
+    let name = resource_name(&realm.value, Some(&account.id));
     if family == Family::Due {
-        let events = serde_json::from_slice(value).map_err(damaged)?;
+        let events = serde_json::from_slice(value).map_err(damaged_row_error)?;
         let lines = erasure_lines(&name, events, &history.steps(&realm.value, &account.id)?);
         return Ok(lines.into_iter().map(|(line, _)| line).collect());
     }

@@ -13,7 +13,7 @@ use crate::preflight::Preflight;
 impl Preflight<'_> {
     /// Completes the ledger and the log archive in the old cluster's backup location. `view` and
     /// `state` are the old cluster's, before any change is re-applied.
-    pub(super) async fn complete_old_location(
+    pub(super) async fn complete_old_backup_location(
         &self,
         view: &dyn View,
         state: &State,

@@ -22,8 +22,9 @@ pub(super) struct NewKeys {
     pub(super) wrapped: Vec<WrappedDataKey>,
 }
 
-/// With `new`, replaces the keys, records who has decided that, and deletes all secrets. Without
-/// it, only finishes what the old cluster had begun. Returns whether secrets were given up.
+/// Deletes all encrypted secrets. If `new` is given, first replaces the keys and records who
+/// decided that. Otherwise, only finishes a deletion that the old cluster had begun. Returns
+/// whether the secrets were given up.
 ///
 /// # Errors
 /// If the disk fails or a row is damaged. The state must then not be used.
@@ -74,7 +75,7 @@ pub(super) fn irreversible_merges(
     Ok(merges)
 }
 
-/// The new keys, and the record for the audit log.
+/// Builds the mutation that stores the new keys, and records the decision in the audit log.
 fn replace_keys(
     state: &AmendableState,
     new: &NewKeys,
@@ -83,8 +84,8 @@ fn replace_keys(
 ) -> Result<Mutation, EngineError> {
     let view = state.view();
     let mut stored = keys::read(&*view)?;
-    // The time is part of an audit record's key, and the record of the erasures may follow in the
-    // same millisecond.
+    // Use the previous millisecond. The time is part of an audit record's key, and the audit record
+    // of the erasures may be written at `now`.
     let place = AuditPosition {
         time: now.minus(1),
         node: 0,

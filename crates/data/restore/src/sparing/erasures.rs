@@ -9,7 +9,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, realm};
 use holdfast_types::{AccountId, Erasure, Millis};
 
-use super::{ExemptedChanges, PlanLine, UNDELETED, name_of};
+use super::{ExemptedChanges, PlanLine, UNDELETED, resource_name};
 use crate::account_history::{AccountHistory, Action, Step};
 use crate::erasures::{Exemption, StatesBeforeSparing, losses};
 
@@ -19,8 +19,8 @@ const PURGED: &str = "purged";
 /// A ledger entry as the plan shows it: the word for the change, and its time.
 pub(crate) type LedgerEvent = (String, Millis);
 
-/// The account that an entry deletes, purges or keeps (`None`: the realm), and the plan's word for
-/// that.
+/// Returns the account that a ledger entry deletes, purges or keeps (`None`: the realm), and the
+/// word that the restore plan uses for that change.
 pub(crate) fn lifecycle_event(erasure: &Erasure) -> Option<(Option<&AccountId>, &'static str)> {
     match erasure {
         Erasure::Deleted { account, .. } => Some((account.as_ref(), DELETED)),
@@ -32,8 +32,8 @@ pub(crate) fn lifecycle_event(erasure: &Erasure) -> Option<(Option<&AccountId>, 
     }
 }
 
-/// The lines for the entries about one account or realm, oldest first. Each comes with the
-/// positions of its entries in `events`.
+/// Builds the plan lines for the ledger entries about one account or realm, oldest first. Each line
+/// comes with the positions of its entries in `events`.
 pub(crate) fn erasure_lines(
     name: &str,
     events: Vec<LedgerEvent>,
@@ -83,8 +83,9 @@ pub(crate) fn erasure_lines(
 }
 
 impl ExemptedChanges {
-    /// Removes the entries from `later` that only spared steps have caused. Returns the names that
-    /// must also be spared as a whole, and the accounts that the removal has already exempted.
+    /// Removes from `later` the ledger entries of changes that the operator has excluded (spared).
+    /// Returns the names of the accounts and realms that must also be spared as a whole, and the
+    /// exemptions that the removal has already caused.
     pub(crate) fn remove_spared_entries(
         &self,
         view: &Arc<dyn View>,
@@ -113,9 +114,9 @@ impl ExemptedChanges {
                 }
             }
             for (id, (positions, events)) in subjects {
-                let name = name_of(rows.realm(), id);
+                let name = resource_name(rows.realm(), id);
                 let lines = erasure_lines(&name, events, &steps(id)?);
-                match self.spared_entries(&rows, id, &lines)? {
+                match self.spared_entry_positions(&rows, id, &lines)? {
                     Some(spared) => dropped.extend(spared.into_iter().map(|at| positions[at])),
                     None => kept.push(name),
                 }
@@ -133,9 +134,10 @@ impl ExemptedChanges {
         Ok((kept, unspared.exemptions(later)?))
     }
 
-    /// The positions of the entries to drop, so that the last line that is not spared counts.
-    /// `None`: only spared lines erase the account or realm, so it is spared as a whole.
-    fn spared_entries(
+    /// The positions of the ledger entries to drop, so that the last plan line that the operator
+    /// has not excluded takes effect. `None`: only excluded lines erase the account or realm, so it
+    /// is spared as a whole.
+    fn spared_entry_positions(
         &self,
         rows: &RowView,
         id: Option<&AccountId>,
@@ -154,7 +156,8 @@ impl ExemptedChanges {
             (Some((last, _)), _) => {
                 last.what == DELETED || before.iter().any(|(line, _)| line.what == PURGED)
             }
-            // This purge has no author, so the operator means the deletion that led to it.
+            // This purge was automatic and has no author. By excluding it, the operator means the
+            // deletion that led to it.
             (None, [(only, _)]) if only.what == PURGED && only.authors.is_empty() => false,
             (None, _) => match id {
                 Some(id) => rows
@@ -172,8 +175,8 @@ impl ExemptedChanges {
     }
 }
 
-/// Removes the accounts of spared merges from their survivors' purges. Returns the positions of the
-/// entries of those merges.
+/// For each merge that the operator has excluded, removes the merged account from its survivor's
+/// purge. Returns the positions of the ledger entries of those merges.
 fn drop_spared_merges(
     rows: &RowView,
     later: &mut LaterErasures,
