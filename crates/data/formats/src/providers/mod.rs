@@ -210,8 +210,9 @@ impl Service {
         draft.account.account_id
     }
 
-    /// Like [`Service::convert_to_account`], for an object of a file. A realm that was exported without its
-    /// users, or an error that was saved instead of an export, must not become an account.
+    /// Like [`Service::convert_to_account`], for a JSON object from a file. A realm that was
+    /// exported without its users, or an error that was saved instead of an export, must not become
+    /// an account.
     pub(crate) fn convert_user(
         self,
         fields: Map<String, Value>,
