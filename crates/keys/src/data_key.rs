@@ -28,7 +28,7 @@ pub struct WrappedDataKey {
     /// A description of the root key, such as `version 2 (9f3a61c0)` or
     /// `transit key holdfast, version 3`. Only messages use it.
     pub root_key: String,
-    /// All that is needed to unwrap the key, except the root key.
+    /// Everything that is needed to unwrap the data key, except the root key itself.
     pub bytes: Vec<u8>,
 }
 
@@ -47,7 +47,8 @@ impl DataKey {
         &self.0
     }
 
-    /// Encrypts `plain` and appends it to `sealed`. `bound_to` is authenticated, but not stored.
+    /// Encrypts `plain` and appends the result to `sealed`. `bound_to` is associated data: it is
+    /// authenticated, but not stored.
     pub(crate) fn seal(&self, kind: PlaintextKind, bound_to: &[u8], plain: &[u8], sealed: &mut Vec<u8>) {
         let salt: [u8; SALT_BYTES] = rand::random();
         sealed.reserve_exact(SALT_BYTES + plain.len() + TAG_BYTES);
@@ -55,25 +56,25 @@ impl DataKey {
         let start = sealed.len();
         sealed.extend_from_slice(plain);
         let tag = self
-            .cipher(kind, &salt)
+            .cipher_for_salt(kind, &salt)
             .seal_in_place_separate_tag(zero_nonce(), Aad::from(bound_to), &mut sealed[start..])
             .expect("a value is shorter than the cipher's limit of 64 GiB");
         sealed.extend_from_slice(tag.as_ref());
     }
 
-    /// Decrypts a value. `None` if the key, `kind`, `bound_to` or any byte differs from the
-    /// encryption.
+    /// Decrypts a value. Returns `None` if a byte was changed, or if the key, `kind` or `bound_to`
+    /// differs from the one used to encrypt it.
     pub(crate) fn open(&self, kind: PlaintextKind, bound_to: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let (salt, rest) = sealed.split_first_chunk()?;
         let mut plain = rest.to_vec();
-        let cipher = self.cipher(kind, salt);
+        let cipher = self.cipher_for_salt(kind, salt);
         let opened = cipher.open_in_place(zero_nonce(), Aad::from(bound_to), &mut plain);
         let length = opened.ok()?.len();
         plain.truncate(length);
         Some(plain)
     }
 
-    fn cipher(&self, kind: PlaintextKind, salt: &[u8; SALT_BYTES]) -> LessSafeKey {
+    fn cipher_for_salt(&self, kind: PlaintextKind, salt: &[u8; SALT_BYTES]) -> LessSafeKey {
         let mut input = [kind as u8; 1 + SALT_BYTES];
         input[1..].copy_from_slice(salt);
         let key = Zeroizing::new(<[u8; 32]>::from(blake3::keyed_hash(&self.0, &input)));

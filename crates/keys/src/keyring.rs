@@ -1,4 +1,4 @@
-//! The data keys that a node has unwrapped, by the ID that a sealed row names.
+//! The data keys that a node has unwrapped, indexed by the key ID that each encrypted row stores.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ impl Keyring {
         self.0.read().get(&id).cloned()
     }
 
-    /// Encrypts `plain`, which grows by 32 bytes. The result opens only with the same `bound_to`.
-    /// `None` if the ring lacks the key.
+    /// Encrypts `plain` with the key `id`, which adds 32 bytes. Decryption needs the same
+    /// associated data, `bound_to`. Returns `None` if the keyring lacks the key.
     pub fn seal(&self, id: u8, bound_to: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
         let mut sealed = Vec::new();
         self.get(id)?

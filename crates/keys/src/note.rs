@@ -28,10 +28,10 @@ pub enum NoteError {
     /// The signed note was reformatted after signing, for example with different line endings.
     #[error("it was saved {0}, which changes the signed bytes; use the original file")]
     Converted(&'static str),
-    /// The note has no signature of this key.
+    /// The note has no signature made with the given key.
     #[error("it is signed by the key {signer}, not by {expected}")]
     OtherKey {
-        /// The name and ID in the first signature. Nothing has verified them.
+        /// The key name and ID in the note's first signature. They are not verified.
         signer: String,
         /// The name and ID of the given key.
         expected: String,
@@ -41,7 +41,7 @@ pub enum NoteError {
     Changed,
 }
 
-/// Signs `text` with the key that follows from `seed`.
+/// Signs `text` with the key derived from `seed`.
 ///
 /// The result is always a valid note. A missing last line end is added, and other control
 /// characters become U+FFFD. Spaces and `+` in `name` become `-`.
@@ -64,7 +64,7 @@ pub fn verifier_key(name: &str, seed: &DataKey) -> String {
     format!("{}+{typed}", key_label(&key.name, key.id()))
 }
 
-/// The text of a note that this key has signed. Signatures of other keys are ignored.
+/// Verifies a note with `verifier_key`, and returns its text. Signatures of other keys are ignored.
 ///
 /// # Errors
 /// See [`NoteError`].

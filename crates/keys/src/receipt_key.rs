@@ -1,6 +1,6 @@
 //! The key with which one cluster signs its erasure receipts.
 //!
-//! A restored cluster inherits the stored key of the original. It must not sign with that, or a
+//! A restored cluster inherits the stored key of the original. It must not sign with that key, or a
 //! purge in a test copy would give a receipt that is valid for production. So it derives its own
 //! key from the stored one and its id. That needs no write, and holds from the first receipt on.
 
@@ -19,13 +19,13 @@ pub struct ReceiptKey {
 }
 
 impl ReceiptKey {
-    /// The key that this cluster has made from `seed`.
+    /// The receipt key that the cluster `cluster_id` has created from `seed`.
     pub fn new(cluster_id: &str, seed: DataKey) -> Self {
         let name = format!("{NAME_PREFIX}{cluster_id}");
         ReceiptKey { name, seed }
     }
 
-    /// The id of the cluster that a public key is named after.
+    /// Extracts the cluster ID from the name in a public verifier key.
     pub fn cluster_of(verifier_key: &str) -> Option<&str> {
         Some(verifier_key.strip_prefix(NAME_PREFIX)?.split_once('+')?.0)
     }

@@ -39,7 +39,7 @@ pub(crate) enum BallastChange {
 }
 
 impl Ballast {
-    /// A ballast of this size; 0 turns it off.
+    /// Describes a ballast file of `bytes` bytes at `path`. A size of `0` disables the ballast.
     pub(crate) fn new(path: PathBuf, bytes: u64) -> Self {
         Self { path, bytes }
     }
@@ -61,7 +61,7 @@ impl Ballast {
         Ok(BallastChange::Unchanged)
     }
 
-    /// Deletes the file.
+    /// Deletes the ballast file to free its disk space.
     pub(crate) fn release(&self) -> io::Result<BallastChange> {
         let held = match fs::metadata(&self.path) {
             Ok(metadata) => metadata.len(),

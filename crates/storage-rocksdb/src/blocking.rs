@@ -16,21 +16,22 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
-/// Maximum number of reads in flight. At a millisecond each, that exceeds the IOPS of a cloud disk.
-const READS_MAX: usize = 256;
-/// Each thread is given about this much reading to do, because waking a thread costs more than a
-/// read from the page cache.
+/// The maximum number of disk reads in flight. At a millisecond per read, this allows more IOPS
+/// than a cloud disk delivers.
+const READS_IN_FLIGHT_MAX: usize = 256;
+/// Each reader thread is given reads that take about this long in total, because waking a thread
+/// costs more than one read from the page cache.
 const WORK_PER_THREAD: Duration = Duration::from_micros(500);
-/// The approximate CPU time of one read, including its part of the request. A read that takes ten
-/// times as long is mostly waiting, so a core can then serve ten threads. More would only use
-/// memory.
+/// The approximate CPU time of one read, including its share of the request's work. If reads take
+/// ten times this long, they mostly wait for the disk, so one core can serve ten reader threads.
+/// More threads would only use memory.
 const READ_CPU_TIME: Duration = Duration::from_micros(40);
 /// If no read completes for this long, the pool assumes that the disk is stalled and the CPU cores
 /// are idle.
 const STALL_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Whether this thread may block on disk I/O, because it runs no async tasks. Threads for bulk work
-/// may.
+/// Whether this thread may block on disk I/O. It may if it runs no async tasks, like the threads
+/// for bulk work.
 pub(crate) fn may_block() -> bool {
     Handle::try_current().is_err()
 }
@@ -47,9 +48,9 @@ pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 
 /// The runtime whose blocking threads read rows for callers on `caller`.
 ///
-/// It is a separate one, because [`run_blocking`] makes each blocking thread of the caller's
-/// runtime a worker in turn. So none would ever exit, and each would keep a deep stack and a full
-/// allocator cache: a megabyte for every read that was once in flight.
+/// It is a separate runtime, because [`run_blocking`] makes each blocking thread of the caller's
+/// runtime a worker in turn. So none of those threads would ever exit, and each would keep a deep
+/// stack and a full allocator cache: a megabyte for every read that was once in flight.
 fn reader_runtime(caller: &Handle) -> &Handle {
     static READERS: LazyLock<Runtime> = LazyLock::new(|| {
         let built = Builder::new_current_thread().thread_name("holdfast-read").build();
@@ -57,7 +58,8 @@ fn reader_runtime(caller: &Handle) -> &Handle {
     });
     match caller.runtime_flavor() {
         RuntimeFlavor::MultiThread => READERS.handle(),
-        // Tests may have paused this runtime's clock. It waits only for its own blocking threads.
+        // Use the caller's runtime, because a test may have paused its clock. A paused clock waits
+        // only for the blocking threads of its own runtime.
         _ => caller,
     }
 }
@@ -88,8 +90,8 @@ struct Queue {
     threads: usize,
     /// When a read job last completed, or when the first reader thread started if none has.
     progress: Option<Instant>,
-    /// Results that await delivery. They are kept here so that another thread can deliver them if
-    /// their own thread blocks on its next read.
+    /// Results that await delivery. They are kept in the shared queue, so that another thread can
+    /// deliver them if the thread that read them blocks on its next read.
     finished: Vec<ResultCallback>,
 }
 
@@ -131,8 +133,8 @@ impl Drop for WakeOnDrop<'_> {
 impl ReaderPool {
     pub(crate) fn new() -> Self {
         ReaderPool {
-            places: Arc::new(Semaphore::new(READS_MAX)),
-            read_nanos: Arc::new(AtomicU64::new(nanos(WORK_PER_THREAD))),
+            places: Arc::new(Semaphore::new(READS_IN_FLIGHT_MAX)),
+            read_nanos: Arc::new(AtomicU64::new(as_nanos_u64(WORK_PER_THREAD))),
             cores: available_parallelism().map_or(2, usize::from),
             queue: Arc::default(),
         }
@@ -193,7 +195,7 @@ impl ReaderPool {
             let part: ReadJob = Box::new(move || {
                 let began = Instant::now();
                 let results: Vec<T> = part.iter().map(read).collect();
-                let each = nanos(began.elapsed()) / reads as u64;
+                let each = as_nanos_u64(began.elapsed()) / reads as u64;
                 average.update(Ordering::Relaxed, Ordering::Relaxed, |old| {
                     old - old / 8 + each / 8
                 });
@@ -214,22 +216,22 @@ impl ReaderPool {
         Some(results)
     }
 
-    /// The number of reader threads that keeps all cores busy.
+    /// The number of reader threads that is needed to keep all CPU cores busy.
     fn threads_max(&self) -> usize {
         let per_core = self
             .read_nanos
             .load(Ordering::Relaxed)
-            .div_ceil(nanos(READ_CPU_TIME));
-        usize::try_from(per_core).map_or(READS_MAX, |per_core| per_core.max(1).saturating_mul(self.cores))
+            .div_ceil(as_nanos_u64(READ_CPU_TIME));
+        usize::try_from(per_core).map_or(READS_IN_FLIGHT_MAX, |per_core| per_core.max(1).saturating_mul(self.cores))
     }
 
     fn reads_per_thread(&self) -> usize {
-        let reads = nanos(WORK_PER_THREAD) / self.read_nanos.load(Ordering::Relaxed).max(1);
+        let reads = as_nanos_u64(WORK_PER_THREAD) / self.read_nanos.load(Ordering::Relaxed).max(1);
         usize::try_from(reads).unwrap_or(usize::MAX).max(1)
     }
 }
 
-fn nanos(time: Duration) -> u64 {
+fn as_nanos_u64(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -340,7 +342,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_caller_may_have_more_reads_than_there_are_places() {
-        let items: Vec<usize> = (0..2 * READS_MAX).collect();
+        let items: Vec<usize> = (0..2 * READS_IN_FLIGHT_MAX).collect();
         assert_eq!(
             ReaderPool::new().read_all(&items, |item| *item).await.unwrap(),
             items

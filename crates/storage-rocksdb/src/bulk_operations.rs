@@ -20,7 +20,8 @@ use crate::usage;
 
 /// Writes the memtables of all families to disk, at one sequence number, and returns that number.
 pub(crate) fn flush(core: &SharedDatabase) -> Result<Seq, EngineError> {
-    // Exclude [`clear`], because RocksDB fails a flush if one of its families is being cleared.
+    // Hold the writers' lock to keep [`clear`] from running, because RocksDB fails a flush if one
+    // of its column families is being cleared.
     let _among_writers = core.writers.read();
     flush_families(core)
 }
@@ -43,9 +44,9 @@ fn flush_families(core: &SharedDatabase) -> Result<Seq, EngineError> {
     Ok(Seq(sequence))
 }
 
-/// Flushes the memtables unless they are empty, as they normally are after recovery. In that case
-/// no flush is requested: RocksDB would first wait until compaction has made space for one more
-/// table, which never happens on a full disk.
+/// Flushes the memtables unless they are empty, as they normally are after recovery. An empty flush
+/// is skipped because RocksDB would first wait until compaction has made space for one more table,
+/// which never happens on a full disk.
 pub(crate) fn flush_unless_empty(core: &SharedDatabase) -> Result<(), EngineError> {
     if usage::rows_in_memory(core)? > 0 {
         return flush_families(core).map(drop);
@@ -54,8 +55,8 @@ pub(crate) fn flush_unless_empty(core: &SharedDatabase) -> Result<(), EngineErro
     raised.map_err(|error| core.failure_state.stop(error))
 }
 
-/// Blocks writers and empties the write-ahead log. It flushes once before blocking them, to keep
-/// their wait short.
+/// Blocks writers, and empties the write-ahead log by flushing. It also flushes once before it
+/// blocks the writers, to keep their wait short.
 fn drain_wal(core: &SharedDatabase) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
     core.failure_state.check()?;
     flush_unless_empty(core)?;
@@ -108,7 +109,8 @@ pub(crate) fn ingest(
     flush_unless_empty(core)
 }
 
-/// Empties a family. Existing views keep seeing its old rows. See [`crate::families`].
+/// Empties a column family by dropping and recreating it. Existing views keep seeing its old rows.
+/// See [`crate::families`].
 pub(crate) fn clear(core: &SharedDatabase, family: Family) -> Result<(), EngineError> {
     let _alone = drain_wal(core)?;
     let files = core
@@ -132,9 +134,10 @@ pub(crate) fn clear(core: &SharedDatabase, family: Family) -> Result<(), EngineE
 /// RocksDB links a table into the store, records it in the manifest and syncs the manifest. If the
 /// sync fails, RocksDB removes the table from the store again, although the manifest may already
 /// name it, and then the store does not open. The ingest directory still has the table, because
-/// RocksDB removes it there only after a successful ingest. That table is also a staged one. If
-/// it has a third hard link, it is in the store too, so it is not the missing one. If it is another
-/// table, RocksDB refuses it, because the manifest records each table's identity.
+/// RocksDB removes it there only after a successful ingest. The table's second hard link is in the
+/// staging directory. A third link means that the table is still in the store, so it is not the
+/// missing one. If the wrong table is restored, RocksDB refuses it, because the manifest records
+/// each table's identity.
 pub(crate) fn restore_table(layout: &Layout, missing: &Path) -> Result<bool, EngineError> {
     let entering = layout.ingesting_table();
     match fs::metadata(&entering) {
@@ -178,8 +181,8 @@ pub(crate) fn checkpoint(core: &SharedDatabase, target: &Path) -> Result<(), Eng
     Checkpoint::new(&*core.db)
         .and_then(|checkpoint| checkpoint.create_checkpoint(layout::db_directory(target)))
         .map_err(|error| {
-            // RocksDB has removed its own files. The empty directory that is left would open as a
-            // new store.
+            // RocksDB has removed its files of the failed checkpoint. Remove the empty directory
+            // too, or it could be opened as a new store.
             let _ = fs::remove_dir(target);
             rocks_error(operation, &error)
         })?;

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use crate::ballast::Ballast;
 use crate::blocking::ReaderPool;
 use crate::failure_state::FailureState;
-use crate::families::{Handle, Store};
+use crate::families::{Handle, DbWithFamilies};
 use crate::kept::KeptDirectories;
 use crate::layout::Layout;
 use crate::open_tables::OpenTables;
@@ -17,7 +17,7 @@ use crate::tuning::Tuning;
 
 /// What the engine, its threads and its views share.
 pub(crate) struct SharedDatabase {
-    pub(crate) db: Store,
+    pub(crate) db: DbWithFamilies,
     pub(crate) tuning: Tuning,
     pub(crate) failure_state: FailureState,
     /// Writers share this lock. An ingest holds it exclusively, because no batch may be written
@@ -26,7 +26,8 @@ pub(crate) struct SharedDatabase {
     pub(crate) readers: ReaderPool,
     pub(crate) open_tables: OpenTables,
     pub(crate) mark: SyncMark,
-    /// The size of the log files at the last [`list_files`](crate::usage::list_files).
+    /// The total size of the write-ahead log files, as last measured by
+    /// [`list_files`](crate::usage::list_files).
     pub(crate) wal_bytes: AtomicU64,
     pub(crate) ballast: Ballast,
     pub(crate) kept: KeptDirectories,

@@ -21,7 +21,8 @@ use crate::families::Db;
 
 /// Whether `db` contains a store, as far as that is visible before RocksDB opens it.
 ///
-/// If something has been synced, a store must exist. Missing files then mean damage.
+/// If `synced_through` shows that data has been synced, a store must exist. Missing files then mean
+/// damage.
 pub(crate) fn store_exists(db: &Path, synced_through: u64) -> Result<bool, EngineError> {
     let current = db.join("CURRENT");
     let text = match fs::read(&current) {
@@ -170,7 +171,7 @@ fn is_missing_file_message(said: &str) -> bool {
     said.contains("No such file") || said.contains("missing in")
 }
 
-/// The error for a log that is shorter than what had been synced.
+/// The error for a write-ahead log that ends before the last sequence number that was synced.
 pub(crate) fn short_log_error(db: &Path, synced_through: u64, readable_through: u64) -> EngineError {
     EngineError::Damaged {
         message: format!(

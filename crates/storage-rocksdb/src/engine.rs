@@ -26,8 +26,8 @@ use crate::database::SharedDatabase;
 use crate::diagnosis;
 use crate::errors::read_damage_error;
 use crate::failure_state::FailureState;
-use crate::families::{Db, Store};
-use crate::file_system::disk_at;
+use crate::families::{Db, DbWithFamilies};
+use crate::file_system::disk_space_at;
 use crate::housekeeping::{self, Housekeeping};
 use crate::kept::KeptDirectories;
 use crate::layout::Layout;
@@ -48,9 +48,9 @@ pub struct OpenOptions {
     pub directory: PathBuf,
     /// Memory for the block cache, memtables, indexes and filters together. The minimum is 32 MiB.
     pub memory_budget_bytes: u64,
-    /// Disk space reserved for when the disk is full; 0 reserves none. Half of the memory budget is
-    /// a good size: before recovery can delete the log, it writes out the contents of the
-    /// memtables, which take up to a quarter of the budget.
+    /// Disk space that is reserved in a file, and released when the disk is full. `0` reserves
+    /// none. Half of the memory budget is a good size, because recovery must flush the memtables
+    /// before it can delete the log, and they take up to a quarter of the budget.
     pub ballast_bytes: u64,
 }
 
@@ -102,7 +102,7 @@ impl RocksEngine {
             ));
         }
         let core = Arc::new(SharedDatabase {
-            db: Store::of(db),
+            db: DbWithFamilies::of(db),
             tuning,
             failure_state: FailureState::new(layout.damage_record_path()),
             writers: RwLock::default(),
@@ -114,8 +114,8 @@ impl RocksEngine {
             kept,
             layout,
         });
-        // Readers treat everything found here as durable. So it must be made durable now, in case
-        // the last process died before it synced.
+        // Readers treat all recovered data as durable. So flush it now, in case the previous
+        // process died before it synced.
         bulk_operations::flush_unless_empty(&core)?;
         core.mark.sync()?;
         tracing::info!(directory = %options.directory.display(), sequence = recovered, "the storage engine is open");
@@ -123,13 +123,13 @@ impl RocksEngine {
             syncer: Syncer::start(&core)?,
             _housekeeping: Housekeeping::start(&core)?,
             steps: RunningSteps::of(&core),
-            staging_limits: staged_tables::limits(options.memory_budget_bytes),
+            staging_limits: staged_tables::limits_for_budget(options.memory_budget_bytes),
             core,
         })
     }
 
-    /// Lets the block cache shrink, to half of its size at most, so that the whole process stays
-    /// within this many bytes.
+    /// Sets a memory limit for the whole process. To stay within it, the block cache shrinks by up
+    /// to half of its size.
     pub fn limit_process_memory(&self, bytes: u64) {
         self.core.tuning.cache_size.lock().process_bytes_max = usize::try_from(bytes).ok();
     }
@@ -198,7 +198,7 @@ fn check_processor() -> Result<(), EngineError> {
 /// A node must be able to start on a full disk. Otherwise an operator could not use it to free
 /// space.
 fn adjust_ballast_at_start(ballast: &Ballast, root: &Path) -> Result<(), EngineError> {
-    let free_bytes = disk_at(root)?.free_bytes;
+    let free_bytes = disk_space_at(root)?.free_bytes;
     match ballast.adjust(free_bytes) {
         Ok(change) => housekeeping::log_ballast_change(change, free_bytes),
         Err(error) => tracing::warn!(%error, "cannot create or delete the ballast"),
@@ -221,7 +221,8 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
                 ),
             });
         }
-        // `wal_gap` needs a directory without logs, and the ingest directory never contains any.
+        // `wal_gap` needs some directory that has no write-ahead logs. The ingest directory never
+        // has any.
         wal_gap::truncate_after_gap(&path, &layout.ingest_directory(), synced_through)?;
     }
     let open = || {
@@ -310,11 +311,11 @@ impl Engine for RocksEngine {
     }
 
     fn stall(&self) -> WriteStallState {
-        usage::stall(&self.core)
+        usage::write_stall_state(&self.core)
     }
 
     fn backlog(&self) -> f64 {
-        usage::backlog(&self.core)
+        usage::backlog_ratio(&self.core)
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn compact_level_0(db: &Db, path: &Path, now: SystemTime) -> Result<(
         let are_first = tables.iter().all(|table| table.level == 0);
         let is_old = |table: &LiveFile| {
             let file = path.join(table.name.trim_start_matches('/'));
-            is_older(&file, PERIODIC_COMPACTION_AGE, now)
+            is_file_older_than(&file, PERIODIC_COMPACTION_AGE, now)
         };
         let is_due = are_first && tables.iter().any(|table| is_old(table));
         if is_due && let Some(handle) = db.cf_handle(family.name()) {
@@ -46,7 +46,7 @@ pub(crate) fn compact_level_0(db: &Db, path: &Path, now: SystemTime) -> Result<(
 
 /// Whether a file was last written more than `than` ago. False for a file that compaction has just
 /// deleted.
-fn is_older(file: &Path, than: Duration, now: SystemTime) -> bool {
+fn is_file_older_than(file: &Path, than: Duration, now: SystemTime) -> bool {
     let written = fs::metadata(file).and_then(|metadata| metadata.modified());
     written.is_ok_and(|written| now.duration_since(written).is_ok_and(|age| age > than))
 }

@@ -67,7 +67,8 @@ impl FailureState {
         error
     }
 
-    /// Threads that find damage at the same time wait until the first report is written.
+    /// Writes the damage record once. Other threads that find damage at the same time wait until it
+    /// is written.
     fn record_damage(&self, damage: &str) {
         self.noted.get_or_init(|| self.write_damage_record(damage));
     }

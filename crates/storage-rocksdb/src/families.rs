@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use rocksdb::{BoundColumnFamily, DBWithThreadMode, MultiThreaded, Options};
 use self_cell::self_cell;
 
-/// RocksDB with families that can be replaced while it is open.
+/// The RocksDB type whose column families can be dropped and created while it is open.
 pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
 
 /// The handle of a family.
@@ -42,16 +42,16 @@ type CurrentFamilies<'a> = RwLock<Families<'a>>;
 
 self_cell! {
     /// An open database.
-    pub(crate) struct Store {
+    pub(crate) struct DbWithFamilies {
         owner: Db,
         #[not_covariant]
         dependent: CurrentFamilies,
     }
 }
 
-impl Store {
+impl DbWithFamilies {
     pub(crate) fn of(db: Db) -> Self {
-        Store::new(db, |db| RwLock::new(Families::of(db)))
+        DbWithFamilies::new(db, |db| RwLock::new(Families::of(db)))
     }
 
     /// The current handles of all families.
@@ -59,7 +59,7 @@ impl Store {
         self.with_dependent(|_, current| current.read().clone())
     }
 
-    /// Whether a view may hold the current handle of a family.
+    /// Whether an open view may still hold this column family's current handle.
     pub(crate) fn may_have_open_view(&self, family: Family) -> bool {
         self.with_dependent(|_, current| {
             let current = current.read();
@@ -69,8 +69,9 @@ impl Store {
         })
     }
 
-    /// Replaces a family with an empty one. After a crash between drop and create, the next start
-    /// creates it. Calls must not overlap, and none may follow a failed call.
+    /// Replaces a column family with an empty one. If the process crashes between dropping and
+    /// creating the family, the next start creates it. Calls must not overlap, and no call may
+    /// follow a failed one.
     pub(crate) fn recreate(&self, family: Family, options: &Options) -> Result<(), rocksdb::Error> {
         self.with_dependent(|db, current| {
             db.drop_cf(family.name())?;
@@ -83,7 +84,7 @@ impl Store {
     }
 }
 
-impl Deref for Store {
+impl Deref for DbWithFamilies {
     type Target = Db;
 
     fn deref(&self) -> &Db {

@@ -14,16 +14,16 @@ pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
 }
 
 /// The size of a file system.
-pub(crate) struct Disk {
+pub(crate) struct DiskSpace {
     pub(crate) free_bytes: u64,
     pub(crate) total_bytes: u64,
 }
 
 /// The size of the file system that holds `path`.
-pub(crate) fn disk_at(path: &Path) -> Result<Disk, EngineError> {
+pub(crate) fn disk_space_at(path: &Path) -> Result<DiskSpace, EngineError> {
     let stat = rustix::fs::statvfs(path)
         .map_err(|error| io_error("reading the size of the file system", path, &error.into()))?;
-    Ok(Disk {
+    Ok(DiskSpace {
         // The free space excludes the blocks reserved for the superuser.
         free_bytes: stat.f_bavail * stat.f_frsize,
         total_bytes: stat.f_blocks * stat.f_frsize,

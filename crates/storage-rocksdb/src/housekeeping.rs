@@ -14,9 +14,11 @@ use crate::{erasure, open_files, syncer, usage};
 
 /// How often the size of the cache is adjusted.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of ticks between two queries of the file system and RocksDB (one *round*).
+/// The number of ticks between two runs of the periodic tasks, which query the file system and
+/// RocksDB.
 const TICKS_PER_PERIODIC_RUN: u32 = 20;
-/// Number of rounds in an hour. Old files are checked, and warnings are repeated, once an hour.
+/// The number of runs of the periodic tasks per hour. Old files are checked, and warnings are
+/// repeated, once an hour.
 const PERIODIC_RUNS_PER_HOUR: u64 = 720;
 
 /// The housekeeping thread. Dropping this value stops it.
@@ -84,9 +86,9 @@ fn run_periodic_tasks(core: &SharedDatabase) {
 }
 
 /// Reports compactions that failed because the disk was full. RocksDB then stops compacting but
-/// continues to serve. This node continues, too, because its peers' disks are probably as full, but
-/// an operator must be told. Other background errors, a failed flush or damage found by a
-/// compaction, make the next write fail, which stops the engine.
+/// continues to serve. This node continues, too, because its peers' disks are probably just as
+/// full, but an operator must be told. Other background errors (a failed flush, or damage found by
+/// a compaction) make the next write fail, which stops the engine.
 fn report_background_errors(core: &SharedDatabase, before: &mut u64) {
     let now = usage::background_errors(core);
     if now > *before {

@@ -31,8 +31,8 @@ use rocksdb::{DBRecoveryMode, IteratorMode, Options, ReadOptions};
 use crate::database::SharedDatabase;
 use crate::engine::RocksEngine;
 use crate::families::{Db, Handle};
-use crate::file_system::{disk_at, sync_directory};
-use crate::scan::{READAHEAD_BYTES, next_key};
+use crate::file_system::{disk_space_at, sync_directory};
+use crate::scan::{FULL_SCAN_READAHEAD_BYTES, next_key};
 
 /// The directory of all kept views (named checkpoints that survive a restart), in the data
 /// directory.
@@ -46,22 +46,22 @@ const OPEN_FILES_MAX: i32 = 48;
 /// The directories of the kept views.
 pub(crate) struct KeptDirectories {
     root: PathBuf,
-    /// For each opened view, a flag shared with its readers that says whether it was released. The
-    /// lock is held while view directories are created or deleted.
+    /// For each opened view, a flag shared with its readers that says whether the view was
+    /// released. This mutex is also held while view directories are created or deleted.
     opened: Mutex<OpenViews>,
 }
 
 type OpenViews = BTreeMap<String, Arc<AtomicBool>>;
 
 impl KeptDirectories {
-    /// Finds the kept views in a data directory. It releases those that cost too much space now,
-    /// because opening the store needs free space.
+    /// Finds the kept views (named checkpoints) in a data directory. It immediately releases those
+    /// that pin too much disk space, because opening the store needs free space.
     pub(crate) fn find(data_directory: &Path) -> Result<Self, EngineError> {
         let kept = KeptDirectories {
             root: data_directory.join(KEPT_VIEWS_DIRECTORY),
             opened: Mutex::default(),
         };
-        let disk = disk_at(data_directory)?;
+        let disk = disk_space_at(data_directory)?;
         let usage = Usage {
             disk_free_bytes: Some(disk.free_bytes),
             disk_total_bytes: Some(disk.total_bytes),
@@ -84,12 +84,13 @@ impl KeptDirectories {
             let name = directory.file_name().to_string_lossy().into_owned();
             let mark = directory.path().join(MARKER_FILE);
             if opened.contains_key(&name) {
-                // A failure is ignored: at worst, the view is released too early.
+                // Ignore a failure to update the marker's time: at worst, the view is released too
+                // early.
                 let _ = set_modified_time(&mark, now);
             }
             let idle = match fs::metadata(&mark).and_then(|mark| mark.modified()) {
-                // If the clock was set back, the marker's time is in the future. Then the absolute
-                // difference counts.
+                // If the clock was set back, the marker's time is in the future. The absolute
+                // difference is then used as the idle time.
                 Ok(open) => now.duration_since(open).unwrap_or_else(|ahead| ahead.duration()),
                 Err(_) => Duration::MAX,
             };
@@ -106,7 +107,8 @@ impl KeptDirectories {
         }
     }
 
-    /// Calls `look` with the directory of all views, while none is created or released.
+    /// Calls `look` with the directory that contains all kept views. No view is created or released
+    /// during the call.
     pub(crate) fn with_views_locked<T>(&self, look: impl FnOnce(&Path) -> T) -> T {
         let _opened = self.opened.lock();
         look(&self.root)
@@ -118,7 +120,7 @@ impl KeptDirectories {
         let files = list_directory(&self.root).flat_map(|view| list_directory(&view.path()));
         let pinned = files.filter(|file| !store.join(file.file_name()).exists());
         let sizes = pinned.filter_map(|file| file.metadata().ok());
-        // Several views may share a file.
+        // Divide by the number of hard links, because several views may share a file.
         sizes.map(|file| file.len() / file.nlink().max(1)).sum()
     }
 
@@ -156,14 +158,15 @@ fn set_modified_time(mark: &Path, now: SystemTime) -> io::Result<()> {
     File::options().write(true).open(mark)?.set_modified(now)
 }
 
-fn open(core: &Arc<SharedDatabase>, opened: &mut OpenViews, name: &str) -> io::Result<Option<Box<dyn View>>> {
+fn open_kept_view(core: &Arc<SharedDatabase>, opened: &mut OpenViews, name: &str) -> io::Result<Option<Box<dyn View>>> {
     let directory = core.kept.root.join(name);
     match set_modified_time(&directory.join(MARKER_FILE), SystemTime::now()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     }
     let mut options = Options::default();
-    // The log was copied while it was being written, so it may end within a batch.
+    // The checkpoint copied the write-ahead log while it was being written, so the copy may end in
+    // the middle of a batch.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_skip_stats_update_on_db_open(true);
@@ -178,7 +181,7 @@ fn open(core: &Arc<SharedDatabase>, opened: &mut OpenViews, name: &str) -> io::R
 }
 
 /// Runs `work` for the named view on a blocking thread.
-async fn with_view<T: Send + 'static>(
+async fn run_view_task<T: Send + 'static>(
     core: &Arc<SharedDatabase>,
     name: &str,
     work: fn(&Arc<SharedDatabase>, &mut OpenViews, &str) -> io::Result<T>,
@@ -196,24 +199,24 @@ async fn with_view<T: Send + 'static>(
 #[async_trait]
 impl KeptViews for RocksEngine {
     async fn keep(&self, name: &str) -> Result<Box<dyn View>, EngineError> {
-        let kept = with_view(&self.core, name, |core, opened, name| {
-            // Exclude ingests. A checkpoint lists the tables and then copies the log. With an
-            // ingest in between, it would contain the batch that completes a snapshot install, but
-            // not all of its tables.
+        let kept = run_view_task(&self.core, name, |core, opened, name| {
+            // Block ingests during the checkpoint, which lists the tables and then copies the
+            // write-ahead log. With an ingest in between, the checkpoint would contain the batch
+            // that completes a Raft snapshot's installation, but not all of the snapshot's tables.
             let among_writers = core.writers.read();
             core.kept.create(opened, &core.db, name)?;
             drop(among_writers);
-            open(core, opened, name)
+            open_kept_view(core, opened, name)
         });
         kept.await?.ok_or_else(released)
     }
 
     async fn open(&self, name: &str) -> Result<Option<Box<dyn View>>, EngineError> {
-        with_view(&self.core, name, open).await
+        run_view_task(&self.core, name, open_kept_view).await
     }
 
     async fn release(&self, name: &str) -> Result<(), EngineError> {
-        with_view(&self.core, name, |core, opened, name| {
+        run_view_task(&self.core, name, |core, opened, name| {
             core.kept.delete(opened, name)
         })
         .await
@@ -227,7 +230,7 @@ struct KeptView {
 }
 
 impl KeptView {
-    /// The handle of a family, if the view may still be read.
+    /// The handle of a column family. Fails if this view can no longer be read.
     fn handle(&self, family: Family) -> Result<Handle<'_>, EngineError> {
         self.core.failure_state.check()?;
         let handle = self.db.cf_handle(family.name());
@@ -276,7 +279,7 @@ impl View for KeptView {
         let mut options = ReadOptions::default();
         // Each row is read only once, so it must not evict the blocks that requests need.
         options.fill_cache(false);
-        options.set_readahead_size(READAHEAD_BYTES);
+        options.set_readahead_size(FULL_SCAN_READAHEAD_BYTES);
         match upper {
             Some(upper) if lower >= upper => return Box::new(std::iter::empty()),
             Some(upper) => options.set_iterate_upper_bound(upper),

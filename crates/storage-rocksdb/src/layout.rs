@@ -16,7 +16,7 @@ use crate::file_system::sync_directory;
 use crate::set_aside::{DAMAGED_DATA_DIRECTORY, NEW_ID_FILE};
 use crate::sync_mark::SyncMark;
 
-/// The layout that this release writes and reads.
+/// The version of the data directory's layout that this release writes and reads.
 const FORMAT: u32 = 1;
 
 /// The file in which a process records damage for the next one.
@@ -82,8 +82,8 @@ impl Layout {
         db_directory(&self.root)
     }
 
-    /// The directory of the staged tables. It is on the same file system as `db`, so that they can
-    /// be hard-linked.
+    /// The directory of the staged tables, which a bulk load has written for ingestion. It is on
+    /// the same file system as `db`, so that the tables can be hard-linked.
     pub(crate) fn staged_directory(&self) -> PathBuf {
         self.root.join("staged")
     }
@@ -138,8 +138,9 @@ fn sync_mark_file(root: &Path) -> PathBuf {
     root.join("synced")
 }
 
-/// Turns a directory into a data directory whose log is durable up to a sequence number. Its `db`
-/// may exist already (for a checkpoint) or be created later (for a new node, with sequence 0).
+/// Initializes `root` as a data directory, and records that its write-ahead log is durable up to
+/// the sequence number `synced_through`. The subdirectory `db` may already exist (for a
+/// checkpoint), or be created later (for a new node, with sequence number 0).
 pub(crate) fn init_directory(root: &Path, synced_through: u64) -> Result<(), EngineError> {
     let operation = "laying out the data directory";
     SyncMark::create(&sync_mark_file(root), synced_through)?;
@@ -201,8 +202,9 @@ pub(crate) fn lock(root: &Path) -> Result<Lock, EngineError> {
         .set_len(0)
         .and_then(|()| writeln!(file, "{}", std::process::id()));
     match named {
-        // A full disk must not prevent the start, and the lock works without the process id. The
-        // ballast, which would free some space, is deleted only later.
+        // Ignore a failure to write the process ID to a full disk: the node must still start, and
+        // the lock works without the ID. The ballast file, which would free some space, is deleted
+        // only later.
         Err(error) if is_disk_full_message(&error.to_string()) => Ok(Lock(file)),
         named => named.map_err(fail).map(|()| Lock(file)),
     }
@@ -226,8 +228,8 @@ fn read_format(root: &Path) -> Result<Option<u32>, EngineError> {
         .ok_or_else(|| damage_error(&path, "does not contain a format version"))
 }
 
-/// Without `FORMAT`, a directory may contain what an interrupted first start left, and damaged data
-/// that was set aside, but nothing else.
+/// Fails if a directory without a `FORMAT` file contains unknown files. It may contain only the
+/// leftovers of an interrupted first start, and damaged data that was set aside.
 fn refuse_unknown_files(root: &Path) -> Result<(), EngineError> {
     if db_directory(root).exists() {
         return Err(damage_error(
@@ -267,7 +269,7 @@ fn refuse_unknown_files(root: &Path) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// An error that is not damage: the directory is fine, but this process must not use it.
+/// The error for a data directory that is not damaged, but that this process must not use.
 fn unusable_error(message: String) -> EngineError {
     EngineError::Io {
         operation: "opening the data directory",

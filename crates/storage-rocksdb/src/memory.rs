@@ -29,7 +29,8 @@ impl CacheSize {
         }
     }
 
-    /// Moves the cache size one step toward what fits the budget.
+    /// Grows or shrinks the block cache by one step, toward the size at which the process fits its
+    /// memory budget.
     pub(crate) fn adjust(&mut self, cache: &Cache) {
         let bytes =
             resident_bytes().map_or(self.bytes, |resident| self.next_size(resident, cache.get_usage()));

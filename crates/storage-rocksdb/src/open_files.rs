@@ -22,7 +22,8 @@ pub(crate) fn open_tables_max() -> i32 {
     i32::try_from(open_file_limit() / 2).unwrap_or(i32::MAX)
 }
 
-/// What to tell an operator if a store with this many tables and blob files cannot keep them open.
+/// A warning for the operator if the open-file limit is too low to keep `files` tables and blob
+/// files open.
 pub(crate) fn limit_warning(files: u64) -> Option<String> {
     limit_warning_for(open_file_limit(), files)
 }
@@ -37,7 +38,8 @@ fn limit_warning_for(limit: u64, files: u64) -> Option<String> {
     })
 }
 
-/// What to do about this failure of the operating system, if the process had too many open files.
+/// The advice for the operator, if this operating system error says that the process has too many
+/// open files.
 pub(crate) fn limit_remedy(message: &str) -> Option<String> {
     // "Too many open files in system" refers to the system-wide limit instead.
     let is_reached = is_too_many_files_message(message) && !message.contains("files in system");

@@ -1,4 +1,5 @@
-//! Opens the tables of point reads after a start, and says when all of them are open.
+//! Opens the table files that serve point reads after a start, and reports when all of them are
+//! open.
 //!
 //! RocksDB opens a new table as soon as it has written it, but an older table only at the first
 //! read. While one thread opens a table, the table's other readers wait for a lock. So runtime
@@ -14,7 +15,7 @@ use crate::database::SharedDatabase;
 use crate::open_files::open_tables_max;
 
 /// The families whose rows requests read by key.
-const FAMILIES: [Family; 6] = [
+const POINT_READ_FAMILIES: [Family; 6] = [
     Family::Account,
     Family::Credential,
     Family::Activity,
@@ -22,36 +23,38 @@ const FAMILIES: [Family; 6] = [
     Family::Request,
     Family::Meta,
 ];
-/// How long one step may continue to open tables. Its thread has other work, too.
-const STEP_TIME: Duration = Duration::from_millis(100);
+/// The time limit for one step of opening tables. The housekeeping thread, which runs the steps,
+/// has other work too.
+const STEP_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// Whether the tables of [`FAMILIES`] are open.
+/// Whether the tables of [`POINT_READ_FAMILIES`] are open.
 #[derive(Default)]
 pub(crate) struct OpenTables(AtomicBool);
 
 impl OpenTables {
-    /// Whether a read of this family needs to open no file.
-    pub(crate) fn cover(&self, family: Family) -> bool {
-        self.0.load(Ordering::Relaxed) && FAMILIES.contains(&family)
+    /// Whether all tables of this family are open, so that a read does not have to open a file.
+    pub(crate) fn are_all_open(&self, family: Family) -> bool {
+        self.0.load(Ordering::Relaxed) && POINT_READ_FAMILIES.contains(&family)
     }
 }
 
 /// Opens the tables, in steps.
 #[derive(Default)]
 pub(crate) struct TableOpener {
-    /// The first key of each table that is left to open. `None`: the tables are not listed.
+    /// The first key of each table that is not open yet. `None` until the tables have been listed.
     remaining: Option<Vec<(Family, Vec<u8>)>>,
     has_failed: bool,
 }
 
 impl TableOpener {
-    /// Takes the next step in a store that has this many files. A failure ends all steps, but does
-    /// not stop the engine: a request or the scrubbing finds a damaged table too, and reports it.
+    /// Opens some more tables. `files` is the store's number of tables and blob files. A failure
+    /// ends the opening, but does not stop the engine: a request or the scrubber will also find a
+    /// damaged table, and report it.
     pub(crate) fn step(&mut self, core: &SharedDatabase, files: u64) {
         if self.has_failed {
             return;
         }
-        let are_open = self.open_more(core, files).unwrap_or_else(|error| {
+        let are_open = self.open_more_tables(core, files).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot open a table, so uncached reads cost more until a restart");
             self.has_failed = true;
             false
@@ -59,9 +62,11 @@ impl TableOpener {
         core.open_tables.0.store(are_open, Ordering::Relaxed);
     }
 
-    /// Returns whether all tables are open now, and will stay so.
-    fn open_more(&mut self, core: &SharedDatabase, files: u64) -> Result<bool, rocksdb::Error> {
-        // RocksDB opens ingested tables only while three quarters of its limit are free.
+    /// Opens tables for up to [`STEP_TIME_MAX`]. Returns whether all tables are now open and will
+    /// stay open.
+    fn open_more_tables(&mut self, core: &SharedDatabase, files: u64) -> Result<bool, rocksdb::Error> {
+        // RocksDB opens ingested tables right away only while it uses at most a quarter of its
+        // open-file limit.
         if files > u64::from(open_tables_max().unsigned_abs() / 4) {
             self.remaining = None;
             return Ok(false);
@@ -69,10 +74,10 @@ impl TableOpener {
         let remaining = match &mut self.remaining {
             Some(remaining) => remaining,
             None if has_account_blobs(core)? => return Ok(false),
-            None => self.remaining.insert(first_keys(core)?),
+            None => self.remaining.insert(first_key_of_each_table(core)?),
         };
         let began = Instant::now();
-        while began.elapsed() < STEP_TIME
+        while began.elapsed() < STEP_TIME_MAX
             && let Some((family, key)) = remaining.pop()
         {
             open_tables_at(core, family, &key)?;
@@ -90,9 +95,9 @@ fn has_account_blobs(core: &SharedDatabase) -> Result<bool, rocksdb::Error> {
     Ok(files != Some(0))
 }
 
-fn first_keys(core: &SharedDatabase) -> Result<Vec<(Family, Vec<u8>)>, rocksdb::Error> {
+fn first_key_of_each_table(core: &SharedDatabase) -> Result<Vec<(Family, Vec<u8>)>, rocksdb::Error> {
     let tables = core.db.live_files()?.into_iter().filter_map(|table| {
-        let family = FAMILIES
+        let family = POINT_READ_FAMILIES
             .into_iter()
             .find(|one| one.name() == table.column_family_name)?;
         Some((family, table.start_key.unwrap_or_default()))
@@ -100,7 +105,8 @@ fn first_keys(core: &SharedDatabase) -> Result<Vec<(Family, Vec<u8>)>, rocksdb::
     Ok(tables.collect())
 }
 
-/// Opens all tables whose range includes this key. A get would stop at the newest that has it.
+/// Opens all tables whose key range includes `key`, by seeking an iterator to it. A point lookup
+/// would stop at the newest table that has the key.
 fn open_tables_at(core: &SharedDatabase, family: Family, key: &[u8]) -> Result<(), rocksdb::Error> {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound([key, b"\0"].concat());

@@ -6,7 +6,7 @@
 //!
 //! RocksDB can read from its own cache only, or from files, and its C API cannot replace its file
 //! system. So this module defines `pread` and `open`, and the linker binds RocksDB to them. Usually
-//! they call their 64-bit twins in the C library. Within [`without_waiting`], `pread` uses
+//! they call `pread64` and `open64` of the C library. Within [`without_disk_wait`], `pread` uses
 //! `RWF_NOWAIT`, and `open` fails. RocksDB passes such an error to the reader, and keeps working.
 #![expect(unsafe_code, reason = "these are functions of the C library")]
 
@@ -15,31 +15,34 @@ use std::ffi::{c_char, c_int, c_void};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 thread_local! {
-    /// Whether this thread is within [`without_waiting`].
+    /// Whether this thread is within [`without_disk_wait`].
     static MUST_NOT_WAIT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether RocksDB has called [`pread`]. A library that was built with other flags may not.
-static IS_BOUND: AtomicBool = AtomicBool::new(false);
-/// The reads in progress that may wait for the disk.
-static WAITING_READS: AtomicUsize = AtomicUsize::new(0);
+/// Whether RocksDB has called this module's [`pread`]. A RocksDB library that was built with other
+/// flags may bypass it.
+static IS_PREAD_INTERCEPTED: AtomicBool = AtomicBool::new(false);
+/// The number of reads in progress that are allowed to wait for the disk.
+static BLOCKING_READS_IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 
-/// Runs a RocksDB read that fails if it needs the disk. Its tables must be
-/// [open](crate::open_tables). `None`: it was not run, because it could wait nevertheless.
-pub(crate) fn without_waiting<T>(read: impl FnOnce() -> T) -> Option<T> {
-    struct Reset;
-    impl Drop for Reset {
+/// Runs a RocksDB read so that it fails instead of waiting for the disk. The tables that it reads
+/// must be [open](crate::open_tables). Returns `None` without running `read` if it might block
+/// anyway.
+pub(crate) fn without_disk_wait<T>(read: impl FnOnce() -> T) -> Option<T> {
+    struct AllowWaitOnDrop;
+    impl Drop for AllowWaitOnDrop {
         fn drop(&mut self) {
             MUST_NOT_WAIT.set(false);
         }
     }
-    // Some kernels begin to read a missing page. If the disk stalls, such reads would fill its
-    // queue, and the next one would wait for room.
-    if !IS_BOUND.load(Ordering::Relaxed) || WAITING_READS.load(Ordering::Relaxed) > 0 {
+    // Give up while other reads may be waiting for the disk. Some kernels start reading a missing
+    // page even with `RWF_NOWAIT`. On a stalled disk, such reads would fill the disk's queue, and
+    // the next one would block.
+    if !IS_PREAD_INTERCEPTED.load(Ordering::Relaxed) || BLOCKING_READS_IN_FLIGHT.load(Ordering::Relaxed) > 0 {
         return None;
     }
     MUST_NOT_WAIT.set(true);
-    let _reset = Reset;
+    let _reset = AllowWaitOnDrop;
     Some(read())
 }
 
@@ -55,18 +58,19 @@ unsafe extern "C" fn pread(file: c_int, buffer: *mut c_void, bytes: usize, offse
         // SAFETY: `part` is the caller's buffer.
         return unsafe { libc::preadv2(file, &raw const part, 1, offset, libc::RWF_NOWAIT) };
     }
-    if !IS_BOUND.load(Ordering::Relaxed) {
-        IS_BOUND.store(true, Ordering::Relaxed);
+    if !IS_PREAD_INTERCEPTED.load(Ordering::Relaxed) {
+        IS_PREAD_INTERCEPTED.store(true, Ordering::Relaxed);
     }
-    WAITING_READS.fetch_add(1, Ordering::Relaxed);
+    BLOCKING_READS_IN_FLIGHT.fetch_add(1, Ordering::Relaxed);
     // SAFETY: both functions have the same contract.
     let read = unsafe { libc::pread64(file, buffer, bytes, offset) };
-    WAITING_READS.fetch_sub(1, Ordering::Relaxed);
+    BLOCKING_READS_IN_FLIGHT.fetch_sub(1, Ordering::Relaxed);
     read
 }
 
-/// The safeguard for a table that is not open after all. RocksDB ignores some failed reads while it
-/// opens a table, and would keep that table without its filter.
+/// Replaces `open(2)`, and fails within [`without_disk_wait`]. This is a safeguard in case a table
+/// is not open yet: RocksDB ignores some failed reads while it opens a table, and would keep that
+/// table without its Bloom filter.
 ///
 /// # Safety
 /// As for `open(2)`.

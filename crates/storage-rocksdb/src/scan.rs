@@ -21,7 +21,7 @@ const READ_AHEAD_BYTES_MAX: usize = 256 * 1024;
 
 /// The readahead for full scans. Without it, RocksDB reads each block of a few KiB separately, and
 /// relies on the page cache.
-pub(crate) const READAHEAD_BYTES: usize = 256 << 10;
+pub(crate) const FULL_SCAN_READAHEAD_BYTES: usize = 256 << 10;
 
 /// The smallest key above this one.
 pub(crate) fn next_key(key: &[u8]) -> Vec<u8> {
@@ -41,7 +41,8 @@ pub(crate) struct Scan<'v> {
     rows: Option<DBRawIteratorWithThreadMode<'v, Db>>,
     /// The last key that was read from memory.
     last: Option<Bytes>,
-    /// Number of rows to read from files next time. Zero until the scan needs a file.
+    /// The number of rows to read in the next read-ahead batch. It is zero until the scan needs a
+    /// disk read.
     stride: usize,
     ahead: VecDeque<Result<Row, EngineError>>,
     is_over: bool,
@@ -100,7 +101,7 @@ impl<'v> Scan<'v> {
         let mut options = ReadOptions::default();
         options.fill_cache(self.fills_cache);
         if !self.fills_cache {
-            options.set_readahead_size(READAHEAD_BYTES);
+            options.set_readahead_size(FULL_SCAN_READAHEAD_BYTES);
         }
         if self.stride == 0 && !may_block() {
             options.set_read_tier(ReadTier::BlockCache);
@@ -137,7 +138,7 @@ impl<'v> Scan<'v> {
 
     /// Converts the result of an iterator step into the scan's next item. Anything but a row ends
     /// the scan.
-    fn scan_item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
+    fn finish_step(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
         self.is_over = !matches!(step, Ok(Some(_)));
         let failed = |error| {
             self.core
@@ -165,7 +166,7 @@ impl<'v> Scan<'v> {
             if let Ok(Some((key, value))) = &step {
                 bytes += key.len() + value.len();
             }
-            let item = self.scan_item(step);
+            let item = self.finish_step(step);
             self.ahead.extend(item);
         }
         self.stride = (self.stride * 4).min(READ_AHEAD_ROWS_MAX);
@@ -183,7 +184,7 @@ impl Iterator for Scan<'_> {
                     if let Ok(Some((key, _))) = &step {
                         self.last = Some(key.clone());
                     }
-                    return self.scan_item(step);
+                    return self.finish_step(step);
                 }
             }
         }

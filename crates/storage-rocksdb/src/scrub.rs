@@ -5,7 +5,7 @@ use holdfast_types::Family;
 use rocksdb::ReadOptions;
 
 use crate::database::SharedDatabase;
-use crate::scan::{READAHEAD_BYTES, next_key};
+use crate::scan::{FULL_SCAN_READAHEAD_BYTES, next_key};
 
 /// Reads about `bytes_max` bytes of rows from this key on. The block cache stays as it is, so that
 /// other reads stay fast. Blocks in the cache are not read from disk again.
@@ -18,7 +18,7 @@ pub(crate) fn check_rows(
     core.failure_state.check()?;
     let mut options = ReadOptions::default();
     options.fill_cache(false);
-    options.set_readahead_size(READAHEAD_BYTES);
+    options.set_readahead_size(FULL_SCAN_READAHEAD_BYTES);
     // The handle must outlive the iterator, also if the family is cleared.
     let handle = core.handle(family);
     let mut rows = core.db.raw_iterator_cf_opt(&handle, options);

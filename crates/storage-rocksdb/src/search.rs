@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 
 use aho_corasick::AhoCorasick;
 
-/// The byte that follows a block that is compressed with LZ4.
-const LZ4: u8 = 4;
+/// The compression type that RocksDB writes after an LZ4-compressed block.
+const LZ4_BLOCK_TYPE: u8 = 4;
 /// The size of a block in a log or a manifest.
 const LOG_BLOCK_LEN: usize = 32 * 1024;
 /// The longest key whose shared prefix is reconstructed. In longer keys, only the stored suffix is
@@ -58,7 +58,8 @@ fn list_directory(directory: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
 }
 
-/// Calls `search` with a file's bytes, and with all that can be unpacked from them.
+/// Calls `search` with a file's raw bytes, and with all data that can be decompressed or
+/// reassembled from them.
 fn search_decoded_forms(path: &Path, bytes: &[u8], search: &mut dyn FnMut(&[u8])) {
     search(bytes);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -101,7 +102,8 @@ fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
     }
 }
 
-/// Consumes an entry, and returns the length of its shared prefix and the rest of its key.
+/// Consumes one entry of a table block. Returns the length of the prefix that its key shares with
+/// the previous key, and the rest of its key.
 fn read_entry<'b>(rest: &mut &'b [u8]) -> Option<(usize, &'b [u8])> {
     let (shared, own_len, value_len) = (read_varint(rest)?, read_varint(rest)?, read_varint(rest)?);
     let own = rest.split_off(..own_len).filter(|_| own_len <= KEY_LEN_MAX)?;
@@ -131,7 +133,7 @@ fn decompress(mut rest: &[u8]) -> Option<Vec<u8>> {
         let literal_len = read_lz4_length(token >> 4, &mut rest)?;
         block.extend_from_slice(rest.split_off(..literal_len)?);
         if block.len() >= size {
-            return (block.len() == size && rest.first() == Some(&LZ4)).then_some(block);
+            return (block.len() == size && rest.first() == Some(&LZ4_BLOCK_TYPE)).then_some(block);
         }
         let distance = u16::from_le_bytes(rest.split_off(..2)?.try_into().ok()?);
         let from = block
@@ -144,7 +146,8 @@ fn decompress(mut rest: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// A length of LZ4: four bits, to which further bytes are added if all four are set.
+/// Decodes an LZ4 length. It starts as a four-bit value, and further bytes are added to it if all
+/// four bits are set.
 fn read_lz4_length(bits: u8, rest: &mut &[u8]) -> Option<usize> {
     let (mut length, mut continues) = (usize::from(bits), bits == 0x0f);
     while continues {

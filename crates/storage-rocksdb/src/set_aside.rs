@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use holdfast_storage::engine::EngineError;
 
 use crate::errors::{DAMAGE_REMEDY, io_error};
-use crate::file_system::{disk_at, sync_directory};
+use crate::file_system::{disk_space_at, sync_directory};
 use crate::layout::{self, DAMAGE_RECORD_FILE};
 
 /// The file with the ID that the node uses since its damaged data was moved aside.
@@ -24,7 +24,7 @@ pub(crate) const NEW_ID_FILE: &str = "REBUILT";
 pub(crate) const DAMAGED_DATA_DIRECTORY: &str = "damaged";
 /// The file that holds the node's new ID while the damaged data is being moved.
 const PENDING_ID_FILE: &str = "REBUILT.new";
-/// The entries that are not moved aside.
+/// The entries of the data directory that stay in place when damaged data is moved aside.
 const UNMOVED_ENTRIES: [&str; 4] = ["LOCK", "lost+found", PENDING_ID_FILE, DAMAGED_DATA_DIRECTORY];
 /// The subdirectories that hold most of the damaged data.
 const STORE_DIRECTORIES: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS_DIRECTORY];
@@ -58,7 +58,8 @@ impl QuarantinedData {
             .any(|store| self.directory().join(store).exists())
     }
 
-    /// Whether a process has found damage in the data that is in use.
+    /// Whether a process has recorded damage in the node's current data, as opposed to the data
+    /// that was set aside.
     pub fn is_damage_recorded(&self) -> bool {
         self.root.join(DAMAGE_RECORD_FILE).exists()
     }
@@ -83,7 +84,7 @@ impl QuarantinedData {
             sync_directory(&self.root)?;
             self.finish_move()
         };
-        begin().map_err(|error| self.error(&error))
+        begin().map_err(|error| self.to_engine_error(&error))
     }
 
     /// Moves the damaged data, and then puts the pending node ID into effect. The directory must be
@@ -107,44 +108,44 @@ impl QuarantinedData {
         sync_directory(&self.root)
     }
 
-    /// The ID most recently passed to [`begin`](Self::begin). `None`: no data was ever set aside
-    /// here. If a crash interrupted `begin`, this completes it.
+    /// The node ID most recently passed to [`begin`](Self::begin), or `None` if no data was ever
+    /// set aside here. If a crash interrupted `begin`, this call completes the move.
     pub fn new_id(&self) -> Result<Option<String>, EngineError> {
-        let read = |name: &str| read_line(&self.root.join(name)).map_err(|error| self.error(&error));
+        let read = |name: &str| read_line(&self.root.join(name)).map_err(|error| self.to_engine_error(&error));
         // An incomplete pending ID file is ignored: it stems from a crash before anything was
         // moved.
         if read(PENDING_ID_FILE)?.is_some() {
             let _lock = layout::lock(&self.root)?;
-            self.finish_move().map_err(|error| self.error(&error))?;
+            self.finish_move().map_err(|error| self.to_engine_error(&error))?;
         }
         read(NEW_ID_FILE)
     }
 
     /// The size of the damaged data, bytes.
     pub fn bytes(&self) -> Result<u64, EngineError> {
-        total_bytes(&self.directory()).map_err(|error| self.error(&error))
+        total_bytes(&self.directory()).map_err(|error| self.to_engine_error(&error))
     }
 
     /// Deletes the damaged store's data files if less than `free_bytes_min` is free on the disk,
     /// and returns whether it did. The directory remains, with the record of the damage.
     pub fn make_room(&self, free_bytes_min: u64) -> Result<bool, EngineError> {
         let stores = STORE_DIRECTORIES.map(|store| self.directory().join(store));
-        if !self.has_rows() || disk_at(&self.root)?.free_bytes >= free_bytes_min {
+        if !self.has_rows() || disk_space_at(&self.root)?.free_bytes >= free_bytes_min {
             return Ok(false);
         }
         for store in stores.iter().filter(|store| store.exists()) {
-            fs::remove_dir_all(store).map_err(|error| self.error(&error))?;
+            fs::remove_dir_all(store).map_err(|error| self.to_engine_error(&error))?;
         }
         Ok(true)
     }
 
-    fn error(&self, error: &io::Error) -> EngineError {
+    fn to_engine_error(&self, error: &io::Error) -> EngineError {
         io_error("setting damaged data aside", &self.root, error)
     }
 }
 
-/// The part of a message about damage that says what was found, without the advice to replace the
-/// node.
+/// Removes the advice to replace the node from an error message about damage, and keeps the
+/// description of the damage.
 pub fn strip_replacement_advice(message: &str) -> &str {
     let found = message.split(DAMAGE_REMEDY).next().unwrap_or(message);
     found.trim_end().trim_end_matches('.')

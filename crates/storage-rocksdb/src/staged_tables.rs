@@ -25,19 +25,19 @@ use crate::{RocksEngine, bulk_operations};
 const TABLE_EXTENSION: &str = "sst";
 const METADATA_EXTENSION: &str = "note";
 
-/// The maximum size of a staged table. Larger ones would save few files, and an interrupted load
-/// loses those that are being built.
+/// The maximum size of a staged table. Larger tables would hardly reduce the number of files, and
+/// an interrupted bulk load loses the tables that are still being built.
 const TABLE_BYTES_MAX: u64 = 256 << 20;
-/// The maximum number of tables built at once. Building a table takes a few times as long as
-/// reading its rows. So one sender cannot keep more threads than this busy.
+/// The maximum number of tables that are built concurrently. Building a table takes only a few
+/// times as long as reading its rows, so a single sender of rows cannot keep more threads busy.
 const TABLES_AT_ONCE_MAX: usize = 8;
 
-/// The staging limits for a memory budget. Buffered rows may use a quarter of it, the part reserved
-/// for the memtables, which are idle during a load.
-pub(crate) fn limits(memory_budget_bytes: u64) -> StagingLimits {
+/// Computes the bulk load limits for a memory budget. Buffered rows may use the quarter of the
+/// budget that is reserved for memtables, because those are idle during a bulk load.
+pub(crate) fn limits_for_budget(memory_budget_bytes: u64) -> StagingLimits {
     let cpus = available_parallelism().map_or(2, usize::from);
     let tables_at_once = cpus.clamp(2, TABLES_AT_ONCE_MAX);
-    // Divide by one more than the tables being built, for the table whose rows are still being
+    // Leave room for one more table than are being built: the one whose rows are still being
     // buffered.
     let table_bytes = memory_budget_bytes / 4 / (tables_at_once as u64 + 1);
     StagingLimits {
@@ -134,7 +134,7 @@ fn staged_file_path(core: &SharedDatabase, number: u64, extension: &str) -> Path
         .join(format!("{number}.{extension}"))
 }
 
-/// Does work in the directory of the staged tables. A failure stops the engine.
+/// Calls `work` with the directory of the staged tables. A failure stops the engine.
 fn in_staging_directory<T>(
     core: &SharedDatabase,
     operation: &'static str,
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn the_rows_in_memory_stay_within_the_budget() {
         for budget in [64 << 20, 512 << 20, 100 << 30] {
-            let limits = limits(budget);
+            let limits = limits_for_budget(budget);
             assert!((limits.table_bytes * (limits.tables_at_once + 1)) as u64 <= budget / 4);
         }
     }

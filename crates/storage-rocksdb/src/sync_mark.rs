@@ -23,8 +23,8 @@ use parking_lot::Mutex;
 
 use crate::errors::{damage_error, io_error, with_remedy};
 
-/// The distance between the two slots: one page, which is at least as large as what a disk writes
-/// atomically.
+/// The distance between the two slots of the mark file: one page, which is at least a disk's unit
+/// of atomic writes.
 const SLOT_STRIDE: u64 = 4096;
 
 /// The length of a slot: magic (8 bytes), counter (8), sequence (8), and their CRC-32 (4).
@@ -41,8 +41,8 @@ pub(crate) struct SyncMark {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Slot {
-    /// A number that rises each time the mark is raised. The slot with the higher counter is the
-    /// newer one; the other is written next.
+    /// A counter that increases with each write of the mark. The slot with the higher counter is
+    /// the newer one, and the other slot is overwritten next.
     counter: u64,
     sequence: u64,
 }
@@ -92,7 +92,8 @@ impl SyncMark {
         self.last.lock().sequence
     }
 
-    /// Raises the mark; a lower sequence changes nothing. Not synced: see [`SyncMark::sync`].
+    /// Records that the write-ahead log is durable up to `sequence`, unless a higher number is
+    /// already recorded. The record itself is durable only after [`SyncMark::sync`].
     pub(crate) fn raise(&self, sequence: u64) -> Result<(), EngineError> {
         let mut last = self.last.lock();
         if sequence <= last.sequence {
@@ -109,7 +110,7 @@ impl SyncMark {
         Ok(())
     }
 
-    /// Makes the mark itself durable.
+    /// Syncs the mark file, so that the recorded sequence number survives a power failure.
     pub(crate) fn sync(&self) -> Result<(), EngineError> {
         self.file
             .sync_data()

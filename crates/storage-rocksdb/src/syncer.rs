@@ -30,8 +30,9 @@ struct Waiter {
     answer: oneshot::Sender<Result<Seq, EngineError>>,
 }
 
-/// The threads that sync the log and the mark. Dropping this value waits for the sync in progress
-/// and for a last sync of the mark.
+/// The threads that sync the write-ahead log and the sync mark file, which records how far that log
+/// is durable. Dropping this value waits for the sync in progress, and for a last sync of the mark
+/// file.
 pub(crate) struct Syncer {
     /// Callers that wait for a sync. The channel needs no bound, because each caller sends one
     /// waiter at a time. `None` only while dropping.
@@ -44,8 +45,8 @@ impl Syncer {
     /// Starts the threads.
     pub(crate) fn start(core: &Arc<SharedDatabase>) -> Result<Self, EngineError> {
         let (waiters, queue) = mpsc::channel();
-        // Wakes the thread that syncs the mark file after the mark was raised. The channel buffers
-        // one wake-up, so the last raise is always followed by a sync.
+        // This channel wakes the thread that syncs the mark file. It buffers one wake-up, so the
+        // last update of the mark is always followed by a sync.
         let (nudge, nudges) = mpsc::sync_channel(1);
         let fail_next = Arc::new(AtomicBool::new(false));
         let log = {
@@ -160,7 +161,7 @@ fn sync_once(core: &SharedDatabase, fail_next: &AtomicBool) -> Result<Seq, Engin
     }
     core.db
         .flush_wal(true)
-        .map_err(|error| sync_failed(core, &error))?;
+        .map_err(|error| stop_on_sync_error(core, &error))?;
     handle!(histogram ENGINE_SYNC_SECONDS).record(started.elapsed());
     core.mark
         .raise(sequence)
@@ -169,9 +170,9 @@ fn sync_once(core: &SharedDatabase, fail_next: &AtomicBool) -> Result<Seq, Engin
 }
 
 /// Stops the engine after a failed sync. If the sync error only refers to an earlier failed write,
-/// this waits for the writing thread to report the cause. Operators need it: a full disk is no
-/// reason to replace the node.
-fn sync_failed(core: &SharedDatabase, error: &rocksdb::Error) -> EngineError {
+/// this waits for the writing thread to report the cause. Operators need the cause, because a full
+/// disk is no reason to replace the node.
+fn stop_on_sync_error(core: &SharedDatabase, error: &rocksdb::Error) -> EngineError {
     if error.as_ref().contains("previous error") {
         for _ in 0..100 {
             if let Err(cause) = core.failure_state.check() {

@@ -63,16 +63,18 @@ const MIB: usize = 1 << 20;
 /// the time.
 const MEMORY_BUDGET_BYTES_MIN: usize = 32 * MIB;
 
-/// The minimum size of a cache shard. Each shard has its own lock and its own space. Memtables are
-/// charged in pieces of 256 KiB, which could displace all filters from a small shard.
-const SHARD_BYTES_MIN: usize = 4 * MIB;
+/// The minimum size of a block cache shard. Each shard has its own lock and capacity. Memtable
+/// memory is charged to the cache in pieces of 256 KiB, which could evict all Bloom filters from a
+/// small shard.
+const CACHE_SHARD_BYTES_MIN: usize = 4 * MIB;
 
-/// The size of the tables in the first level after level 0. On a disk that is mounted with
-/// `discard`, syncs wait while a table is deleted, for a time that grows with its size.
-const TABLE_BYTES: u64 = 16 << 20;
+/// The target size of the tables in the first level after level 0. It is small because, on a disk
+/// mounted with `discard`, deleting a table blocks syncs for a time that grows with the table's
+/// size.
+const BASE_TABLE_BYTES: u64 = 16 << 20;
 
 /// The maximum input size of one compaction.
-pub(crate) const COMPACTION_BYTES_MAX: u64 = 100 * TABLE_BYTES;
+pub(crate) const COMPACTION_BYTES_MAX: u64 = 100 * BASE_TABLE_BYTES;
 
 /// How many tables collect in level 0 before they are merged into the next level. All families are
 /// flushed together, so a table in level 0 is much smaller than a full memtable. With RocksDB's
@@ -90,8 +92,9 @@ const MEMTABLES_MAX: i32 = 7;
 /// and RocksDB's default of 20 would leave no margin for that.
 const LEVEL_0_SLOWDOWN_TRIGGER: i32 = 3 * LEVEL_0_COMPACTION_TRIGGER;
 
-/// The three backlogs for which RocksDB slows down writes: the property, its highest normal value,
-/// and a value just below the limit. The limit for pending compaction is 64 GiB.
+/// The three backlog measures on which RocksDB throttles writes. Each entry has a RocksDB property,
+/// its highest normal value, and a value just below RocksDB's limit. The limit for pending
+/// compaction is 64 GiB.
 pub(crate) const STALL_THRESHOLDS: [(&CStr, u64, u64); 3] = [
     (
         c"rocksdb.num-files-at-level0",
@@ -166,7 +169,7 @@ impl Tuning {
             .max(MEMORY_BUDGET_BYTES_MIN);
         let mut cache = LruCacheOptions::default();
         cache.set_capacity(budget);
-        cache.set_num_shard_bits((budget / SHARD_BYTES_MIN).ilog2().min(8).cast_signed());
+        cache.set_num_shard_bits((budget / CACHE_SHARD_BYTES_MIN).ilog2().min(8).cast_signed());
         let cache = Cache::new_lru_cache_opts(&cache);
         let buffer_bytes = budget / 4;
         Self {
@@ -186,8 +189,8 @@ impl Tuning {
     /// The database's options.
     pub(crate) fn database_options(&self, create: bool) -> Result<Options, rocksdb::Error> {
         // RocksDB starts a new manifest once the old one has doubled and has reached this size.
-        // Erasure compaction pads it up to that point. The `rocksdb` crate has no setter for the
-        // first option.
+        // Erasure compaction pads the manifest up to that point. `max_manifest_space_amp_pct` is
+        // set from a string, because the `rocksdb` crate has no setter for it.
         let mut options = Options::default().get_options_from_string("max_manifest_space_amp_pct=100")?;
         options.set_max_manifest_file_size(MIB / 4);
         // RocksDB has one thread pool per process, so the compaction priority set here applies to
@@ -208,8 +211,8 @@ impl Tuning {
         let threads = available_parallelism().map_or(2, usize::from);
         let threads = threads.clamp(2, BACKGROUND_THREADS_MAX) as u32;
         options.set_max_background_jobs(threads.cast_signed());
-        // Only one compaction at a time can empty level 0, and writers are slowed down if it is
-        // late. So several threads share its work.
+        // Only one compaction at a time can empty level 0, and RocksDB throttles writers if it
+        // falls behind. So split that compaction across several threads.
         options.set_max_subcompactions(threads.div_ceil(4));
         // Writes big tables to disk gradually, so that syncs of the log do not queue behind them.
         options.set_bytes_per_sync(MIB as u64);
@@ -268,7 +271,7 @@ impl Tuning {
             .get_options_from_string("uncache_aggressiveness=300")
             .expect("RocksDB knows this option");
         options.set_level_compaction_dynamic_level_bytes(true);
-        options.set_target_file_size_base(TABLE_BYTES);
+        options.set_target_file_size_base(BASE_TABLE_BYTES);
         options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
         options.set_target_file_size_multiplier(2);
         options.set_compression_type(DBCompressionType::Lz4);
@@ -314,8 +317,9 @@ impl Tuning {
                 // Small blocks, because a point read decompresses a whole block for one row.
                 table.set_block_size(4 * 1024);
                 table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-                // Delta-encode the index, to offset the larger number of blocks. The runs are
-                // short, because a read decodes half a run for each filter and index that it asks.
+                // Delta-encode the index, to offset the larger number of blocks. The restart
+                // interval is short, because a read decodes half an interval in each filter and
+                // index that it consults.
                 table.set_index_block_restart_interval(4);
                 // The last level has filters too, because creating an account looks up absent keys.
                 table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);

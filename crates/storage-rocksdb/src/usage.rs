@@ -11,7 +11,7 @@ use rocksdb::properties;
 
 use crate::database::SharedDatabase;
 use crate::errors::{io_error, rocks_error};
-use crate::file_system::disk_at;
+use crate::file_system::disk_space_at;
 use crate::metric_definitions::{
     ROCKSDB_BACKGROUND_ERRORS, ROCKSDB_DISK_BYTES, ROCKSDB_DISK_FREE_BYTES, ROCKSDB_DISK_TOTAL_BYTES,
     ROCKSDB_FAMILY_BYTES, ROCKSDB_MEMORY_BYTES, ROCKSDB_PENDING_COMPACTION_BYTES,
@@ -34,7 +34,7 @@ fn measure(core: &SharedDatabase) -> Result<Usage, EngineError> {
         disk_bytes += files;
         families.push((family, files + memory));
     }
-    let disk = disk_at(core.layout.root())?;
+    let disk = disk_space_at(core.layout.root())?;
     Ok(Usage {
         families,
         disk_bytes,
@@ -47,7 +47,7 @@ fn measure(core: &SharedDatabase) -> Result<Usage, EngineError> {
 }
 
 /// Whether RocksDB slows down or blocks writers.
-pub(crate) fn stall(core: &SharedDatabase) -> WriteStallState {
+pub(crate) fn write_stall_state(core: &SharedDatabase) -> WriteStallState {
     if database_property(core, properties::IS_WRITE_STOPPED) > 0 {
         WriteStallState::Stopped
     } else if database_property(core, properties::ACTUAL_DELAYED_WRITE_RATE) > 0 {
@@ -58,8 +58,8 @@ pub(crate) fn stall(core: &SharedDatabase) -> WriteStallState {
 }
 
 /// How close the most backlogged family is to a write stall. See `Engine::backlog`.
-pub(crate) fn backlog(core: &SharedDatabase) -> f64 {
-    let mut most = f64::from(stall(core) != WriteStallState::None);
+pub(crate) fn backlog_ratio(core: &SharedDatabase) -> f64 {
+    let mut most = f64::from(write_stall_state(core) != WriteStallState::None);
     for family in Family::ALL {
         for (property, usual, near_stall) in STALL_THRESHOLDS {
             // Ignore a property that cannot be read, because `measure_and_publish` reports that
@@ -89,7 +89,7 @@ pub(crate) fn measure_and_publish(core: &SharedDatabase) -> Result<Usage, Engine
         gauge!(ROCKSDB_DISK_FREE_BYTES).set(free as f64);
         gauge!(ROCKSDB_DISK_TOTAL_BYTES).set(total as f64);
     }
-    gauge!(ROCKSDB_STALL).set(match stall(core) {
+    gauge!(ROCKSDB_STALL).set(match write_stall_state(core) {
         WriteStallState::None => 0.0,
         WriteStallState::Slow => 1.0,
         WriteStallState::Stopped => 2.0,
@@ -143,9 +143,9 @@ fn family_property(core: &SharedDatabase, family: Family, property: &CStr) -> Re
         .map_err(|error| rocks_error("reading RocksDB's properties", &error))
 }
 
-/// Notes the size of all log files, including those kept for recycling, and returns the number of
-/// tables and blob files. This takes longer with more data, so callers of [`measure_and_publish`]
-/// do not wait for it.
+/// Lists the store's files, and returns the number of tables and blob files. It also updates
+/// `wal_bytes` with the size of all write-ahead logs, including those kept for recycling. The
+/// listing takes longer with more data, so it is not part of [`measure_and_publish`].
 pub(crate) fn list_files(core: &SharedDatabase) -> Result<u64, EngineError> {
     let directory = core.layout.db();
     let entries = fs::read_dir(&directory).map_err(|error| io_error("listing", &directory, &error))?;

@@ -136,8 +136,8 @@ impl RocksView {
     }
 }
 
-/// From this many keys on, a batched lookup takes so long, even from memory, that the cost of
-/// moving other tasks to another thread hardly matters.
+/// With at least this many keys, a batched lookup is slow even from memory. So the cost of moving
+/// the thread's other tasks to another thread hardly matters.
 const MULTI_GET_ROWS_MIN: usize = 64;
 
 #[async_trait]
@@ -155,11 +155,12 @@ impl View for RocksView {
     fn get_non_blocking(&self, family: Family, key: &[u8]) -> Result<NonBlockingRead, EngineError> {
         let core = self.database();
         core.failure_state.check()?;
-        if core.open_tables.cover(family)
+        if core.open_tables.are_all_open(family)
             && let Some(read) =
-                page_cache::without_waiting(|| self.read(family, key, &self.snapshot().options))
+                page_cache::without_disk_wait(|| self.read(family, key, &self.snapshot().options))
         {
-            // A real failure recurs in the read that may wait, which then stops the engine.
+            // Treat any error as a cache miss. A real failure recurs in the blocking read that
+            // follows, which then stops the engine.
             return Ok(read.map_or(NonBlockingRead::NeedsFile, NonBlockingRead::Known));
         }
         match self.read(family, key, &self.snapshot().memory_only) {

@@ -33,14 +33,15 @@ const BATCH_HEADER_LEN: usize = 12;
 pub(crate) struct Batch {
     /// The batch's first sequence number.
     pub(crate) first: u64,
-    /// How many sequence numbers the batch uses. 0: RocksDB wrote this batch to continue after
-    /// damage.
+    /// How many sequence numbers the batch uses. `0` marks an empty batch that RocksDB wrote to
+    /// continue after damage.
     pub(crate) count: u32,
     /// The offset of the batch's end in the file.
     pub(crate) end: u64,
 }
 
-/// The batches of a log, up to its end or to the point where RocksDB would stop.
+/// Reads the batches of a write-ahead log file, up to its end or to the point where RocksDB's
+/// recovery would stop.
 #[derive(Debug)]
 pub(crate) struct WalBatchReader {
     file: File,
@@ -91,7 +92,7 @@ impl WalBatchReader {
             header.extend_from_slice(&content[..content.len().min(missing)]);
             if matches!(part, FragmentType::Whole | FragmentType::Last) {
                 let end = self.block_start + self.at as u64;
-                return Ok(decode(&header).map(|(first, count)| Batch { first, count, end }));
+                return Ok(decode_batch_header(&header).map(|(first, count)| Batch { first, count, end }));
             }
         }
         Ok(None)
@@ -101,7 +102,7 @@ impl WalBatchReader {
     fn next_fragment(&mut self) -> io::Result<Option<(FragmentType, &[u8])>> {
         loop {
             let left = &self.block[self.at..];
-            // Too short for a header: the last bytes of a block or of the file.
+            // The remaining bytes of the block or the file are too few for a fragment header.
             if left.len() < SHORT_HEADER_LEN {
                 if !self.next_block()? {
                     return Ok(None);
@@ -145,7 +146,7 @@ impl WalBatchReader {
     }
 }
 
-fn decode(header: &[u8]) -> Option<(u64, u32)> {
+fn decode_batch_header(header: &[u8]) -> Option<(u64, u32)> {
     let (first, count) = header.split_first_chunk::<8>()?;
     let count = count.first_chunk::<4>()?;
     Some((u64::from_le_bytes(*first), u32::from_le_bytes(*count)))

@@ -55,13 +55,14 @@ struct Gap {
     missing: u64,
     /// The sequence number that was found instead of the missing one.
     found: u64,
-    /// Index of the log that contains `found`, and the length of that log before the gap.
+    /// The index of the log file that contains the sequence number `found`, and the length of that
+    /// file before the gap.
     log: usize,
     keep_bytes: u64,
 }
 
-/// Drops everything after a gap in the log. Fails if synced data is missing. `no_logs` is a
-/// directory without logs.
+/// Drops everything after a gap in the write-ahead log's sequence numbers. Fails if synced data is
+/// missing. `no_logs` must be a directory that contains no log files.
 pub(crate) fn truncate_after_gap(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
     let (in_tables, first_log) =
         read_manifest(db, no_logs).map_err(|error| diagnosis::open_error(db, &error))?;
@@ -83,11 +84,11 @@ pub(crate) fn truncate_after_gap(db: &Path, no_logs: &Path, synced_through: u64)
     truncate_at_gap(db, &logs, &gap)
 }
 
-/// The highest sequence number in tables, and the first log that is still needed. RocksDB reads its
-/// manifest for this. The store is opened as a secondary instance, which changes nothing, with only
-/// the `default` family, which is empty, and with a log directory that contains no logs. Opening
-/// the store read-only without logs does not work: RocksDB crashes if the manifest names synced
-/// logs.
+/// Reads from RocksDB's manifest the highest sequence number in tables, and the number of the first
+/// write-ahead log that is still needed. The store is opened as a secondary instance, which changes
+/// nothing. It is opened with only the empty `default` family, and with a log directory that
+/// contains no logs. Opening the store read-only without logs does not work: RocksDB crashes if the
+/// manifest names synced logs.
 fn read_manifest(db: &Path, no_logs: &Path) -> Result<(u64, u64), rocksdb::Error> {
     let mut options = Options::default();
     options.set_wal_dir(no_logs);
@@ -140,8 +141,8 @@ fn find_gap(logs: &[Log], mut next: u64) -> Result<Option<Gap>, EngineError> {
     Ok(None)
 }
 
-/// Deletes the newest log first and cuts the log with the gap last. After a crash in between, the
-/// gap is still there, and the next start continues.
+/// Deletes the logs after the gap, newest first, and then truncates the log that has the gap. After
+/// a crash in between, the gap is still there, so the next start finishes the work.
 fn truncate_at_gap(db: &Path, logs: &[Log], gap: &Gap) -> Result<(), EngineError> {
     let operation = "dropping what is behind a gap in the log";
     for log in logs[gap.log + 1..].iter().rev() {

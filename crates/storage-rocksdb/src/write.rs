@@ -11,7 +11,7 @@ use crate::database::SharedDatabase;
 use crate::metric_definitions::ENGINE_WRITE_SECONDS;
 use crate::usage;
 
-/// How often a stopped writer checks whether it may continue.
+/// How often a writer checks whether a write stall has ended.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Carries out [`Engine::write`](holdfast_storage::engine::Engine::write).
@@ -22,8 +22,8 @@ pub(crate) fn write(core: &SharedDatabase, batch: &Batch) -> Result<Seq, EngineE
         let _among_writers = core.writers.read();
         write_to_rocksdb(core, batch)?;
     }
-    // This number is at or above that of the batch. If another writer came in between, the caller
-    // waits for a slightly later sync.
+    // This sequence number is at least the batch's own. It is higher if another writer came in
+    // between, which only makes the caller wait for a slightly later sync.
     let sequence = core.db.latest_sequence_number();
     handle!(histogram ENGINE_WRITE_SECONDS).record(started.elapsed());
     Ok(Seq(sequence))
@@ -49,7 +49,7 @@ pub(crate) fn write_to_rocksdb(core: &SharedDatabase, batch: &Batch) -> Result<(
 /// Writes a batch as soon as RocksDB allows it. It fails instead of waiting forever if compaction
 /// has stopped because the disk is full.
 fn write_after_stall(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineError> {
-    while usage::stall(core) == WriteStallState::Stopped {
+    while usage::write_stall_state(core) == WriteStallState::Stopped {
         if usage::background_errors(core) > 0 {
             return Err(core.failure_state.stop(EngineError::Io {
                 operation: "write",

@@ -16,8 +16,8 @@ use crate::proto;
 /// The first byte of a stored command. There is only one format so far.
 pub const FORMAT: u8 = 1;
 
-/// The bytes are not a command that this build can apply. This is fatal, because another replica
-/// may have applied it.
+/// The error for log entry bytes that this build cannot decode as a command. It is fatal, because
+/// another replica may have applied the command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UndecodableCommand {
     /// The format byte is missing, or is that of another release.
@@ -85,7 +85,7 @@ pub fn encode(command: &Command) -> Bytes {
     out.freeze()
 }
 
-/// Decodes a command. Its keys and bodies share the buffer.
+/// Decodes a command. Its keys and values refer to `bytes` instead of being copied.
 pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
     use proto::command::Body as Kind;
 

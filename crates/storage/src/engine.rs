@@ -56,11 +56,11 @@ pub enum EngineError {
         /// The reason.
         message: String,
     },
-    /// A row is intact, but this node does not have its encryption key yet. The store itself is not
-    /// affected.
+    /// A row is intact, but this node does not have the key to decrypt it yet. The store itself is
+    /// not affected.
     #[error("a row is sealed with key {key_id}, which this node has not opened")]
     Locked {
-        /// The key ID in the row's envelope.
+        /// The ID of the encryption key that the row needs.
         key_id: u8,
     },
 }
@@ -103,8 +103,8 @@ pub enum Op {
     DeleteRange(Family, Bytes, Bytes),
 }
 
-/// Leaves out the values, which may contain secrets and personal data, and the keys of search
-/// indexes, which contain personal data too.
+/// Omits the values, which may contain secrets and personal data. Also omits the keys of search
+/// indexes, which contain personal data.
 impl fmt::Debug for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |family: &Family, key: &Bytes| match RowKind::hides_keys_of(*family) {
@@ -170,7 +170,7 @@ impl Batch {
     }
 }
 
-/// A callback for when a batch is visible but not durable yet. It must not block.
+/// A callback that runs when a batch is visible to readers but not yet durable. It must not block.
 pub type Written = Box<dyn FnOnce() + Send>;
 
 /// A row, as returned by a scan.
@@ -312,8 +312,8 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Whether writes are being limited.
     fn stall(&self) -> WriteStallState;
 
-    /// How close the engine is to throttling writes: 0 while it keeps up, and 1 or more from
-    /// shortly before a [`WriteStallState`].
+    /// How close the engine is to throttling writes. The value is 0 while compaction keeps up, and
+    /// reaches 1 shortly before a write stall ([`WriteStallState`]).
     fn backlog(&self) -> f64 {
         f64::from(self.stall() != WriteStallState::None)
     }
@@ -328,14 +328,13 @@ pub enum NonBlockingRead {
     NeedsFile,
 }
 
-/// A compact description of some rows of a view, for checking cheaply whether any of them was
-/// written since. It is valid only for views of the same store.
+/// A compact token for some rows that were read from a view. It lets a later view check cheaply
+/// whether any of the rows was written since. It is valid only for views of the same store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadFootprint {
-    /// The newest write that the view included.
+    /// The generation number of the newest write that the view included.
     pub generation: u64,
-    /// For each row, its family and the slot in which the row cache records the last write to its
-    /// key.
+    /// For each row: its family, and the index of the row cache slot that tracks writes to its key.
     pub marks: Vec<(Family, u32)>,
 }
 
@@ -382,7 +381,8 @@ pub trait View: Send + Sync {
         false
     }
 
-    /// The data that was [attached](Self::attach) to this version of a row, if it is still cached.
+    /// The derived data that was cached with this version of a row by [`attach`](Self::attach),
+    /// unless it has been evicted.
     fn attached(&self, _family: Family, _key: &[u8]) -> Option<Bytes> {
         None
     }

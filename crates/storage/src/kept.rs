@@ -13,13 +13,14 @@ use async_trait::async_trait;
 
 use crate::engine::{EngineError, Usage, View};
 
-/// A kept view that nobody has had open for this long is released.
+/// A kept view (a named on-disk checkpoint) is released once nobody has had it open for this long.
 pub const KEPT_VIEW_IDLE_MAX: Duration = Duration::from_secs(86_400);
-/// Maximum length of a name.
+/// The maximum length of a kept view's name.
 const NAME_LEN_MAX: usize = 100;
 
-/// The kept views of an engine. A failure of these methods is [`EngineError::NotKept`], and does
-/// not stop the engine. Damage that a read finds stops it, because the store has the same files.
+/// An engine's kept views: named checkpoints that survive a restart. These methods fail with
+/// [`EngineError::NotKept`], which does not stop the engine. But damage that is found while reading
+/// a view does stop the engine, because the view shares its files with the store.
 #[async_trait]
 pub trait KeptViews: Send + Sync {
     /// Keeps a view of everything written before the call, and perhaps of some later batches. It
@@ -53,7 +54,7 @@ pub fn released() -> EngineError {
 
 /// Whether a view must be released: it was idle for too long, or the disk is nearly full and the
 /// view contributes to that. `pinned_bytes` returns the size of the files that only kept views
-/// need. It examines every file, so it is called only if the disk is nearly full.
+/// need. That function examines every file, so it is called only if the disk is nearly full.
 pub fn must_release_view(idle: Duration, usage: &Usage, pinned_bytes: impl FnOnce() -> u64) -> bool {
     let disk = usage.disk_free_bytes.zip(usage.disk_total_bytes);
     idle >= KEPT_VIEW_IDLE_MAX

@@ -97,8 +97,8 @@ impl<'v> StagedWrites<'v> {
     }
 }
 
-/// The writes of commands that read no rows. If they write a row more than once, the last write
-/// counts, because the operations of a batch take effect in order.
+/// Collects the writes of commands that read no rows. If a row is written more than once, the last
+/// write wins, because the operations of a batch take effect in order.
 #[derive(Default)]
 pub struct WriteOnlyOverlay(Batch);
 
@@ -143,8 +143,8 @@ impl FamilyWrites {
             return;
         }
         self.rows.retain(|key, _| *key < from || *key >= to);
-        // Merge with every range that overlaps or touches the new one. Ranges are disjoint, so
-        // these are the last ones that start at or before its end.
+        // Merge the new range with every range that overlaps or touches it. Stored ranges are
+        // disjoint, so only the last ones that start at or before its end can do so.
         let (mut from, mut to) = (from, to);
         while let Some((first, last)) = self.ranges.range(..=to.clone()).next_back() {
             if *last < from {

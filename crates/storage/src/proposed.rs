@@ -18,12 +18,12 @@ use parking_lot::RwLock;
 use crate::engine::{Direction, EngineError, NonBlockingRead, Row, View};
 
 /// Values by key. `None`: there is no row.
-type Values = HashMap<Bytes, Option<Bytes>, RandomState>;
+type ValuesByKey = HashMap<Bytes, Option<Bytes>, RandomState>;
 
 /// The changes of one log entry: for each row, the new value as it will be stored, or `None` if the
 /// entry deletes the row.
 #[derive(Default)]
-pub struct Written(BTreeMap<Family, Values>);
+pub struct Written(BTreeMap<Family, ValuesByKey>);
 
 impl Written {
     fn get(&self, family: Family, key: &[u8]) -> Option<&Option<Bytes>> {
@@ -43,11 +43,12 @@ impl Written {
     }
 }
 
-/// The applied rows, overlaid with the entries in flight and the entry that is being built.
+/// A view of the applied rows, overlaid with the writes of log entries that are proposed but not
+/// yet applied, and of the entry that is being built.
 pub struct ProposedView {
     applied: Arc<dyn View>,
-    /// Entries that may not be applied yet, oldest first. `applied` may already include some of
-    /// them.
+    /// The writes of proposed log entries that may not be applied yet, oldest first. The view
+    /// `applied` may already include some of them.
     earlier: Vec<Arc<Written>>,
     current: RwLock<Written>,
 }
@@ -60,7 +61,8 @@ pub struct RollbackValue {
 }
 
 impl ProposedView {
-    /// A view in which the current entry has no rows yet.
+    /// Overlays the writes of the `earlier` log entries on `applied`, and starts a new entry
+    /// without writes.
     pub fn new(applied: Arc<dyn View>, earlier: Vec<Arc<Written>>) -> Self {
         ProposedView {
             applied,
@@ -69,7 +71,7 @@ impl ProposedView {
         }
     }
 
-    /// Adds a row to the current entry. `None` deletes it.
+    /// Adds a write to the log entry that is being built. A `value` of `None` deletes the row.
     pub fn write(&self, family: Family, key: Bytes, value: Option<Bytes>) -> RollbackValue {
         let mut current = self.current.write();
         let row = current.0.entry(family).or_default().insert(key.clone(), value);
@@ -93,8 +95,8 @@ impl ProposedView {
         std::mem::take(&mut *self.current.write())
     }
 
-    /// The row's value as written by the proposed entries. The outer `None`: none of them writes
-    /// it.
+    /// The row's value as written by the proposed log entries. Returns `None` if no entry writes
+    /// the row, and `Some(None)` if it is deleted.
     pub fn proposed(&self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
         let current = self.current.read();
         let earlier = self.earlier.iter().rev().map(|entry| &**entry);

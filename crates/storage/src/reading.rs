@@ -21,7 +21,8 @@ use crate::engine::{Direction, EngineError, NonBlockingRead, ReadFootprint, Row,
 /// Number of computations whose rows are fetched in one batch. Each row may be up to 1 MiB.
 pub const FETCH_BATCH: usize = 32;
 
-/// Most computations read no more rows than this.
+/// The initial capacity of a computation's list of rows. Most computations read no more rows than
+/// this.
 pub(crate) const INITIAL_ROWS_CAPACITY: usize = 8;
 
 /// Whether a row that is not in memory probably exists. In both cases, the computation is told that
@@ -31,12 +32,13 @@ pub enum RowExpectation {
     /// The row is probably absent, like the rows of a new account. So the computation continues,
     /// and all further rows that it asks for are fetched in the same batch.
     Absent,
-    /// The row probably exists. A computation that is told otherwise would try other keys in vain,
-    /// such as other spellings. So no more rows of this family are read.
+    /// The row probably exists. A computation that is told that it is absent would try other keys
+    /// in vain, such as other spellings of an identifier. So no more rows of this family are read.
     Present,
 }
 
-/// A computation that reads rows: its result, if it has one, and the rows that it has read.
+/// The state of a computation that reads rows: the rows that it has read so far, and its result
+/// once it has one.
 pub struct Reading<T> {
     likely: RowExpectation,
     /// Whether the computation serves a read request. See [`Reading::for_read_request`].
@@ -60,7 +62,8 @@ struct RowRead {
 }
 
 impl RowRead {
-    /// Remembers `value`, which the row has in `view`. Returns whether it is unchanged.
+    /// Stores `value`, the row's value in `view`. Returns whether it equals the previously stored
+    /// value.
     fn update_value(&mut self, view: &dyn View, value: Option<Bytes>, needs_version: bool) -> bool {
         let is_same = self.value == value;
         self.value = value;
@@ -84,9 +87,9 @@ impl<T> Reading<T> {
         }
     }
 
-    /// A computation for a read request. It stays on one view, so it needs no row versions. Once
-    /// one of its rows has needed a disk read, the later ones are expected to need one too, because
-    /// read requests rarely look for absent rows.
+    /// Creates the state of a computation that serves a read request. Such a computation uses only
+    /// one view, so it needs no row versions. After one row has needed a disk read, later rows are
+    /// expected to need one too, because read requests rarely look for absent rows.
     pub fn for_read_request(likely: RowExpectation) -> Self {
         Reading {
             is_read: true,
@@ -102,14 +105,15 @@ impl<T> Reading<T> {
             return;
         }
         let result = self.read(view, compute);
-        // With `RowExpectation::Present`, the view skips further lookups after its first guess. The
-        // result then ignores rows that may exist, so it cannot be kept.
+        // With `RowExpectation::Present`, the view skips further lookups once it has assumed a row
+        // to be absent. The result then ignores rows that may exist, so it cannot be kept.
         if self.likely == RowExpectation::Absent || !self.has_unfetched_rows() {
             self.result = Some(result);
         }
     }
 
-    /// Runs `read`, and remembers the rows that it asks for, so that a later computation has them.
+    /// Runs `read`, and remembers the rows that it requests, so that they are available to a later
+    /// computation.
     pub fn read<R>(&mut self, view: &Arc<dyn View>, read: impl FnOnce(Arc<dyn View>) -> R) -> R {
         if self.rows.is_empty() {
             self.rows.reserve(INITIAL_ROWS_CAPACITY);
@@ -127,8 +131,9 @@ impl<T> Reading<T> {
         result
     }
 
-    /// Switches to another view. The result is dropped if a row differs there. If checking a row
-    /// needs a disk read, its old value is assumed until the row is fetched.
+    /// Switches to another view, and drops the result if any row that was read differs in that
+    /// view. If checking a row needs a disk read, its old value is assumed until the row is
+    /// fetched.
     pub fn move_to(&mut self, view: &dyn View) -> Result<(), EngineError> {
         for read in &mut self.rows {
             if read.version.is_some() && view.version(read.family, &read.key) == read.version {
@@ -155,7 +160,8 @@ impl<T> Reading<T> {
         view.footprint(&mut self.rows.iter().map(|read| (read.family, &read.key[..])))
     }
 
-    /// Whether a read request has found all its rows in the row cache, so they are in use.
+    /// Whether a read request found all its rows in the row cache, which shows that they were used
+    /// recently.
     pub fn had_cached_rows(&self) -> bool {
         !self.is_cold && !self.rows.iter().any(|read| read.was_uncached)
     }
@@ -171,8 +177,8 @@ impl<T> Reading<T> {
         self.rows.iter().any(|read| read.is_guess)
     }
 
-    /// Takes the result, if there is one and all rows that it depends on were really read. The rows
-    /// stay cached.
+    /// Takes the result, if there is one and it depends on no row that was only assumed to be
+    /// absent. The rows stay cached.
     pub fn take(&mut self) -> Option<T> {
         let is_certain = !self.has_unfetched_rows();
         self.result.take_if(|_| is_certain)
@@ -217,8 +223,8 @@ pub async fn fetch<T>(view: &dyn View, readings: &mut [Reading<T>]) -> Result<()
     Ok(())
 }
 
-/// Computes and fetches until each of these readings has a result that can be
-/// [taken](Reading::take). `compute` gets the position of the reading.
+/// Alternately runs `compute` and fetches missing rows, until each of `readings` has a result that
+/// can be [taken](Reading::take). `compute` gets the reading's index in `readings`.
 pub async fn complete<T>(
     view: &Arc<dyn View>,
     readings: &mut [Reading<T>],

@@ -1,5 +1,5 @@
-//! Erasure compaction ([`ErasureCompactionPass`]). After one, no file of a data directory contains
-//! a row that was deleted or replaced before it began.
+//! Erasure compaction ([`ErasureCompactionPass`]). Once it completes, no file of the data directory
+//! contains a row that was deleted or replaced before the compaction began.
 //!
 //! An engine's files are immutable, so a deleted row stays on disk until every file that contains
 //! it is rewritten. A [`ErasureCompactionPass`] forces that, in three stages:
@@ -34,7 +34,8 @@ pub enum Progress {
     Waiting(CompactionBlocker),
 }
 
-/// What an erasure compaction waits for. Its text is a clause in a message for operators.
+/// What an erasure compaction is waiting for. Its `Display` text is a clause for use in messages to
+/// operators.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompactionBlocker {
     /// A view from before the compaction is still open.
@@ -66,9 +67,9 @@ pub trait ErasureCompactor: Send + Sync {
     fn begin(&self) -> Result<Box<dyn Rewrite>, EngineError>;
 }
 
-/// The engine's side of one erasure compaction. The methods are called in the order in which they
-/// are declared, each until it has nothing more to report. None blocks its caller's thread. Every
-/// failure stops the engine.
+/// The engine's implementation of one erasure compaction. Its methods are called in the order of
+/// their declaration, each until it has nothing more to report. No method blocks its caller's
+/// thread. Every failure stops the engine.
 #[async_trait]
 pub trait Rewrite: Send + Sync {
     /// Whether an open view may see one of the deleted rows. Kept views do not count.
@@ -81,8 +82,8 @@ pub trait Rewrite: Send + Sync {
     /// The name of a [kept view](crate::kept) that was created before the rewriting ended.
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError>;
 
-    /// Any other file that may contain one of the deleted rows. `None`: there is none, and no power
-    /// failure brings one back.
+    /// Reports any other file that may contain one of the deleted rows. `None` means that there is
+    /// no such file, and that none can reappear after a power failure.
     async fn leftover(&self) -> Result<Option<CompactionBlocker>, EngineError>;
 }
 

@@ -24,12 +24,12 @@ pub struct StagedTable {
     pub note: Bytes,
 }
 
-/// How much of a bulk load may be in memory. Callers hold a table's rows until it is written.
+/// The memory limits of a bulk load. Callers buffer a table's rows until the table is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StagingLimits {
     /// The memory that the rows of one table should take.
     pub table_bytes: usize,
-    /// How many tables are worth writing at the same time.
+    /// How many tables should be written concurrently.
     pub tables_at_once: usize,
 }
 
@@ -37,7 +37,7 @@ pub struct StagingLimits {
 /// engine.
 #[async_trait]
 pub trait TableStaging: Send + Sync {
-    /// The sizes that suit this engine's memory and processors.
+    /// The bulk load limits that suit this engine's memory budget and CPU cores.
     fn limits(&self) -> StagingLimits;
 
     /// Writes a staged table. `number` must differ from those of all other staged tables. There
@@ -60,16 +60,16 @@ pub trait TableStaging: Send + Sync {
     async fn discard(&self, from: u64) -> Result<(), EngineError>;
 
     /// Deletes all rows of a family, in a time that does not depend on their number. Earlier views
-    /// keep them. The deletion is durable when this returns. The family must not be written during
-    /// the call.
+    /// still see the rows. The deletion is durable when this returns. The family must not be
+    /// written during the call.
     async fn clear(&self, family: Family) -> Result<(), EngineError>;
 
     /// Adds the rows of staged tables to the store, where they replace rows with the same key. The
     /// tables stay staged, so this can be repeated. Tables that overlap no stored row are not
     /// rewritten later, so [`clear`](TableStaging::clear) their family first.
     ///
-    /// The rows are durable when this returns. A crash before that may keep those of any tables.
-    /// Writers wait for the call, so it should have only a few tables. A view that is taken during
-    /// the call may get more of the rows later.
+    /// The rows are durable when this returns. An earlier crash may keep the rows of any subset of
+    /// the tables. Writers are blocked during the call, so pass only a few tables at a time. A view
+    /// that is taken during the call may see more of the rows later.
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError>;
 }

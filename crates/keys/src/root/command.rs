@@ -17,11 +17,11 @@ use super::SourceError;
 use super::text::INPUT_BYTES_MAX;
 
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum length of another program's error text in a message.
+/// The maximum length of another program's error text when an error message quotes it.
 const QUOTED_ERROR_CHARS_MAX: usize = 300;
 
 /// Runs the command, and returns its standard output. `words` is not empty.
-pub(super) async fn run(words: &[String], timeout: Duration) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+pub(super) async fn run_key_command(words: &[String], timeout: Duration) -> Result<Zeroizing<Vec<u8>>, SourceError> {
     let child = Command::new(&words[0])
         .args(&words[1..])
         .stdin(Stdio::null())
@@ -34,7 +34,7 @@ pub(super) async fn run(words: &[String], timeout: Duration) -> Result<Zeroizing
         )),
         _ => SourceError::transient(format!("it cannot be started: {error}")),
     })?);
-    let output = tokio::time::timeout(timeout, child.output()).await;
+    let output = tokio::time::timeout(timeout, child.wait_for_output()).await;
     output.map_err(|_| {
         SourceError::transient(format!(
             "it did not end within {timeout:?} and was killed; check the service that it asks"
@@ -45,7 +45,7 @@ pub(super) async fn run(words: &[String], timeout: Duration) -> Result<Zeroizing
 struct KillOnDrop(Child);
 
 impl KillOnDrop {
-    async fn output(&mut self) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+    async fn wait_for_output(&mut self) -> Result<Zeroizing<Vec<u8>>, SourceError> {
         let (output, errors) =
             tokio::try_join!(read_pipe(self.0.stdout.take()), read_pipe(self.0.stderr.take()))?;
         // The command has closed its pipes, so it will exit soon.
@@ -122,17 +122,17 @@ mod tests {
     async fn a_failure_is_explained_without_secrets() {
         let key = "ab".repeat(32);
         let script = format!("echo {key}; echo \"AccessDeniedException for key={key}\" >&2; exit 3");
-        let cause = run(&shell(&script), COMMAND_TIMEOUT).await.unwrap_err();
+        let cause = run_key_command(&shell(&script), COMMAND_TIMEOUT).await.unwrap_err();
         let expected = "it failed (exit status: 3) and said \"AccessDeniedException for [hidden]\"";
         assert!(cause.why.starts_with(expected) && cause.may_pass, "{cause:?}");
-        let cause = run(&["cat root.key".to_owned()], COMMAND_TIMEOUT)
+        let cause = run_key_command(&["cat root.key".to_owned()], COMMAND_TIMEOUT)
             .await
             .unwrap_err();
         assert!(
             cause.why.contains("a word of its own") && !cause.may_pass,
             "{cause:?}"
         );
-        let cause = run(&shell("exec head -c 3000000 /dev/zero"), COMMAND_TIMEOUT)
+        let cause = run_key_command(&shell("exec head -c 3000000 /dev/zero"), COMMAND_TIMEOUT)
             .await
             .unwrap_err();
         assert!(cause.why.contains("more than 1 MiB"), "{cause:?}");
@@ -143,14 +143,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("pid");
         let script = format!("echo $$ > {}; exec sleep 60", file.display());
-        let cause = run(&shell(&script), Duration::from_secs(2)).await.unwrap_err();
+        let cause = run_key_command(&shell(&script), Duration::from_secs(2)).await.unwrap_err();
         assert!(
             cause.why.contains("did not end within 2s") && cause.may_pass,
             "{cause:?}"
         );
         let pid = std::fs::read_to_string(file).unwrap();
         assert!(
-            run(&shell(&format!("kill -0 {pid}")), COMMAND_TIMEOUT)
+            run_key_command(&shell(&format!("kill -0 {pid}")), COMMAND_TIMEOUT)
                 .await
                 .is_err()
         );

@@ -39,14 +39,14 @@ pub fn create(path: &Path) -> Result<String, RootKeyError> {
 pub fn add_version(path: &Path) -> Result<String, RootKeyError> {
     let add = || {
         // Read the file first, for a clear error if it is missing.
-        text::read(path)?;
+        text::read_secret_file(path)?;
         // Replace the target of a symbolic link, not the link.
         let path = path.canonicalize().map_err(write_error)?;
         // Lock the directory. Otherwise two concurrent commands could overwrite each other's new
         // key version.
         let directory = File::open(directory_of(&path)).map_err(write_error)?;
         directory.lock().map_err(write_error)?;
-        let content = text::read(&path)?;
+        let content = text::read_secret_file(&path)?;
         let version = text::parse(&content)?.newest()?.0.checked_add(1);
         let version =
             version.ok_or_else(|| SourceError::permanent("its newest version is the highest possible"))?;

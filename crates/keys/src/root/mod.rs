@@ -1,8 +1,8 @@
 //! Root keys, which wrap data keys and are never stored in the cluster.
 //!
 //! A file or a command gives numbered [`versions`] of the root key to this process. A transit
-//! server keeps its key, and wraps on request. The first byte of a wrapped key says which of the
-//! two has made it.
+//! server keeps its key, and wraps on request. The first byte of a wrapped data key says which kind
+//! of source has wrapped it.
 //!
 //! Nothing is cached. Each call reads its source again, so a new version, a renewed token or a
 //! repaired file needs no restart.
@@ -79,7 +79,7 @@ impl RootKeys {
         tokens
     }
 
-    /// Wraps each key with the newest version of the current source.
+    /// Wraps each data key with the newest root key version of the current source.
     ///
     /// # Errors
     /// If the source cannot be read or refuses.
@@ -95,7 +95,8 @@ impl RootKeys {
         Ok(wrapped)
     }
 
-    /// Unwraps each key with any version of either source. A source that is not needed may fail.
+    /// Unwraps each data key with any root key version of the current or the previous source. The
+    /// failure of a source that is not needed is ignored.
     ///
     /// # Errors
     /// If neither source unwraps one of the keys. The error has the cause for each source.
@@ -166,7 +167,7 @@ impl<'s> LazySource<'s> {
 /// Validates the settings of a transit server. Returns the invalid field, and why.
 #[cfg(not(madsim))]
 fn validate_transit(source: &RootKeySource) -> Option<(&'static str, String)> {
-    match transit::Address::parse(source.transit_url.as_deref()?) {
+    match transit::TransitUrl::parse(source.transit_url.as_deref()?) {
         Err(why) => Some(("transit_url", why.to_owned())),
         Ok(address) if !address.is_loopback && source.transit_token_file.is_none() => {
             let why = "is needed for a server on another machine";
@@ -194,15 +195,15 @@ impl OpenedKeySource {
             return Err(SourceError::permanent(format!("{field}: {why}")));
         }
         #[cfg(madsim)]
-        return simulated::read(source).map(OpenedKeySource::Versions);
+        return simulated::read_versions(source).map(OpenedKeySource::Versions);
         #[cfg(not(madsim))]
         match &source.command {
-            Some(words) => text::parse(&command::run(words, command::COMMAND_TIMEOUT).await?)
+            Some(words) => text::parse(&command::run_key_command(words, command::COMMAND_TIMEOUT).await?)
                 .map(OpenedKeySource::Versions),
             None => {
                 let source = source.clone();
                 let opening = tokio::task::spawn_blocking(move || match &source.file {
-                    Some(file) => text::parse(&text::read(file)?).map(OpenedKeySource::Versions),
+                    Some(file) => text::parse(&text::read_secret_file(file)?).map(OpenedKeySource::Versions),
                     None => transit::Transit::new(&source)
                         .map(Box::new)
                         .map(OpenedKeySource::Transit),

@@ -1,4 +1,5 @@
-//! The root keys of a simulation. A source with `file = NAME` reads what is set here for that name.
+//! The root keys of a simulation. A source configured with `file = NAME` reads the key versions
+//! that [`set`] has stored under that name.
 //!
 //! The bytes of a key follow from its version alone. The state belongs to the thread, and so to one
 //! run of the simulation.
@@ -20,17 +21,17 @@ thread_local! {
     static SOURCES: RefCell<BTreeMap<String, Source>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Gives the source exactly these versions.
+/// Replaces the key versions of the simulated root key source `name`.
 pub fn set(name: &str, versions: &[u32]) {
     SOURCES.with_borrow_mut(|all| all.entry(name.to_owned()).or_default().versions = versions.to_vec());
 }
 
-/// Begins or ends an outage of the source.
+/// Begins or ends an outage of the simulated root key source `name`.
 pub fn set_outage(name: &str, is_down: bool) {
     SOURCES.with_borrow_mut(|all| all.entry(name.to_owned()).or_default().is_down = is_down);
 }
 
-pub(crate) fn read(source: &RootKeySource) -> Result<Versions, SourceError> {
+pub(crate) fn read_versions(source: &RootKeySource) -> Result<Versions, SourceError> {
     let name = source.file.as_ref().and_then(|file| file.to_str());
     let key = |version: &u32| {
         (

@@ -1,4 +1,4 @@
-//! Where a root key comes from, as a node's configuration says it.
+//! The configuration that says where a node gets its root key.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct RootKeySource {
 }
 
 impl RootKeySource {
-    /// Each field that is wrong, and why. This reads no file.
+    /// Validates the settings, and returns each invalid field with the reason. This reads no file.
     pub fn problems(&self) -> Vec<(&'static str, String)> {
         let mut problems = Vec::new();
         let mut add = |field, why: &str| problems.push((field, why.to_owned()));
@@ -86,7 +86,8 @@ impl RootKeySource {
                 let program = words.first().and_then(|word| word.split_whitespace().next());
                 format!("command {}", program.unwrap_or_default())
             }
-            // Such a URL is refused, and may contain a password or a token.
+            // Omit the URL: with these characters it is invalid, and may contain a password or a
+            // token.
             (.., Some(url)) if url.contains(['@', '?', '#']) => "transit server".to_owned(),
             (.., Some(url)) => format!("transit server {url}"),
             _ => "no source".to_owned(),

@@ -19,7 +19,7 @@ use crate::DataKey;
 pub(crate) const INPUT_BYTES_MAX: usize = 1 << 20;
 
 /// Reads a file that contains a secret. This blocks.
-pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+pub(crate) fn read_secret_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, SourceError> {
     let failed = |error: std::io::Error| match error.kind() {
         ErrorKind::NotFound => {
             SourceError::permanent("it does not exist; correct the path, or put a copy there")

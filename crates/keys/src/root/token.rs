@@ -9,7 +9,7 @@ const EXPIRY_WARNING_S_MAX: u64 = 7 * 86_400;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
     pub(super) source: String,
-    /// The lifetime that the token was created with. 0: it never expires.
+    /// The lifetime that the token was created with, in seconds. `0` means that it never expires.
     pub(super) lifetime_s: u64,
     pub(super) left_s: u64,
     /// Why the token was not renewed.
@@ -17,13 +17,14 @@ pub struct Token {
 }
 
 impl Token {
-    /// The delay until the next renewal, which leaves time for one retry. `None`: it never expires.
+    /// The delay until the next renewal, which leaves time for one retry. `None` if the token never
+    /// expires.
     pub fn renew_after(&self) -> Option<Duration> {
         (self.lifetime_s > 0).then(|| Duration::from_secs((self.left_s / 3).max(1)))
     }
 
-    /// A warning if the token is in the last tenth of its lifetime. A Vault agent that writes the
-    /// token file replaces the token before that.
+    /// A warning if the token is in the last tenth of its lifetime. If a Vault agent writes the
+    /// token file, the agent replaces the token before this warning is due.
     pub fn warning(&self) -> Option<String> {
         if self.lifetime_s == 0 || self.left_s > (self.lifetime_s / 10).min(EXPIRY_WARNING_S_MAX) {
             return None;

@@ -1,4 +1,4 @@
-//! The transit engine of OpenBao and Vault, which wraps keys without giving its own key away.
+//! The transit engine of OpenBao and Vault, which wraps data keys without revealing its root key.
 //!
 //! A wrapped key is the byte [`WRAPPED_BY_TRANSIT`] and the server's ciphertext,
 //! `vault:vVERSION:…`. Requests carry the token and plain data keys. So they go only to the
@@ -23,7 +23,7 @@ use crate::{DataKey, WrappedDataKey};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts of a `transit_url`.
-pub(super) struct Address {
+pub(super) struct TransitUrl {
     /// The URL up to `/keys/`.
     engine: String,
     /// The base URL of the token API. The server derives the namespace from the token.
@@ -32,7 +32,7 @@ pub(super) struct Address {
     pub(super) is_loopback: bool,
 }
 
-impl Address {
+impl TransitUrl {
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
         const URL_FORMAT_HINT: &str = "must be like https://bao.example:8200/v1/transit/keys/holdfast";
         let url = Url::parse(text).map_err(|_| URL_FORMAT_HINT)?;
@@ -59,7 +59,7 @@ impl Address {
             .filter(|_| !key.contains('/'))
             .ok_or(URL_FORMAT_HINT)?;
         let origin = url.origin().ascii_serialization();
-        Ok(Address {
+        Ok(TransitUrl {
             engine: format!("{origin}{engine}"),
             tokens: format!("{origin}{base}/v1/auth/token"),
             key: key.to_owned(),
@@ -69,7 +69,7 @@ impl Address {
 }
 
 pub(super) struct Transit {
-    address: Address,
+    address: TransitUrl,
     client: Client,
     token: Option<HeaderValue>,
 }
@@ -93,7 +93,7 @@ struct ResponseData {
 impl Transit {
     /// Reads the token file and the CA file. This blocks, but makes no connection.
     pub(super) fn new(source: &RootKeySource) -> Result<Self, SourceError> {
-        let address = Address::parse(source.transit_url.as_deref().unwrap_or_default());
+        let address = TransitUrl::parse(source.transit_url.as_deref().unwrap_or_default());
         let address = address.map_err(SourceError::permanent)?;
         crate::tls::install_default_provider();
         let mut builder = Client::builder()
@@ -128,7 +128,7 @@ impl Transit {
     pub(super) async fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, SourceError> {
         let plain = Zeroizing::new(BASE64_STANDARD.encode(key.bytes()));
         let ciphertext = self.call_engine("encrypt", "plaintext", &plain).await?.ciphertext;
-        let version = version_of(&ciphertext).ok_or_else(unexpected_response_error)?;
+        let version = key_version_of(&ciphertext).ok_or_else(unexpected_response_error)?;
         let wrapped = WrappedDataKey {
             root_key: format!("transit key {}, version {version}", self.address.key),
             bytes: [&[WRAPPED_BY_TRANSIT], ciphertext.as_bytes()].concat(),
@@ -143,7 +143,7 @@ impl Transit {
 
     pub(super) async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
         let ciphertext = str::from_utf8(&wrapped[1..]).ok();
-        let ciphertext = ciphertext.filter(|text| version_of(text).is_some());
+        let ciphertext = ciphertext.filter(|text| key_version_of(text).is_some());
         let data = self.call_engine(
             "decrypt",
             "ciphertext",
@@ -226,7 +226,7 @@ fn read_configured_file<T>(
     file: &Path,
     parse: fn(&[u8]) -> Result<T, SourceError>,
 ) -> Result<T, SourceError> {
-    let parsed = text::read(file).and_then(|content| parse(&content));
+    let parsed = text::read_secret_file(file).and_then(|content| parse(&content));
     parsed.map_err(|cause| SourceError {
         why: format!("{field} {}: {}", file.display(), cause.why),
         ..cause
@@ -250,7 +250,7 @@ fn token_header(content: &[u8]) -> Result<HeaderValue, SourceError> {
     Ok(header)
 }
 
-fn version_of(ciphertext: &str) -> Option<u32> {
+fn key_version_of(ciphertext: &str) -> Option<u32> {
     ciphertext.split(':').nth(1)?.strip_prefix('v')?.parse().ok()
 }
 

@@ -1,8 +1,8 @@
 //! The numbered versions of a root key that this process can read.
 //!
 //! A wrapped key is the byte [`WRAPPED_BY_LOCAL_KEY`], the version in four bytes, the root key's
-//! fingerprint in four bytes, and the sealed key. The fingerprint tells a wrong key file from
-//! changed bytes.
+//! fingerprint in four bytes, and the sealed key. The fingerprint distinguishes a wrong key file
+//! from a corrupted wrapped key.
 
 use std::collections::BTreeMap;
 

@@ -35,9 +35,9 @@ impl<R: Message + Default> Encoded<R> {
         R::decode(&self.encode_to_vec()[..]).expect("the accounts were encoded by this program")
     }
 
-    /// The response for [`account_service_server`].
+    /// Converts this response to the type that handlers of [`account_service_server`] return.
     pub fn served(self) -> HandlerResponse<R> {
-        crate::server::served(self)
+        crate::server::to_handler_response(self)
     }
 }
 

@@ -19,12 +19,12 @@ pub const DOMAIN: &str = "holdfast.v1";
 /// The key of the outcome in `ErrorInfo.metadata`.
 pub const OUTCOME_KEY: &str = "outcome";
 
-/// A key of `ErrorInfo.metadata`. Its value is `NOT_APPLIED` if the outcome of the request is
-/// unknown, but this call had no effect. Any effect is that of an earlier call with the same
-/// request id.
+/// A key of `ErrorInfo.metadata`. Its value is `NOT_APPLIED` if this attempt had no effect,
+/// although the outcome of the request is unknown. Only an earlier attempt with the same request ID
+/// can have taken effect.
 pub const THIS_CALL_KEY: &str = "this_call";
 
-/// What a port that needs TLS tells an HTTP/2 client without it.
+/// The error message for an HTTP/2 client that connects without TLS to a port that requires it.
 pub const TLS_NEEDED: &str = "this port needs TLS";
 
 /// Whether a failed request may have taken effect.
@@ -37,7 +37,7 @@ pub enum OutcomeView {
 }
 
 impl OutcomeView {
-    /// The value of the metadata key.
+    /// This outcome as the value of [`OUTCOME_KEY`] in `ErrorInfo.metadata`.
     pub fn name(self) -> &'static str {
         match self {
             OutcomeView::NotApplied => "NOT_APPLIED",
@@ -56,7 +56,7 @@ pub struct ErrorView {
     pub outcome: OutcomeView,
     /// The time after which the same request may succeed, as estimated by the server.
     pub retry_after: Option<Duration>,
-    /// The violations of the request. If there are very many, some are missing.
+    /// The invalid fields of the request. A very long list is truncated.
     pub violations: Vec<FieldViolation>,
     /// The other entries of `ErrorInfo.metadata`, without the outcome.
     pub metadata: BTreeMap<String, String>,
@@ -113,8 +113,8 @@ impl ErrorView {
     }
 }
 
-/// Removes the outcome from the metadata. Anything but an explicit `NOT_APPLIED` means that it is
-/// unknown.
+/// Removes the outcome from the metadata and returns it. Any value other than `NOT_APPLIED`, or no
+/// value, means that the outcome is unknown.
 fn take_outcome(metadata: &mut BTreeMap<String, String>) -> OutcomeView {
     match metadata.remove(OUTCOME_KEY).as_deref() {
         Some("NOT_APPLIED") => OutcomeView::NotApplied,
@@ -122,17 +122,17 @@ fn take_outcome(metadata: &mut BTreeMap<String, String>) -> OutcomeView {
     }
 }
 
-/// The name in `ErrorInfo.reason`.
+/// The string that stands for this reason in `ErrorInfo.reason`.
 pub fn reason_name(reason: Reason) -> &'static str {
     let name = reason.as_str_name();
     name.strip_prefix("REASON_").unwrap_or(name)
 }
 
-/// Whether this reason decides the outcome of a request id, regardless of earlier calls with it.
-/// That is the case if the request is invalid whenever it is sent. It is also the case if the
-/// failure follows from a state that a quorum has confirmed, after the id's record was looked up.
-/// All other reasons apply to one call only. For example, an expired id decides nothing: its record
-/// may have been deleted, although an earlier call took effect.
+/// Whether this error reason decides the outcome for a request ID, regardless of earlier calls with
+/// that ID. It does if the request is invalid whenever it is sent. It also does if the failure
+/// follows from a quorum-confirmed state in which the ID's idempotency record was looked up. All
+/// other reasons apply to one call only. For example, an expired ID decides nothing: an earlier
+/// call may have taken effect, and its record may have been deleted since.
 pub fn reason_is_final_for_request_id(reason: Reason) -> bool {
     matches!(
         reason,

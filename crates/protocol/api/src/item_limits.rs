@@ -18,15 +18,16 @@ use crate::descriptors::API_DESCRIPTOR_POOL;
 /// The maximum total number of items in a request's top-level lists and maps. No method accepts
 /// more than 1,024 in one of them.
 const TOP_LEVEL_ITEMS_MAX: usize = 10_000;
-/// The maximum total number of messages in nested lists. A thousand imported accounts with all the
-/// identifiers, restrictions and credentials that they may have stay below it. Nested strings and
-/// maps are not counted, so an excess of those fails only that account, not the request.
+/// The maximum total number of messages in nested lists. An import of a thousand accounts stays
+/// below it, even if each has the maximum number of identifiers, restrictions and credentials.
+/// Nested strings and maps are not counted, so too many of them fail only their account, not the
+/// request.
 const NESTED_ITEMS_MAX: usize = 200_000;
 /// The size of an empty item: its tag and its length.
 const ITEM_BYTES_MIN: usize = 2;
 
-/// A codec or decoder that refuses requests with too many items. build/main.rs puts it around the
-/// codec of every public method.
+/// A codec or decoder that refuses requests with too many list items. `build/main.rs` wraps the
+/// codec of every public method in it.
 pub(crate) struct Limited<T>(pub(crate) T);
 
 impl<C: Codec<Decode: Name + Default>> Codec for Limited<C> {
@@ -52,7 +53,7 @@ impl<D: Decoder<Item: Name + Default, Error = Status>> Decoder for Limited<D> {
         // This copies nothing, and prost reads `Bytes` faster than tonic's buffer.
         let bytes = message.copy_to_bytes(message.remaining());
         check_request::<D::Item>(&bytes)?;
-        // The same code as in tonic's own decoder.
+        // Use the same status code as tonic's own decoder.
         let decoded = D::Item::decode(bytes).map_err(|error| Status::internal(error.to_string()));
         decoded.map(Some)
     }
@@ -73,7 +74,7 @@ fn check_counts<M: Name>(bytes: &[u8]) -> Result<(), DecodeFailure> {
     }
     let request = API_DESCRIPTOR_POOL.get_message_by_name(&M::full_name());
     let request = request.expect("the requests of public methods are in the public descriptors");
-    ItemCounts::default().add(&request, bytes, false)
+    ItemCounts::default().add_message(&request, bytes, false)
 }
 
 /// The number of top-level and nested list items counted so far.
@@ -86,7 +87,7 @@ struct ItemCounts {
 impl ItemCounts {
     /// Counts the items of a message. No message of the API contains itself, so the depth of this
     /// recursion does not depend on the input.
-    fn add(
+    fn add_message(
         &mut self,
         message: &MessageDescriptor,
         mut bytes: &[u8],
@@ -125,7 +126,7 @@ impl ItemCounts {
                 if is_item && in_item {
                     count_item(&mut self.inner, NESTED_ITEMS_MAX, "items within other items")?;
                 }
-                self.add(&message, content, in_item || is_item)
+                self.add_message(&message, content, in_item || is_item)
             }
             _ => Ok(()),
         }
@@ -142,8 +143,8 @@ fn count_item(counted: &mut usize, max: usize, what: &str) -> Result<(), DecodeF
     Ok(())
 }
 
-/// Why a request is not decoded. It is written like an error of prost, from which
-/// `Problem::from_transport` in the crate `wire` takes the field.
+/// Why a request could not be decoded. The text has the format of prost's errors, so that
+/// `Problem::from_transport` in the crate `wire` can extract the field path.
 #[derive(Debug)]
 struct DecodeFailure {
     /// The path to the invalid field: `Message.field: ` for each level of nesting, innermost first.

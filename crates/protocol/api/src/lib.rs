@@ -34,8 +34,8 @@ use simulated_server as server;
 /// The maximum number of items in one batch.
 pub const BATCH_ITEMS_MAX: usize = 100;
 
-/// The gRPC metadata key for a cluster's ID. Each response has it. A request that has it is refused
-/// by the nodes of any other cluster.
+/// The gRPC metadata key for a cluster's ID. Every response includes it. If a request includes it,
+/// the nodes of any other cluster refuse the request.
 pub const CLUSTER_KEY: &str = "holdfast-cluster";
 
 /// A header that nodes accept in place of `authorization`. Some HTTP/2 libraries send the whole

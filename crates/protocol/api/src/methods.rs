@@ -40,13 +40,13 @@ pub struct Method {
     pub route: Route,
     /// The admission control permit that a call needs.
     pub permit: Permit,
-    /// How long a call without a deadline may take.
+    /// The default time limit, for calls that set no deadline.
     pub deadline: Duration,
-    /// How long any call may take.
+    /// The upper bound on the time limit of any call.
     pub deadline_max: Duration,
     /// Who may call the method.
     pub callers: Callers,
-    /// Which calls are in the audit log.
+    /// Which of the method's calls are recorded in the audit log.
     pub audit: Audit,
     /// Whether [`BATCH`] can carry the method's calls.
     pub is_batchable: bool,
@@ -63,8 +63,8 @@ impl Method {
         self.port == Port::Client
     }
 
-    /// Whether the method's calls have request ids, which make them idempotent. An import resumes
-    /// in its own way.
+    /// Whether the method's calls have request IDs, which make them idempotent. Import streams are
+    /// excluded, because they have their own mechanism for resuming.
     pub fn has_request_id(&self) -> bool {
         self.effect == Effect::Once && !self.is_stream
     }
@@ -75,8 +75,8 @@ impl Method {
         self.effect == Effect::Read && self.permit != Permit::None
     }
 
-    /// Whether the method's calls should finish quickly. A stream lasts as long as its caller
-    /// wants, and a membership change as long as the data takes to copy.
+    /// Whether the method's calls should finish quickly. False for streams, which stay open as long
+    /// as the caller wants, and for membership changes, which wait until the data is copied.
     pub fn is_short_lived(&self) -> bool {
         matches!(self.permit, Permit::Read | Permit::Write)
     }
@@ -116,8 +116,9 @@ pub trait Rpc: Message {
         None
     }
 
-    /// The realm that the request is about, by its fields `parent` and `name`, or else by the name
-    /// of its `account` or `realm`. All other names in a request must be in this realm.
+    /// The realm that the request addresses. It is taken from the fields `parent` and `name`, or
+    /// else from the name of the request's `account` or `realm`. All other resource names in a
+    /// request must be in this realm.
     fn realm(&self) -> Option<RealmId>;
 
     /// How many requests this one counts as: the length of a batch, otherwise 1.
@@ -126,8 +127,8 @@ pub trait Rpc: Message {
     }
 }
 
-/// The realm in these resource names. Empty names are ignored. `None`: there is none, or the names
-/// disagree.
+/// The realm that these resource names share. Empty names are ignored. `None` if they name no
+/// realm, or different realms.
 pub fn realm_of(names: &[&str]) -> Option<RealmId> {
     let named = names.iter().filter(|name| !name.is_empty());
     let mut realms = named.map(|name| name.strip_prefix("realms/")?.split('/').next());

@@ -1,10 +1,11 @@
-//! The server of AccountService on a real network. It sends encoded accounts as they are.
+//! The `AccountService` server for a real network. It sends pre-encoded accounts without encoding
+//! them again.
 
 pub use self::generated::account_service_server;
 use crate::encoded::Encoded;
 
-/// AccountService's server, with [`HandlerResponse`] responses for its gets. build/main.rs makes
-/// it.
+/// The `AccountService` server that `build/main.rs` generates. Its methods that get accounts return
+/// [`HandlerResponse`].
 #[allow(
     missing_docs,
     clippy::all,
@@ -21,6 +22,6 @@ mod generated {
 /// What a handler of [`account_service_server`] returns.
 pub type HandlerResponse<R> = Encoded<R>;
 
-pub(crate) fn served<R>(response: Encoded<R>) -> HandlerResponse<R> {
+pub(crate) fn to_handler_response<R>(response: Encoded<R>) -> HandlerResponse<R> {
     response
 }

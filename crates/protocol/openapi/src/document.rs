@@ -6,7 +6,7 @@ use holdfast_api::methods;
 use prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor};
 use serde_json::{Map, Value, json};
 
-use crate::schema::{Schemas, comment};
+use crate::schema::{Schemas, unwrapped_comment};
 
 const API_DESCRIPTION: &str = "\
 Stores customer accounts. Any node answers any request.
@@ -36,7 +36,7 @@ const ERROR_CODES: [&str; 16] = [
     "unauthenticated",
 ];
 
-/// The document for an API.
+/// Generates the OpenAPI document from the API's protobuf descriptors.
 ///
 /// # Errors
 /// If the API lacks something that the document needs.
@@ -45,7 +45,7 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<Value, String> {
     let mut paths = Map::new();
     let mut tags = BTreeMap::new();
     for service in api.services() {
-        let about = comment(&service.parent_file(), service.path());
+        let about = unwrapped_comment(&service.parent_file(), service.path());
         tags.insert(
             service.name().to_owned(),
             json!({ "name": service.name(), "description": about }),
@@ -53,7 +53,7 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<Value, String> {
         for method in service.methods() {
             if !method.is_client_streaming() && !method.is_server_streaming() {
                 let path = format!("/{}/{}", service.full_name(), method.name());
-                paths.insert(path, operation(&service, &method, &mut schemas));
+                paths.insert(path, operation_object(&service, &method, &mut schemas));
             }
         }
     }
@@ -92,8 +92,8 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<Value, String> {
     }))
 }
 
-fn operation(service: &ServiceDescriptor, method: &MethodDescriptor, schemas: &mut Schemas) -> Value {
-    let about = comment(&method.parent_file(), method.path());
+fn operation_object(service: &ServiceDescriptor, method: &MethodDescriptor, schemas: &mut Schemas) -> Value {
+    let about = unwrapped_comment(&method.parent_file(), method.path());
     let summary = about.lines().next().and_then(|line| line.split(". ").next());
     let mut item = json!({ "post": {
         "operationId": method.name(),
@@ -101,11 +101,11 @@ fn operation(service: &ServiceDescriptor, method: &MethodDescriptor, schemas: &m
         "summary": summary.unwrap_or_default().trim_end_matches('.'),
         "description": about,
         "parameters": [{ "$ref": "#/components/parameters/TimeLimit" }],
-        "requestBody": { "required": true, "content": json_content(&schemas.reference(&method.input())) },
+        "requestBody": { "required": true, "content": json_content(&schemas.message_ref(&method.input())) },
         "responses": {
             "200": {
                 "description": "The method succeeded.",
-                "content": json_content(&schemas.reference(&method.output())),
+                "content": json_content(&schemas.message_ref(&method.output())),
             },
             "default": { "$ref": "#/components/responses/Error" },
         },
@@ -130,10 +130,10 @@ fn reason_schema(api: &DescriptorPool) -> Result<Value, String> {
     let reasons = api
         .get_enum_by_name("holdfast.v1.Reason")
         .ok_or("the API has no reasons")?;
-    let mut about = vec![comment(&reasons.parent_file(), reasons.path()), String::new()];
+    let mut about = vec![unwrapped_comment(&reasons.parent_file(), reasons.path()), String::new()];
     for reason in reasons.values().skip(1) {
         let name = reason.name().trim_start_matches("REASON_");
-        let meaning = comment(&reason.parent_file(), reason.path());
+        let meaning = unwrapped_comment(&reason.parent_file(), reason.path());
         about.push(format!("- `{name}`: {meaning}"));
     }
     Ok(json!({ "type": "string", "description": about.join("\n") }))

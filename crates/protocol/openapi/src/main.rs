@@ -24,7 +24,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../../proto");
     match std::env::args().nth(1).as_deref() {
         Some("openapi") => println!("{:#}", document::generate(&compile_api(&root)?)?),
-        Some("service-config") => println!("{:#}", service_config::document()),
+        Some("service-config") => println!("{:#}", service_config::to_json()),
         Some("reference") => {
             for (name, page) in reference::pages(&compile_api(&root)?)? {
                 print!("\x0c{name}\n{page}");

@@ -24,12 +24,12 @@ pub(crate) fn pages(api: &DescriptorPool) -> Result<Vec<(String, String)>, Strin
     let mut pages = vec![
         ("methods.md".to_owned(), services::index_page(api)),
         ("types.md".to_owned(), fields::types_page(api)),
-        ("roles.md".to_owned(), roles::page()),
+        ("roles.md".to_owned(), roles::roles_page()),
         ("errors.md".to_owned(), problems::reasons_page(api)?),
         ("alarms.md".to_owned(), problems::alarms_page(api)?),
     ];
     for service in api.services() {
-        pages.push((text::page_file(service.name()), services::service_page(&service)?));
+        pages.push((text::page_file_name(service.name()), services::service_page(&service)?));
     }
     let marked = pages
         .into_iter()
@@ -51,7 +51,7 @@ mod tests {
         for method in methods::ALL {
             let (service, verb) = method.service_and_verb();
             let service = api.get_service_by_name(service).unwrap();
-            let page = &pages[&super::text::page_file(service.name())];
+            let page = &pages[&super::text::page_file_name(service.name())];
             let (_, rest) = page.split_once(&format!("\n## {verb}\n")).unwrap();
             let section = rest.split("\n## ").next().unwrap();
             let described = service.methods().find(|one| one.name() == verb).unwrap();

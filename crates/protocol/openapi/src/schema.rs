@@ -31,7 +31,7 @@ impl Schemas {
         let mut in_responses = BTreeSet::new();
         for service in api.services() {
             for method in service.methods() {
-                collect_names(&method.output(), &mut in_responses);
+                collect_message_names(&method.output(), &mut in_responses);
             }
         }
         Ok(Schemas {
@@ -46,14 +46,14 @@ impl Schemas {
     }
 
     /// A reference to the schema of a message.
-    pub(crate) fn reference(&mut self, message: &MessageDescriptor) -> Value {
+    pub(crate) fn message_ref(&mut self, message: &MessageDescriptor) -> Value {
         if !self.made.contains_key(message.name()) {
             // This placeholder ends the recursion if the message contains itself.
             self.made.insert(message.name().to_owned(), Value::Null);
             let schema = self.message_schema(message);
             self.made.insert(message.name().to_owned(), schema);
         }
-        reference(message.name())
+        schema_ref(message.name())
     }
 
     fn message_schema(&mut self, message: &MessageDescriptor) -> Value {
@@ -69,7 +69,7 @@ impl Schemas {
             }
             properties.insert(field.json_name().to_owned(), schema);
         }
-        let mut about = vec![comment(&message.parent_file(), message.path())];
+        let mut about = vec![unwrapped_comment(&message.parent_file(), message.path())];
         for choice in message.oneofs() {
             // The compiler turns each `optional` field into a oneof with a single field. Leave
             // these out.
@@ -101,7 +101,7 @@ impl Schemas {
             kind if field.is_list() => json!({ "type": "array", "items": self.kind_schema(&kind) }),
             kind => self.kind_schema(&kind),
         };
-        schema["description"] = comment(&field.parent_file(), field.path()).into();
+        schema["description"] = unwrapped_comment(&field.parent_file(), field.path()).into();
         if has_behavior(field, OUTPUT_ONLY) {
             schema["readOnly"] = true.into();
         }
@@ -129,22 +129,22 @@ impl Schemas {
                 "google.protobuf.FieldMask" => {
                     json!({ "type": "string", "examples": ["displayName,locale"] })
                 }
-                _ => self.reference(message),
+                _ => self.message_ref(message),
             },
         }
     }
 
     fn enum_schema(&mut self, choices: &EnumDescriptor) -> Value {
         let file = choices.parent_file();
-        let mut about = vec![comment(&file, choices.path()), String::new()];
+        let mut about = vec![unwrapped_comment(&file, choices.path()), String::new()];
         let mut names = Vec::new();
         for value in choices.values() {
-            about.push(format!("- `{}`: {}", value.name(), comment(&file, value.path())));
+            about.push(format!("- `{}`: {}", value.name(), unwrapped_comment(&file, value.path())));
             names.push(value.name().to_owned());
         }
         let schema = json!({ "type": "string", "enum": names, "description": about.join("\n") });
         self.made.insert(choices.name().to_owned(), schema);
-        reference(choices.name())
+        schema_ref(choices.name())
     }
 }
 
@@ -162,21 +162,21 @@ pub(crate) fn has_behavior(field: &FieldDescriptor, behavior: i32) -> bool {
 }
 
 /// Adds the names of a message and of all messages in it.
-fn collect_names(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
+fn collect_message_names(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
     if names.insert(message.full_name().to_owned()) {
         for field in message.fields() {
             if let Kind::Message(inner) = field.kind() {
-                collect_names(&inner, names);
+                collect_message_names(&inner, names);
             }
         }
     }
 }
 
-fn reference(name: &str) -> Value {
+fn schema_ref(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// The comment above a definition, with its line ends.
+/// The comment above a protobuf definition, with its original line breaks.
 pub(crate) fn raw_comment<'f>(file: &'f FileDescriptor, path: &[i32]) -> &'f str {
     let source = file.file_descriptor_proto().source_code_info.as_ref();
     let mut locations = source.into_iter().flat_map(|source| &source.location);
@@ -186,7 +186,7 @@ pub(crate) fn raw_comment<'f>(file: &'f FileDescriptor, path: &[i32]) -> &'f str
 }
 
 /// The comment above a definition, with one line per paragraph.
-pub(crate) fn comment(file: &FileDescriptor, path: &[i32]) -> String {
+pub(crate) fn unwrapped_comment(file: &FileDescriptor, path: &[i32]) -> String {
     let paragraphs = raw_comment(file, path).split("\n\n").map(|paragraph| {
         let words: Vec<&str> = paragraph.split_whitespace().collect();
         words.join(" ")

@@ -1,17 +1,18 @@
-//! The service config, with which plain gRPC libraries balance, wait and retry as Holdfast needs.
+//! The gRPC service config, which sets load balancing, deadlines and retries for generic gRPC
+//! libraries.
 
 use std::collections::BTreeMap;
 
 use holdfast_api::methods::{self, Effect, Method};
 use serde_json::{Value, json};
 
-/// `waitForReady` is enabled only for methods with at most this deadline, in seconds. Such a call
-/// fails only at its deadline, so with a longer one a wrong address would go unnoticed for too
-/// long.
+/// `waitForReady` is enabled only for methods with at most this deadline, in seconds. With that
+/// option, a call to a wrong address fails only at its deadline, so a longer deadline would hide
+/// the mistake for too long.
 const WAIT_FOR_READY_S_MAX: u64 = 30;
 
 /// The gRPC service config as JSON. Methods with the same deadline and retries share an entry.
-pub(crate) fn document() -> Value {
+pub(crate) fn to_json() -> Value {
     let mut groups: BTreeMap<(u64, bool), Vec<Value>> = BTreeMap::new();
     for method in methods::ALL {
         let (service, verb) = method.service_and_verb();
@@ -26,7 +27,7 @@ pub(crate) fn document() -> Value {
             entry["waitForReady"] = true.into();
         }
         if is_retried {
-            // Together, the backoffs outlast a leader election.
+            // The backoff delays add up to more than the duration of a leader election.
             entry["retryPolicy"] = json!({
                 "maxAttempts": 5,
                 "initialBackoff": "0.2s",

@@ -54,10 +54,12 @@ impl Links {
     }
 }
 
-/// Waits until the link has carried this many bytes. This does not include the latency.
+/// Waits until the link has transmitted `bytes` bytes. The wait does not include the link's
+/// latency.
 pub(crate) async fn transmit(from: Place, to: Place, bytes: usize) {
     for sent in (0..bytes).step_by(FRAME_BYTES) {
-        // Without acknowledgements, the sender cannot send further frames.
+        // While the link is cut, the sender gets no TCP acknowledgements, and cannot send further
+        // frames.
         while sent > 0 && !network::is_open(from, to) {
             sleep(network::RETRANSMIT_DELAY).await;
         }

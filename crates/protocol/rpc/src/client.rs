@@ -48,9 +48,9 @@ struct OpenCall {
 }
 
 impl OpenCall {
-    /// Simulates the time to transfer a response. This happens in the client, because only it knows
-    /// the message's type, and so its size.
-    async fn download<M: Message + 'static>(&mut self, message: BoxMessage) -> Result<M, Status> {
+    /// Simulates the time to transfer a response. The client does this, because only the client
+    /// knows the message's type, and so its size.
+    async fn simulate_download<M: Message + 'static>(&mut self, message: BoxMessage) -> Result<M, Status> {
         let message: M = unbox(message)?;
         transmit(
             self.connection.0.server,
@@ -232,12 +232,12 @@ fn send_duplicate(
         caller: Arc::default(),
         arrives: Some(Instant::now() + later),
     };
-    // A broken connection is reported by the original call.
+    // Ignore a broken connection here, because the original call reports it.
     let _ = connection.0.call(twin);
 }
 
-/// Sends a stream of requests from its own task. The task ends when the second returned value is
-/// dropped.
+/// Spawns a task that sends a stream of requests. Returns the request body, and a guard that ends
+/// the task when it is dropped.
 fn spawn_sender<M: Message + Default + 'static>(
     connection: &Arc<ClientHandle>,
     path: PathAndQuery,
@@ -255,7 +255,7 @@ fn spawn_sender<M: Message + Default + 'static>(
                 return;
             }
         }
-        // The server may have stopped reading, which is fine at the end of the stream.
+        // Ignore a failure: the server may stop reading before the end-of-stream marker.
         let _ = sender.send(None).await;
     });
     (RequestBody::Many(receiver), task.cancel_on_drop())
@@ -266,7 +266,7 @@ async fn receive_one<M: Message + 'static>(mut open: OpenCall) -> Result<Respons
     match open.answers.receive().await? {
         ResponseFrame::Message(message) => Ok(Response::from_parts(
             metadata,
-            open.download(message?).await?,
+            open.simulate_download(message?).await?,
             Extensions::new(),
         )),
         ResponseFrame::Head(_) | ResponseFrame::End => Err(Status::internal("the response has no message")),
@@ -281,7 +281,7 @@ async fn receive_stream<M: Message + 'static>(
     let stream = futures::stream::unfold(Some((open, pump)), |state| async {
         let (mut open, pump) = state?;
         let next = match open.answers.receive().await {
-            Ok(ResponseFrame::Message(Ok(message))) => open.download(message).await,
+            Ok(ResponseFrame::Message(Ok(message))) => open.simulate_download(message).await,
             Ok(ResponseFrame::Message(Err(status))) | Err(status) => Err(status),
             Ok(ResponseFrame::Head(_) | ResponseFrame::End) => return None,
         };

@@ -35,8 +35,8 @@ pub(crate) struct Connection {
     server_end: CloseFlag,
     /// Set once the server takes no new calls.
     draining: AtomicBool,
-    /// Whether one of the machines has lost power. Data that was sent into a cut link is then lost,
-    /// because it is not retransmitted.
+    /// Whether one of the two machines has lost power. If so, data that was sent over a cut link is
+    /// lost, because nothing retransmits it.
     severed: AtomicBool,
 }
 
@@ -46,13 +46,13 @@ pub(crate) struct ClientHandle(pub(crate) Arc<Connection>);
 
 impl Drop for ClientHandle {
     fn drop(&mut self) {
-        self.0.client_end.finish();
+        self.0.client_end.set();
     }
 }
 
-/// A process's reference to its end of a connection. It exists from the start, even while the
-/// connection still waits in a port's queue. Dropping it closes the end, so the end also closes
-/// when the process dies.
+/// A process's guard for its end of a connection. The guard exists even while the connection waits
+/// in a port's accept queue. Dropping it closes the end, so the end also closes when the process
+/// dies.
 pub(crate) struct ConnectionEndGuard {
     connection: Arc<Connection>,
     side: Side,
@@ -60,7 +60,7 @@ pub(crate) struct ConnectionEndGuard {
 
 impl Drop for ConnectionEndGuard {
     fn drop(&mut self) {
-        self.connection.finish(self.side);
+        self.connection.close(self.side);
     }
 }
 
@@ -78,11 +78,11 @@ impl ConnectionEndGuard {
 
     /// Holds this end open until the connection closes, the peer's close arrives, or pings time
     /// out.
-    pub(crate) async fn watch(self, keep_alive: Option<KeepAlive>) {
+    pub(crate) async fn hold_until_closed(self, keep_alive: Option<KeepAlive>) {
         let (connection, side) = (&self.connection, self.side);
-        let (here, there) = (connection.place(side), connection.place(side.other()));
+        let (here, there) = (connection.machine_of(side), connection.machine_of(side.other()));
         let news = async {
-            connection.end(side.other()).finished().await;
+            connection.close_flag(side.other()).wait_until_set().await;
             network::await_delivery(there, here).await;
         };
         let pings = async {
@@ -112,12 +112,12 @@ impl CloseFlag {
         self.over.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn finish(&self) {
+    pub(crate) fn set(&self) {
         self.over.store(true, Ordering::SeqCst);
         self.changed.notify_waiters();
     }
 
-    pub(crate) async fn finished(&self) {
+    pub(crate) async fn wait_until_set(&self) {
         loop {
             let changed = self.changed.notified();
             if self.is_set() {
@@ -156,7 +156,7 @@ impl Connection {
             None => attempt.await,
             Some(time_limit) => timeout(time_limit, attempt)
                 .await
-                .unwrap_or_else(|_| Err(not_connected(io::ErrorKind::TimedOut, "connection timed out"))),
+                .unwrap_or_else(|_| Err(connect_error(io::ErrorKind::TimedOut, "connection timed out"))),
         }
     }
 
@@ -165,7 +165,7 @@ impl Connection {
         keep_alive: Option<KeepAlive>,
     ) -> Result<Arc<ClientHandle>, Status> {
         let refused = || {
-            Err(not_connected(
+            Err(connect_error(
                 io::ErrorKind::ConnectionRefused,
                 "connection refused",
             ))
@@ -188,7 +188,7 @@ impl Connection {
             draining: AtomicBool::new(false),
             severed: AtomicBool::new(false),
         });
-        let accepted = network::accept(
+        let accepted = network::offer_connection(
             address,
             ConnectionEndGuard::new(&connection, Side::Server),
             opened,
@@ -199,18 +199,18 @@ impl Connection {
         if !accepted {
             return refused();
         }
-        madsim::task::spawn(ConnectionEndGuard::new(&held.0, Side::Client).watch(keep_alive));
+        madsim::task::spawn(ConnectionEndGuard::new(&held.0, Side::Client).hold_until_closed(keep_alive));
         Ok(held)
     }
 
     /// Opens a call. If the server's end is already gone, this closes the client's end too, without
     /// waiting for the server's close to arrive. So the next call opens a new connection.
     pub(crate) fn call(&self, call: Call) -> Result<(), Status> {
-        if self.end(Side::Client).is_set() {
+        if self.close_flag(Side::Client).is_set() {
             return Err(reset_error());
         }
         self.calls.send(call).map_err(|_| {
-            self.finish(Side::Client);
+            self.close(Side::Client);
             reset_error()
         })
     }
@@ -227,21 +227,21 @@ impl Connection {
 
     /// Waits until this end is closed.
     pub(crate) async fn closed(&self, side: Side) {
-        self.end(side).finished().await;
+        self.close_flag(side).wait_until_set().await;
     }
 
     /// Closes this end. The other end learns of it through the network.
-    pub(crate) fn finish(&self, side: Side) {
-        self.end(side).finish();
+    pub(crate) fn close(&self, side: Side) {
+        self.close_flag(side).set();
     }
 
     /// Closes both ends at once.
     pub(crate) fn reset(&self) {
-        self.client_end.finish();
-        self.server_end.finish();
+        self.client_end.set();
+        self.server_end.set();
     }
 
-    pub(crate) fn sever(&self) {
+    pub(crate) fn mark_severed(&self) {
         self.severed.store(true, Ordering::SeqCst);
     }
 
@@ -253,14 +253,14 @@ impl Connection {
         self.client == place || self.server == place
     }
 
-    pub(crate) fn place(&self, side: Side) -> Place {
+    pub(crate) fn machine_of(&self, side: Side) -> Place {
         match side {
             Side::Client => self.client,
             Side::Server => self.server,
         }
     }
 
-    fn end(&self, side: Side) -> &CloseFlag {
+    fn close_flag(&self, side: Side) -> &CloseFlag {
         match side {
             Side::Client => &self.client_end,
             Side::Server => &self.server_end,
@@ -287,7 +287,7 @@ pub(crate) fn reset_error() -> Status {
 }
 
 /// The error for a caller that could not connect. The request was not sent.
-fn not_connected(kind: io::ErrorKind, why: &'static str) -> Status {
+fn connect_error(kind: io::ErrorKind, why: &'static str) -> Status {
     let mut status = Status::unavailable(why);
     status.set_source(Arc::new(io::Error::new(kind, why)));
     status

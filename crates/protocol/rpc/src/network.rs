@@ -20,9 +20,10 @@ use crate::connection::{Connection, ConnectionEndGuard};
 use crate::pipe::Call;
 
 /// A connection as the server receives it, with the calls that the client opens on it.
-pub(crate) type Accepted = (ConnectionEndGuard, mpsc::UnboundedReceiver<Call>);
+pub(crate) type AcceptedConnection = (ConnectionEndGuard, mpsc::UnboundedReceiver<Call>);
 
-/// A message as the listener sees it when it is sent. It may not arrive.
+/// A sent message, as reported to the network's [listener](set_listener). The message may never
+/// arrive.
 #[derive(Debug, Clone)]
 pub struct SentMessage {
     /// The machine that sends the message.
@@ -95,7 +96,7 @@ const RETRANSMIT_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Longest delay between a request and its duplicate.
 const DUPLICATE_DELAY_MAX: Duration = Duration::from_secs(3);
 /// Path prefix of the services for clients.
-const PUBLIC_PREFIX: &str = "/holdfast.v1.";
+const PUBLIC_API_PATH_PREFIX: &str = "/holdfast.v1.";
 /// Latency of a message within one machine.
 const LOOPBACK_LATENCY: Duration = Duration::from_micros(20);
 
@@ -103,7 +104,7 @@ const LOOPBACK_LATENCY: Duration = Duration::from_micros(20);
 struct Network {
     conditions: LinkConditions,
     places: BTreeMap<IpAddr, Place>,
-    ports: BTreeMap<SocketAddr, mpsc::UnboundedSender<Accepted>>,
+    ports: BTreeMap<SocketAddr, mpsc::UnboundedSender<AcceptedConnection>>,
     /// Directed links that are cut.
     cut: BTreeSet<(Place, Place)>,
     /// Directed links with extra faults.
@@ -175,15 +176,15 @@ pub(crate) fn notify_listener(from: Place, to: Place, path: &PathAndQuery, said:
     });
 }
 
-/// Cuts a machine's power. Data on its connections that has met a cut link is lost, because it is
-/// not sent again.
+/// Cuts a machine's power. Data on its connections that is waiting at a cut link is lost, because
+/// it is not retransmitted.
 pub fn power_off(place: Place) {
     let connections = with_network(|network| {
         network.powered_off.insert(place);
         network.connections_of(place)
     });
     for connection in connections {
-        connection.sever();
+        connection.mark_severed();
     }
 }
 
@@ -264,7 +265,7 @@ pub(crate) fn sample_latency(from: Place, to: Place) -> Option<Duration> {
     with_network(|network| network.sample_latency(from, to))
 }
 
-/// Waits until a message has arrived, however often it has to be sent.
+/// Waits until a message has arrived, including the delays of any retransmissions.
 pub(crate) async fn await_delivery(from: Place, to: Place) {
     let mut again = RETRANSMIT_DELAY;
     loop {
@@ -289,8 +290,8 @@ pub(crate) fn answers_ping(from: Place, to: Place) -> bool {
     })
 }
 
-/// Whether a connection attempt is refused at once, because it cannot get through. Other attempts
-/// that cannot get through time out.
+/// Whether a connection attempt over a cut link is refused at once. Otherwise such an attempt times
+/// out.
 pub(crate) fn refuses_connection(from: Place, to: Place) -> bool {
     let (open, silent) = with_network(|network| (network.is_open(from, to), network.conditions.silent));
     !open && !madsim::rand::thread_rng().gen_bool(silent.clamp(0.0, 1.0))
@@ -300,7 +301,7 @@ pub(crate) fn refuses_connection(from: Place, to: Place) -> bool {
 /// never duplicates data, but clients may send any request again. So only calls of the services for
 /// clients are duplicated.
 pub(crate) fn duplicate_delay(path: &PathAndQuery) -> Option<Duration> {
-    if !path.path().starts_with(PUBLIC_PREFIX) {
+    if !path.path().starts_with(PUBLIC_API_PATH_PREFIX) {
         return None;
     }
     let share = with_network(|network| network.conditions.duplicates).clamp(0.0, 1.0);
@@ -313,8 +314,8 @@ pub(crate) fn machine_at(address: IpAddr) -> Option<Place> {
     with_network(|network| network.places.get(&address).copied())
 }
 
-/// Opens a port on this machine and takes it from its previous owner, if any.
-pub(crate) fn listen(address: SocketAddr, here: Place) -> mpsc::UnboundedReceiver<Accepted> {
+/// Listens on a simulated port, replacing any previous listener on it.
+pub(crate) fn listen(address: SocketAddr, here: Place) -> mpsc::UnboundedReceiver<AcceptedConnection> {
     let (accept, accepted) = mpsc::unbounded_channel();
     with_network(|network| {
         network.places.insert(address.ip(), here);
@@ -324,7 +325,7 @@ pub(crate) fn listen(address: SocketAddr, here: Place) -> mpsc::UnboundedReceive
 }
 
 /// Hands a connection to the process that listens on the port. Returns `false` if there is none.
-pub(crate) fn accept(
+pub(crate) fn offer_connection(
     address: SocketAddr,
     kept: ConnectionEndGuard,
     calls: mpsc::UnboundedReceiver<Call>,

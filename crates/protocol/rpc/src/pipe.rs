@@ -13,7 +13,7 @@ use crate::connection::{CloseFlag, Connection, Side, reset_error};
 use crate::{Code, Extensions, Request, Response, Status};
 use crate::{metadata::MetadataMap, network};
 
-/// How many messages a writer may be ahead of the reader.
+/// The flow control window: how many messages a writer may send ahead of the reader.
 const WINDOW_MESSAGES: usize = 32;
 
 /// A call as the server receives it.
@@ -49,7 +49,7 @@ pub(crate) struct CallerGuard(pub(crate) Arc<CloseFlag>);
 
 impl Drop for CallerGuard {
     fn drop(&mut self) {
-        self.0.finish();
+        self.0.set();
     }
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn pipe<T>(connection: &Arc<Connection>, side: Side) -> (Sender<T>, R
 
 /// Time of arrival of a message sent now, or `None` if it does not get through.
 pub(crate) fn arrival_time(connection: &Connection, side: Side) -> Option<Instant> {
-    let takes = network::sample_latency(connection.place(side), connection.place(side.other()));
+    let takes = network::sample_latency(connection.machine_of(side), connection.machine_of(side.other()));
     takes.map(|takes| Instant::now() + takes)
 }
 
@@ -100,7 +100,7 @@ pub(crate) async fn await_arrival(connection: &Connection, side: Side, at: Optio
         Some(at) => sleep_until(at).await,
         None if connection.is_severed() => std::future::pending().await,
         None => {
-            network::await_delivery(connection.place(side), connection.place(side.other())).await;
+            network::await_delivery(connection.machine_of(side), connection.machine_of(side.other())).await;
             if connection.is_severed() {
                 std::future::pending().await
             }
@@ -136,7 +136,7 @@ impl<T> Receiver<T> {
                 // The writer went away mid-stream. The reader learns of that after the latency of a
                 // message.
                 None => {
-                    network::await_delivery(connection.place(self.side), connection.place(self.side.other()))
+                    network::await_delivery(connection.machine_of(self.side), connection.machine_of(self.side.other()))
                         .await;
                     Err(reset_error())
                 }
@@ -157,13 +157,13 @@ pub(crate) fn reencode<M: prost::Message + Default>(message: &M) -> M {
 }
 
 /// The parts of a response that cross the network.
-pub(crate) fn wire_response<T>(response: Response<T>) -> (MetadataMap, T) {
+pub(crate) fn transmitted_response<T>(response: Response<T>) -> (MetadataMap, T) {
     let (metadata, message, _) = response.into_parts();
     (metadata, message)
 }
 
 /// The parts of a status that cross the network.
-pub(crate) fn wire_status(status: &Status) -> Status {
+pub(crate) fn transmitted_status(status: &Status) -> Status {
     Status::with_details_and_metadata(
         status.code(),
         status.message(),

@@ -37,8 +37,8 @@ pub struct WriteCoalescingIo<Io> {
     waiting: bool,
 }
 
-/// Signals that a connection should flush. That happens once all tasks have run that were ready
-/// when the flush was scheduled.
+/// Signals that a connection's scheduled flush is due. It is due once the runtime has run all tasks
+/// that were ready when the flush was scheduled.
 #[derive(Debug, Default)]
 struct FlushSignal {
     come: AtomicBool,
@@ -78,8 +78,8 @@ impl<Io> WriteCoalescingIo<Io> {
         self.waiting = true;
         self.turn.come.store(false, Ordering::Release);
         let told = Waker::from(Arc::clone(&self.turn));
-        // Polling `yield_now` once hands the waker to the runtime, which keeps it. The future
-        // itself is no longer needed.
+        // Polling `yield_now` once hands the waker to the runtime, which keeps it. The `yield_now`
+        // future is not needed after that.
         let asked = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&told));
         debug_assert!(asked.is_pending(), "a yield is pending at first");
     }
@@ -128,8 +128,8 @@ impl<Io: AsyncWrite + Unpin> WriteCoalescingIo<Io> {
 }
 
 impl<Io: AsyncRead + AsyncWrite + Unpin> AsyncRead for WriteCoalescingIo<Io> {
-    /// Sends buffered data first, because a connection's task that is woken for a flush starts by
-    /// reading.
+    /// Sends buffered data before reading, because the connection's task begins with a read when it
+    /// is woken for a flush.
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

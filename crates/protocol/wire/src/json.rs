@@ -68,7 +68,8 @@ impl Method {
     /// If the response does not have the type of this method, or a time in it is out of range.
     pub fn response_to_json(&self, response: &[u8]) -> Result<Vec<u8>, Problem> {
         let unwritable = |why: &dyn std::fmt::Display| {
-            // The call itself has succeeded, so it may have had an effect.
+            // Only the conversion has failed. The call itself succeeded, so it may have taken
+            // effect.
             Problem::new(Reason::Internal, "the response cannot be written as JSON")
                 .outcome(OutcomeView::Unknown)
                 .fact("cause", why)
@@ -114,8 +115,8 @@ fn parse_json<'de, T: DeserializeSeed<'de>>(
     value.map_err(|error| (track.path(), error))
 }
 
-/// An error as the Connect protocol writes it: code, message and details. Each detail is there
-/// twice: encoded as `value`, and readable as `debug`.
+/// Encodes an error in the JSON format of the Connect protocol: code, message and details. Each
+/// detail appears twice: encoded in `value`, and readable in `debug`.
 pub fn error(status: &Status) -> Vec<u8> {
     let code = match status.code() {
         // gRPC and Connect spell this word differently.

@@ -70,7 +70,7 @@ impl Problem {
         }
     }
 
-    /// An invalid request with these violations, as far as they fit into a response.
+    /// The error for an invalid request. It keeps as many of `violations` as fit into a response.
     pub fn invalid(mut violations: Vec<FieldViolation>) -> Self {
         let message = match violations.as_slice() {
             [] => "the request is invalid".to_owned(),
@@ -92,7 +92,8 @@ impl Problem {
         }
     }
 
-    /// A rejection: a failure that is not recorded under the request id, such as an invalid field.
+    /// Converts a rejection: a failure that is not stored in the request's idempotency record, such
+    /// as an invalid field.
     pub fn rejected(rejection: &Rejection) -> Self {
         match rejection {
             Rejection::Invalid(violations) => Problem::invalid(violations.clone()),
@@ -110,7 +111,7 @@ Rejection::ScanOutdated => Problem::new(
                 "other requests kept changing the account's sessions; this request had no effect",
             ),
 Rejection::NotTheMirror => mirror::mirror_mismatch_error(),
-Rejection::Differs(fields) => mirror::account_differs(fields),
+Rejection::Differs(fields) => mirror::account_differs_error(fields),
             Rejection::RequestIdReused => Problem::new(
                 Reason::RequestIdReused,
                 "this request id was used before for a different request",
@@ -143,8 +144,8 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
         }
     }
 
-    /// A refusal of this operation: an expected failure that is recorded under the request id, such
-    /// as a taken email address.
+    /// Converts a refusal of `operation`: an expected failure that is stored in the request's
+    /// idempotency record, such as an email address that is already taken.
     pub fn refused(refusal: &Refusal, operation: &Operation) -> Self {
         match refusal {
             Refusal::AccountExists => Problem::new(
@@ -160,7 +161,7 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
             Refusal::EtagAhead { current } => Problem::rejected(&Rejection::EtagMismatch {
                 current: current.to_string(),
             }),
-            Refusal::IdentifierNotFound { index } => missing_identifier(operation, *index),
+            Refusal::IdentifierNotFound { index } => missing_identifier_error(operation, *index),
             Refusal::CredentialNotFound => Problem::new(
                 Reason::CredentialNotFound,
                 "the account does not have this credential",
@@ -188,9 +189,9 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
             Refusal::RestrictionNotFound | Refusal::LegalHoldNotFound | Refusal::LegalHold => {
                 lifecycle::refusal_problem(refusal)
             }
-            Refusal::RealmMirrored => mirror::realm_is_mirrored(),
-            Refusal::IdentifierUnavailable { kind, index } => identifier_taken(operation, *kind, *index),
-            Refusal::Item { index, obstacle } => items::step_refusal(*obstacle, *index, operation),
+            Refusal::RealmMirrored => mirror::realm_mirrored_error(),
+            Refusal::IdentifierUnavailable { kind, index } => identifier_taken_error(operation, *kind, *index),
+            Refusal::Item { index, obstacle } => items::refused_step_error(*obstacle, *index, operation),
             Refusal::InPart { part, refusal } => items::transaction_part_error(*part, refusal, operation),
             Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden_error(*obstacle),
             Refusal::LimitExceeded { what, limit, actual } => {
@@ -307,7 +308,7 @@ Rejection::Differs(fields) => mirror::account_differs(fields),
         if self.retry_after.is_some() {
             details.set_retry_info(self.retry_after);
         }
-        let mut status = Status::with_error_details(self.code(), truncated(&self.message), details);
+        let mut status = Status::with_error_details(self.code(), truncate_message(&self.message), details);
         if let Some(delay) = self.retry_after.filter(|_| needs_pushback(self.reason)) {
             let ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
             status.metadata_mut().insert(PUSHBACK_TRAILER, ms.into());
@@ -442,8 +443,8 @@ fn code_of(reason: Reason) -> Code {
     }
 }
 
-/// The usual time after which the same request may succeed, for reasons where waiting helps. A full
-/// disk needs an operator. Other problems are short-lived.
+/// The default retry delay, for the error reasons where waiting helps. It is much longer for a full
+/// disk, which needs an operator, than for the other, short-lived problems.
 fn default_retry_delay(reason: Reason) -> Option<Duration> {
     let ms = match reason {
         Reason::Contention | Reason::NotLeader => 20,
@@ -486,9 +487,10 @@ fn state_forbids_message(operation: &Operation, state: AccountState) -> String {
     )
 }
 
-/// The error for an identifier that is not available. The message contains its position and kind,
-/// which the caller knows, but not the value, because messages end up in logs.
-fn identifier_taken(operation: &Operation, kind: IdentifierKind, index: u32) -> Problem {
+/// The error for an identifier that is already taken or otherwise unavailable. The message has the
+/// identifier's position and kind, which the caller knows. It omits the value, because messages end
+/// up in logs.
+fn identifier_taken_error(operation: &Operation, kind: IdentifierKind, index: u32) -> Problem {
     let message = format!("identifier {index} ({}) is not available", kind.name());
     let problem = Problem::new(Reason::IdentifierUnavailable, message)
         .fact("kind", kind.name())
@@ -503,7 +505,7 @@ fn identifier_taken(operation: &Operation, kind: IdentifierKind, index: u32) -> 
 }
 
 /// The error for an identifier that the request needs and the account lacks.
-fn missing_identifier(operation: &Operation, index: u32) -> Problem {
+fn missing_identifier_error(operation: &Operation, index: u32) -> Problem {
     let (kind, message) = match operation {
         Operation::Identifier(IdentifierOperation::Release(identifier)) => (
             Some(identifier.kind),
@@ -536,7 +538,8 @@ fn missing_identifier(operation: &Operation, index: u32) -> Problem {
     }
 }
 
-/// The kind of the identifier that the change at `index` needs, and a message that names both.
+/// For the identifier change at `index`: the kind of the identifier that the account lacks, and an
+/// error message that names the change and that kind.
 fn missing_identifier_in_changes(operation: &Operation, index: u32) -> (Option<IdentifierKind>, String) {
     let change = match operation {
         Operation::ChangeIdentifiers(change)
@@ -557,7 +560,7 @@ fn missing_identifier_in_changes(operation: &Operation, index: u32) -> (Option<I
     (kind, format!("{whose} does not have identifier {index}{name}"))
 }
 
-/// The field of the request that exceeds this limit.
+/// The path of the request field that exceeds the limit named `what`.
 fn field_over_limit(what: &str, operation: &Operation) -> String {
     match (operation, what) {
         (Operation::ChangeIdentifiers(_), _) => "changes".to_owned(),
@@ -582,7 +585,7 @@ fn field_over_limit(what: &str, operation: &Operation) -> String {
 }
 
 /// Truncates a message to fit into a header, at a character boundary.
-fn truncated(message: &str) -> String {
+fn truncate_message(message: &str) -> String {
     const MESSAGE_BYTES_MAX: usize = 512;
     if message.len() <= MESSAGE_BYTES_MAX {
         return message.to_owned();

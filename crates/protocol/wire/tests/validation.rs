@@ -573,12 +573,12 @@ fn derived_ids_stay_the_same_whenever_an_item_is_sent() {
     };
     let (first, again, other) = (item(1, 1_000), item(1, 2_000), item(2, 1_000));
     assert_eq!(
-        first.account_in(&realm, &caller),
-        again.account_in(&realm, &caller)
+        first.resolve_account_id(&realm, &caller),
+        again.resolve_account_id(&realm, &caller)
     );
     assert_ne!(
-        first.account_in(&realm, &caller),
-        other.account_in(&realm, &caller)
+        first.resolve_account_id(&realm, &caller),
+        other.resolve_account_id(&realm, &caller)
     );
     assert_ne!(first.request_id, again.request_id);
     assert_ne!(first.request_id, other.request_id);
@@ -603,7 +603,7 @@ fn derived_ids_stay_the_same_whenever_an_item_is_sent() {
         AccountChoice::Derived(RequestId::parse(REQUEST_ID).unwrap())
     );
     assert_eq!(
-        created.account_in(&realm, &caller),
+        created.resolve_account_id(&realm, &caller),
         created.clone().into_request(&realm, caller).account
     );
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::rewriting::CompactionBlocker;
 
-use super::OPERATION;
+use super::OPERATION_NAME;
 use crate::database::SharedDatabase;
 use crate::diagnosis;
 use crate::errors::{io_error, rocks_error};
@@ -35,7 +35,7 @@ fn none_if_not_found<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>,
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io_error(OPERATION, path, &error)),
+        Err(error) => Err(io_error(OPERATION_NAME, path, &error)),
     }
 }
 
@@ -67,8 +67,8 @@ pub(super) struct CleanWalFiles {
 }
 
 impl CleanWalFiles {
-    /// Whether no write-ahead log file still holds bytes from before the erasure compaction. Logs
-    /// numbered `first` or higher were started during it.
+    /// Whether no write-ahead log file still holds bytes from before the erasure compaction.
+    /// `first` is the lowest number of a log that was started during the compaction.
     pub(super) fn are_all_clean(&mut self, core: &SharedDatabase, first: u64) -> Result<bool, EngineError> {
         let store = core.layout.db();
         let logs = file_numbers(&file_names(&store)?, "", ".log");
@@ -76,16 +76,16 @@ impl CleanWalFiles {
         for number in &logs {
             let path = store.join(format!("{number:06}.log"));
             let is_clean =
-                *number >= first && none_if_not_found(&path, self.is_clean(&path, *number))? == Some(true);
+                *number >= first && none_if_not_found(&path, self.has_no_recycled_bytes(&path, *number))? == Some(true);
             are_all &= is_clean;
         }
-        // A listing can miss a log that is being renamed.
+        // List the logs again, because a directory listing can miss a log that is being renamed.
         Ok(are_all && logs == file_numbers(&file_names(&store)?, "", ".log"))
     }
 
-    /// Whether the file holds no bytes left over from an earlier write-ahead log that used it
-    /// before it was recycled.
-    fn is_clean(&mut self, path: &Path, number: u64) -> io::Result<bool> {
+    /// Whether this write-ahead log file holds no leftover bytes of the earlier log that it was
+    /// recycled from.
+    fn has_no_recycled_bytes(&mut self, path: &Path, number: u64) -> io::Result<bool> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
         if self.inodes.contains(&metadata.ino()) {
@@ -138,14 +138,15 @@ pub(super) fn delete_stale_files(
     if set_aside.has_rows() {
         return Ok(Some(CompactionBlocker::DamagedData));
     }
-    // This makes RocksDB look for obsolete files. Otherwise it would wait for its next flush.
+    // Disabling and enabling file deletions makes RocksDB look for obsolete files now. Otherwise it
+    // would wait for its next flush.
     let looked = core.db.disable_file_deletions();
     let looked = looked.and_then(|()| core.db.enable_file_deletions());
-    looked.map_err(|error| rocks_error(OPERATION, &error))?;
+    looked.map_err(|error| rocks_error(OPERATION_NAME, &error))?;
 
     let store = layout.db();
     let names = file_names(&store)?;
-    let live = diagnosis::live_files(&core.db).map_err(|error| rocks_error(OPERATION, &error))?;
+    let live = diagnosis::live_files(&core.db).map_err(|error| rocks_error(OPERATION_NAME, &error))?;
     let others = names
         .iter()
         .filter(|name| !live.contains_key(*name))
@@ -158,7 +159,8 @@ pub(super) fn delete_stale_files(
     if obsolete.any(|number| number < first_clean_manifest) {
         return Ok(Some(CompactionBlocker::ObsoleteFiles));
     }
-    // Earlier releases had RocksDB write more messages, and some of those contain keys.
+    // Delete RocksDB's old info logs. Earlier releases logged more verbosely, and some of those
+    // messages contain row keys.
     for name in names.iter().filter(|name| name.starts_with("LOG.old.")) {
         let path = store.join(name);
         none_if_not_found(&path, fs::remove_file(&path))?;

@@ -40,15 +40,15 @@ use crate::tuning::COMPACTION_BYTES_MAX;
 use crate::write::write_to_rocksdb;
 use crate::{bulk_operations, usage};
 
-/// What this module does, for messages about failures.
-const OPERATION: &str = "rewriting files";
-/// A key that no row has. Deleting it gives RocksDB something to flush, and the key is long enough
-/// to fill the manifest within a few rounds.
-static PADDING: [u8; 64 << 10] = [0xff; _];
-/// How many dummy writes are made without a pause to force new write-ahead logs and a new manifest.
-/// After this many, the caller is told to wait between them.
+/// The name of this module's operation in error messages.
+const OPERATION_NAME: &str = "rewriting files";
+/// A dummy key that no row has. Deleting it gives RocksDB something to flush. The key is long, so
+/// that a few such flushes fill the manifest.
+static PADDING_KEY: [u8; 64 << 10] = [0xff; _];
+/// The number of dummy writes, which force new write-ahead logs and a new manifest, that are made
+/// without a pause. After that, the caller is told to wait between writes.
 const PADDING_ROUNDS_MAX: u32 = 32;
-/// The free space that every step leaves for other writers.
+/// The free disk space that every compaction step leaves for other writers.
 const HEADROOM_BYTES: u64 = 16 << 20;
 
 /// Tracks the running compaction steps. Dropping this value interrupts them, so that shutdown does
@@ -77,7 +77,7 @@ impl Drop for RunningSteps {
     }
 }
 
-struct RocksRewrite {
+struct RocksErasureCompaction {
     core: Arc<SharedDatabase>,
     /// The sequence number at which the erasure compaction began.
     began: u64,
@@ -98,8 +98,8 @@ enum Stage {
 struct RewriteState {
     stage: Stage,
     began: u64,
-    /// Files with this number or higher keep no deleted rows for old views: they were written after
-    /// all views that predate the erasure compaction were closed.
+    /// Files with this number or higher were written after all views from before the erasure
+    /// compaction were closed. So they retain no deleted rows for those views.
     first_settled: u64,
     /// Blob files from this number on were written after the deleted rows were removed from all
     /// tables.
@@ -130,7 +130,7 @@ impl ErasureCompactor for RocksEngine {
             total_bytes: 0,
             is_closing: self.steps.is_closing.clone(),
         };
-        Ok(Box::new(RocksRewrite {
+        Ok(Box::new(RocksErasureCompaction {
             core: self.core.clone(),
             began,
             work: Arc::new(Mutex::new(work)),
@@ -138,13 +138,13 @@ impl ErasureCompactor for RocksEngine {
     }
 }
 
-impl RocksRewrite {
+impl RocksErasureCompaction {
     async fn with_state<T: Send + 'static>(
         &self,
         act: fn(&mut RewriteState, &SharedDatabase) -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
         let work = self.work.clone();
-        run_blocking_task(&self.core, OPERATION, move |core| {
+        run_blocking_task(&self.core, OPERATION_NAME, move |core| {
             core.failure_state.check()?;
             act(&mut work.lock(), core).map_err(|error| match error {
                 EngineError::Stopped { .. } => error,
@@ -156,7 +156,7 @@ impl RocksRewrite {
 }
 
 #[async_trait]
-impl Rewrite for RocksRewrite {
+impl Rewrite for RocksErasureCompaction {
     fn has_earlier_view(&self) -> Result<bool, EngineError> {
         let core = &self.core;
         core.failure_state.check()?;
@@ -164,7 +164,7 @@ impl Rewrite for RocksRewrite {
         // if there is no snapshot.
         let _newest = core.db.snapshot();
         let oldest = core.db.property_int_value(c"rocksdb.oldest-snapshot-sequence");
-        let oldest = oldest.map_err(|error| core.failure_state.stop_on_rocks_error(OPERATION, &error))?;
+        let oldest = oldest.map_err(|error| core.failure_state.stop_on_rocks_error(OPERATION_NAME, &error))?;
         Ok(oldest.unwrap_or(0) < self.began)
     }
 
@@ -184,7 +184,7 @@ impl Rewrite for RocksRewrite {
 }
 
 impl RewriteState {
-    /// Takes a step of the first stage that has something left to do.
+    /// Runs one step of the first unfinished stage of the erasure compaction.
     fn run_next_stage(&mut self, core: &SharedDatabase) -> Result<Option<Progress>, EngineError> {
         loop {
             self.stage = match self.stage {
@@ -235,28 +235,28 @@ impl RewriteState {
         if let Some(obstacle) = check_disk_space(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
         }
-        // This snapshot makes RocksDB keep the tombstone of the dummy key `PADDING` in a table.
-        // Without it there would be nothing to compact, and RocksDB would skip the compaction.
+        // This snapshot makes RocksDB keep the tombstone of `PADDING_KEY` in a table. Without the
+        // snapshot there would be nothing to compact, and RocksDB would skip the compaction.
         let _before_padding = core.db.snapshot();
         force_flush(core)?;
-        tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, true);
+        tables::compact(core, Family::RaftMeta, &PADDING_KEY, &PADDING_KEY, true);
         self.first_settled = files::next_file_number(core)?;
         for family in Family::ALL {
-            self.total_bytes += tables::table_bytes_from_key(&tables::list_family(core, family)?, &[]);
+            self.total_bytes += tables::table_bytes_from_key(&tables::list_tables(core, family)?, &[]);
         }
         self.stage = Stage::Tables;
         Ok(self.progress())
     }
 
-    /// Compacts one table that may hold deleted rows: the one with the smallest key, in the first
-    /// family that has any.
+    /// Compacts one table that may hold deleted rows. It picks the first family that has such
+    /// tables, and there the table with the smallest key.
     fn compact_next_table(
         &mut self,
         core: &SharedDatabase,
         is_stale: impl Fn(&Table) -> bool,
     ) -> Result<Option<Progress>, EngineError> {
         let first_stale = |family| {
-            let stale = tables::list_family(core, family)?.into_iter().filter(&is_stale);
+            let stale = tables::list_tables(core, family)?.into_iter().filter(&is_stale);
             Ok::<_, EngineError>(stale.min_by(|one, other| one.first_key.cmp(&other.first_key)))
         };
         for family in Family::ALL {
@@ -295,14 +295,15 @@ impl RewriteState {
     /// The maximum disk space that one step needs before it frees any.
     fn step_bytes_max(&self, core: &SharedDatabase, family: Family) -> Result<u64, EngineError> {
         let tables =
-            tables::table_bytes_from_key(&tables::list_family(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
+            tables::table_bytes_from_key(&tables::list_tables(core, family)?, &[]).min(COMPACTION_BYTES_MAX);
         Ok(match self.stage {
             Stage::Blobs => tables + usage::referenced_blob_bytes(core, family)?,
             _ => tables,
         })
     }
 
-    /// Updates the progress: everything before the table `next` of this family counts as done.
+    /// Updates the progress estimate. All tables before `next`, in this family and in earlier ones,
+    /// count as compacted.
     fn set_progress(
         &mut self,
         core: &SharedDatabase,
@@ -310,7 +311,7 @@ impl RewriteState {
         next: Option<Table>,
     ) -> Result<(), EngineError> {
         let mut left = match next {
-            Some(next) => tables::table_bytes_from_key(&tables::list_family(core, family)?, &next.first_key),
+            Some(next) => tables::table_bytes_from_key(&tables::list_tables(core, family)?, &next.first_key),
             None => 0,
         };
         for later in Family::ALL
@@ -318,7 +319,7 @@ impl RewriteState {
             .skip_while(|other| *other != family)
             .skip(1)
         {
-            left += tables::table_bytes_from_key(&tables::list_family(core, later)?, &[]);
+            left += tables::table_bytes_from_key(&tables::list_tables(core, later)?, &[]);
         }
         self.done_bytes = self.done_bytes.max(self.total_bytes.saturating_sub(left));
         Ok(())
@@ -335,9 +336,9 @@ impl RewriteState {
             return Ok(Progress::Waiting(obstacle));
         }
         force_flush(core)?;
-        // Compact away the tombstones of the dummy key `PADDING`. Otherwise the new manifest would
-        // begin by listing every table that the dummy writes created.
-        tables::compact(core, Family::RaftMeta, &PADDING, &PADDING, false);
+        // Compact away the tombstones of `PADDING_KEY`. Otherwise the new manifest would begin by
+        // listing every table that the dummy writes created.
+        tables::compact(core, Family::RaftMeta, &PADDING_KEY, &PADDING_KEY, false);
         self.rounds += 1;
         Ok(match self.rounds {
             ..PADDING_ROUNDS_MAX => self.progress(),
@@ -348,7 +349,7 @@ impl RewriteState {
 
 fn write_dummy_tombstone(core: &SharedDatabase) -> Result<(), EngineError> {
     let mut batch = Batch::default();
-    batch.delete(Family::RaftMeta, &PADDING[..]);
+    batch.delete(Family::RaftMeta, &PADDING_KEY[..]);
     let _among_writers = core.writers.read();
     write_to_rocksdb(core, &batch)
 }
@@ -359,8 +360,8 @@ fn force_flush(core: &SharedDatabase) -> Result<(), EngineError> {
     bulk_operations::flush(core).map(drop)
 }
 
-/// Why the erasure compaction must wait, if the disk has no room for a flush plus `bytes`. `None`
-/// if there is room.
+/// Checks that the disk has room for a flush plus `bytes`. Returns `None` if it has, and otherwise
+/// the reason why the erasure compaction must wait.
 fn check_disk_space(core: &SharedDatabase, bytes: u64) -> Result<Option<CompactionBlocker>, EngineError> {
     let usage = usage::measure_and_publish(core)?;
     let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();

@@ -9,7 +9,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::Family;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, properties};
 
-use super::OPERATION;
+use super::OPERATION_NAME;
 use crate::database::SharedDatabase;
 use crate::errors::rocks_error;
 
@@ -22,13 +22,14 @@ pub(super) struct Table {
     sequence_max: u64,
     pub(super) first_key: Vec<u8>,
     pub(super) last_key: Vec<u8>,
-    /// The number of the oldest blob file that has one of its values.
+    /// The number of the oldest blob file that holds one of this table's values.
     pub(super) oldest_blob: Option<u64>,
 }
 
 impl Table {
-    /// Whether the table may contain or shadow a row that was dead at the sequence number `began`.
-    /// Tables numbered `first_settled` or higher preserve no rows for earlier views.
+    /// Whether the table may contain or shadow a row that was already deleted or overwritten at the
+    /// sequence number `began`. Tables numbered `first_settled` or higher retain no rows for views
+    /// that are older than `began`.
     pub(super) fn may_have_dead_rows(&self, began: u64, first_settled: u64) -> bool {
         match (self.is_in_last_level, self.sequence_min, self.sequence_max) {
             (true, 0, 0) => false,
@@ -39,19 +40,19 @@ impl Table {
 }
 
 /// The tables of a family.
-pub(super) fn list_family(core: &SharedDatabase, family: Family) -> Result<Vec<Table>, EngineError> {
+pub(super) fn list_tables(core: &SharedDatabase, family: Family) -> Result<Vec<Table>, EngineError> {
     let listing = core
         .db
         .property_value_cf(&core.handle(family), properties::SSTABLES);
-    let listing = listing.map_err(|error| rocks_error(OPERATION, &error))?;
-    listing.as_deref().and_then(parse).ok_or_else(|| EngineError::Io {
-        operation: OPERATION,
+    let listing = listing.map_err(|error| rocks_error(OPERATION_NAME, &error))?;
+    listing.as_deref().and_then(parse_table_listing).ok_or_else(|| EngineError::Io {
+        operation: OPERATION_NAME,
         message: "RocksDB lists its tables in a form that this release does not know".into(),
     })
 }
 
 /// Reads RocksDB's listing of a family's files. No other interface has their sequence numbers.
-fn parse(listing: &str) -> Option<Vec<Table>> {
+fn parse_table_listing(listing: &str) -> Option<Vec<Table>> {
     let of_tables = listing.split("--- blob files").next()?;
     let levels: Vec<_> = of_tables
         .strip_prefix("--- level ")?
@@ -101,7 +102,8 @@ pub(super) fn table_bytes_from_key(tables: &[Table], key: &[u8]) -> u64 {
 }
 
 /// Compacts the tables with keys from `first` to `last`, level by level, and rewrites those of the
-/// last level. `alone`: all running compactions must end first. A failure is not reported.
+/// last level. If `alone` is set, it first waits for all running compactions to end. RocksDB does
+/// not report a failure.
 pub(super) fn compact(core: &SharedDatabase, family: Family, first: &[u8], last: &[u8], alone: bool) {
     let mut options = CompactOptions::default();
     options.set_exclusive_manual_compaction(alone);
@@ -123,7 +125,7 @@ pub(super) fn with_blob_gc(
             ("blob_garbage_collection_age_cutoff", "1.0"),
         ];
         let set = core.db.set_options_cf(&core.handle(family), &options);
-        set.map_err(|error| rocks_error(OPERATION, &error))
+        set.map_err(|error| rocks_error(OPERATION_NAME, &error))
     };
     collect("true")?;
     work();
@@ -143,11 +145,11 @@ mod tests {
              21:10[0 .. 110]{keys}(0)\n 22:10[90 .. 110]{keys}(0)\n\
              --- blob files --- version# 3 ---\nblob_file_number: 8 total_blob_count: 3\n"
         );
-        let tables = parse(&listing).unwrap();
+        let tables = parse_table_listing(&listing).unwrap();
         let stale = tables.iter().filter(|table| table.may_have_dead_rows(100, 20));
         assert_eq!(stale.map(|table| table.number).collect::<Vec<_>>(), [30, 11, 22]);
         assert_eq!((tables[0].oldest_blob, tables[1].oldest_blob), (None, Some(8)));
         assert_eq!(tables[0].last_key, b"z\xff");
-        assert!(parse("--- level 0 ---\n 31:10 in another form\n").is_none());
+        assert!(parse_table_listing("--- level 0 ---\n 31:10 in another form\n").is_none());
     }
 }

@@ -183,7 +183,7 @@ async fn a_step_rewrites_only_a_part_and_a_second_pass_no_table() {
     assert_eq!((shares.first(), shares.last()), (Some(&0), Some(&100)));
 
     let numbers = || -> Vec<_> {
-        let tables = tables::list_family(&engine.core, Family::Account).unwrap();
+        let tables = tables::list_tables(&engine.core, Family::Account).unwrap();
         tables.iter().map(|table| table.number).collect()
     };
     let before = numbers();
@@ -236,7 +236,7 @@ async fn a_pass_does_not_end_if_its_compaction_finds_damage() {
     let engine = open(directory.path());
     write(&engine, Op::Put(Family::Account, "ada".into(), "lovelace".into()));
     engine.flush().await.unwrap();
-    let number = tables::list_family(&engine.core, Family::Account).unwrap()[0].number;
+    let number = tables::list_tables(&engine.core, Family::Account).unwrap()[0].number;
     let table = directory.path().join(format!("db/{number:06}.sst"));
     let mut bytes = fs::read(&table).unwrap();
     bytes[5] ^= 1;

@@ -26,7 +26,7 @@ pub fn read_if_changed(
     row::reread_if_changed(view, KIND, &KEY, known, decode)
 }
 
-/// The mutation that changes the rules from what was read.
+/// The mutation that stores the access rules `after`, if the stored rules are still `before`.
 pub fn change(before: Option<&Versioned<AccessRules>>, after: &AccessRules) -> Mutation {
     let expect = before.map_or(ExpectedRowState::Absent, |before| {
         ExpectedRowState::Stamp(before.stamp)

@@ -17,7 +17,7 @@ use prost::encoding::{self, DecodeContext};
 use prost::{DecodeError, Message};
 
 use super::slotted::{self, ScannedRow};
-use super::{Damaged, PLACEMENT, bytes, identifier_kind, lifecycle, merge, message, row};
+use super::{Damaged, PLACEMENT, bytes, decode_identifier_kind, lifecycle, merge, message, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -35,8 +35,8 @@ pub struct AccountKey {
     pub id: AccountId,
 }
 
-/// The slot of an account: a keyed hash of its ID. The keys of its request records and deadlines
-/// begin with the slot's bucket (a group of 16 slots).
+/// The hash slot of an account: a keyed hash of its ID. Slots are grouped into buckets of 16. The
+/// storage keys of the account's request records and deadlines begin with its bucket.
 pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
     thread_local! {
         /// A request needs the keys of many rows of one account, so each thread caches the last
@@ -136,7 +136,7 @@ pub fn decode(id: AccountId, record: Bytes) -> Result<Account, Damaged> {
     decode_body(id, message(FAMILY, record)?, AccountDecodeLevel::Whole)
 }
 
-/// How much of an account is decoded. The rest is empty.
+/// How much of an account is decoded. Fields that are not decoded are left empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccountDecodeLevel {
     /// The fields that determine the account's state, without personal data.
@@ -150,7 +150,7 @@ pub enum AccountDecodeLevel {
 /// The number of the field `attributes` in [`proto::AccountBody`].
 const ATTRIBUTES_FIELD: u32 = 5;
 
-fn without_attributes(mut bytes: Bytes) -> Result<proto::AccountBody, DecodeError> {
+fn decode_body_without_attributes(mut bytes: Bytes) -> Result<proto::AccountBody, DecodeError> {
     let (mut body, context) = (proto::AccountBody::default(), DecodeContext::default);
     while !bytes.is_empty() {
         match encoding::decode_key(&mut bytes)? {
@@ -169,7 +169,7 @@ fn decode_body(
 ) -> Result<Account, Damaged> {
     let body = match detail {
         AccountDecodeLevel::StateOnly => Ok(proto::AccountBody::default()),
-        AccountDecodeLevel::WithoutAttributes => without_attributes(header.body),
+        AccountDecodeLevel::WithoutAttributes => decode_body_without_attributes(header.body),
         AccountDecodeLevel::Whole => proto::AccountBody::decode(header.body),
     };
     let body = body.map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
@@ -214,17 +214,17 @@ pub(super) fn read(id: AccountId, key: &[u8], value: &Bytes) -> Result<Versioned
 }
 
 /// An account whose header is decoded. Its body is still encoded.
-pub(super) type Header = Versioned<proto::Account>;
+pub(super) type AccountHeader = Versioned<proto::Account>;
 
 /// Decodes only the header of a stored value.
-pub(super) fn read_header(key: &[u8], value: &Bytes) -> Result<Header, Damaged> {
+pub(super) fn read_header(key: &[u8], value: &Bytes) -> Result<AccountHeader, Damaged> {
     row::open(KIND, key, value, |record| message(FAMILY, record))
 }
 
 /// Decodes the body of an account whose header was read with [`read_header`].
 pub(super) fn read_body(
     id: AccountId,
-    header: Header,
+    header: AccountHeader,
     detail: AccountDecodeLevel,
 ) -> Result<Versioned<Account>, Damaged> {
     let Versioned { value, stamp } = header;
@@ -253,7 +253,7 @@ pub fn accounts_after<'v>(
     })
 }
 
-/// The ids and stored rows of [`accounts_after`].
+/// Like [`accounts_after`], but yields each account's ID and undecoded row.
 pub(super) fn rows_after<'v>(
     view: &'v dyn View,
     realm: &Realm,
@@ -312,7 +312,7 @@ fn identifier_from_proto(identifier: proto::Identifier) -> Result<Identifier, Da
     Ok(Identifier {
         value: identifier.value,
         canonical: CanonicalIdentifier {
-            kind: identifier_kind(FAMILY, identifier.kind)?,
+            kind: decode_identifier_kind(FAMILY, identifier.kind)?,
             issuer: identifier.issuer,
             text: identifier.canonical,
             normalizer: identifier.normalizer,

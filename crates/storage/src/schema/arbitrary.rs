@@ -97,8 +97,8 @@ fn kind() -> impl Strategy<Value = IdentifierKind> {
     ])
 }
 
-/// Short texts of few letters, so that duplicates occur.
-pub(super) fn canonical() -> impl Strategy<Value = CanonicalIdentifier> {
+/// Generates short identifiers from a small alphabet, so that duplicates occur.
+pub(super) fn canonical_identifier() -> impl Strategy<Value = CanonicalIdentifier> {
     (kind(), "[ab]{0,2}", "[ab]{0,2}", 0..3_u32).prop_map(|(kind, issuer, text, normalizer)| {
         CanonicalIdentifier {
             kind,
@@ -113,7 +113,7 @@ fn identifier() -> impl Strategy<Value = Identifier> {
     let verification = (text(), millis()).prop_map(|(method, time)| Verification { method, time });
     (
         text(),
-        canonical(),
+        canonical_identifier(),
         any::<bool>(),
         any::<bool>(),
         option::of(verification),
@@ -368,7 +368,7 @@ pub(super) fn verification_codes() -> impl Strategy<Value = Vec<VerificationCode
     vec(code, 0..4)
 }
 
-pub(super) fn remains() -> impl Strategy<Value = Vec<Remains>> {
+pub(super) fn merge_undo_data() -> impl Strategy<Value = Vec<Remains>> {
     let texts = || btree_set(text(), 0..3);
     let ids = btree_set(any::<[u8; 16]>().prop_map(CredentialId::from_bytes), 0..3);
     let moved =

@@ -49,7 +49,7 @@ fn decode_key(key: &[u8]) -> Option<AuditPosition> {
     })
 }
 
-/// The write that stores the records of a node. The node itself has [encoded](encode) them.
+/// The write that appends a node's audit records, which that node has already [encoded](encode).
 ///
 /// # Errors
 /// If a stored row cannot be read.
@@ -58,16 +58,15 @@ pub fn append(view: &dyn View, place: AuditPosition, records: &Bytes) -> Result<
         bytes_before: total_bytes_written(view, place.kind)?,
         ..proto::AuditRecords::default()
     });
-    // Two protobuf messages that are encoded one after the other are one message with the fields of
-    // both. So the size is added without decoding the records, and their fields that only a later
-    // release knows are kept.
+    // Concatenating two encoded protobuf messages merges their fields. So `bytes_before` is added
+    // without decoding the records, which also preserves fields that only a later release knows.
     let record = [&records[..], &size[..]].concat();
     Ok(row::put(KIND, key(place), record.into()))
 }
 
-/// The writes that delete up to `limit` of the oldest rows of a kind. A row is deleted if it is
-/// older than `oldest`, or if it has more than `bytes_max` bytes together with all newer rows of
-/// its kind.
+/// The writes that delete up to `limit` of the oldest audit rows of a kind. A row is deleted if it
+/// is older than `oldest`, or if it and all newer rows of its kind together exceed `bytes_max`
+/// bytes.
 ///
 /// # Errors
 /// If a stored row cannot be read.
@@ -80,9 +79,9 @@ pub fn expired(
 ) -> Result<Vec<Write>, EngineError> {
     let end = total_bytes_written(view, kind)?;
     let mut deletes = Vec::new();
-    for row in rows(view, kind, Direction::Forward).take(limit) {
+    for row in scan_kind(view, kind, Direction::Forward).take(limit) {
         let row = row?;
-        let (place, Position { bytes_before }) = read(&row)?;
+        let (place, RunningSize { bytes_before }) = decode_row(&row)?;
         if place.time >= oldest && end.saturating_sub(bytes_before) <= bytes_max {
             break;
         }
@@ -91,16 +90,16 @@ pub fn expired(
     Ok(deletes)
 }
 
-/// The audit log's rows of the kind `from.kind`, from this position backwards.
+/// Scans the audit log's rows of the kind `from.kind`, newest first, starting at `from`.
 pub fn newest_first(
     view: &dyn View,
     from: AuditPosition,
 ) -> impl Iterator<Item = Result<(AuditPosition, Vec<AuditGroup>), EngineError>> + Send {
-    let (first, last) = (first_key(from.kind), key(from));
+    let (first, last) = (kind_prefix(from.kind), key(from));
     let (first, last) = (Bound::Included(&first[..]), Bound::Included(&last[..]));
     let rows = view.scan(FAMILY, first, last, Direction::Backward);
     rows.map(|row| {
-        let (place, records) = read(&row?)?;
+        let (place, records) = decode_row(&row?)?;
         Ok((place, decode_groups(place, records)))
     })
 }
@@ -110,19 +109,19 @@ pub fn newest_first(
 /// # Errors
 /// If the row cannot be read.
 pub fn oldest(view: &dyn View, kind: AuditKind) -> Result<Option<Millis>, EngineError> {
-    let Some(row) = rows(view, kind, Direction::Forward).next() else {
+    let Some(row) = scan_kind(view, kind, Direction::Forward).next() else {
         return Ok(None);
     };
-    Ok(Some(read::<Position>(&row?)?.0.time))
+    Ok(Some(decode_row::<RunningSize>(&row?)?.0.time))
 }
 
 /// All rows of a kind.
-fn rows<'v>(
+fn scan_kind<'v>(
     view: &'v dyn View,
     kind: AuditKind,
     direction: Direction,
 ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
-    let (first, mut end) = (first_key(kind), first_key(kind));
+    let (first, mut end) = (kind_prefix(kind), kind_prefix(kind));
     if let Some(kind) = end.last_mut() {
         *kind += 1;
     }
@@ -130,31 +129,32 @@ fn rows<'v>(
     view.scan(FAMILY, first, end, direction)
 }
 
-/// The start of all keys of a kind.
-fn first_key(kind: AuditKind) -> Vec<u8> {
+/// The key prefix of all audit rows of a kind.
+fn kind_prefix(kind: AuditKind) -> Vec<u8> {
     [&PREFIX[..], &[kind as u8]].concat()
 }
 
 /// The size of all rows of a kind, including those that were deleted.
 fn total_bytes_written(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
     let mut stored: u64 = 0;
-    for row in rows(view, kind, Direction::Backward).take(LOOKBACK_ROWS) {
+    for row in scan_kind(view, kind, Direction::Backward).take(LOOKBACK_ROWS) {
         let row = row?;
-        let (_, Position { bytes_before }) = read(&row)?;
+        let (_, RunningSize { bytes_before }) = decode_row(&row)?;
         stored = stored.max(bytes_before + (row.0.len() + row.1.len()) as u64);
     }
     Ok(stored)
 }
 
-/// [`proto::AuditRecords`] with only its running size. Each append reads that from several rows,
-/// and decoding their records too would cost more than the audited calls.
+/// A [`proto::AuditRecords`] of which only `bytes_before`, the total size of earlier rows, is
+/// decoded. Each append reads that field from several rows. Decoding their records too would cost
+/// more than the audited calls.
 #[derive(prost::Message)]
-struct Position {
+struct RunningSize {
     #[prost(uint64, tag = "2")]
     bytes_before: u64,
 }
 
-fn read<M: prost::Message + Default>((key, value): &Row) -> Result<(AuditPosition, M), Damaged> {
+fn decode_row<M: prost::Message + Default>((key, value): &Row) -> Result<(AuditPosition, M), Damaged> {
     let place = decode_key(key).ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
     let records = row::open(KIND, key, value, |record| message(FAMILY, record))?;
     Ok((place, records.value))
@@ -194,10 +194,10 @@ pub fn encode(time: Millis, kind: AuditKind, groups: &[AuditGroup]) -> Bytes {
     })
 }
 
-/// Checks that records from another node can be read.
+/// Checks that audit records received from another node can be decoded.
 ///
 /// # Errors
-/// If they cannot.
+/// If the records cannot be decoded.
 pub fn check(records: &Bytes) -> Result<(), Damaged> {
     message::<proto::AuditRecords>(FAMILY, records.clone()).map(drop)
 }
@@ -286,7 +286,7 @@ mod tests {
     proptest! {
         #[test]
         fn damage_never_panics(key in any::<Vec<u8>>(), record in any::<Vec<u8>>()) {
-            let _ = read::<proto::AuditRecords>(&(key.into(), record.clone().into()));
+            let _ = decode_row::<proto::AuditRecords>(&(key.into(), record.clone().into()));
             let _ = check(&record.into());
         }
     }
@@ -350,7 +350,7 @@ mod tests {
         assert_eq!(expired(0, u64::MAX, 1_000), 0);
         assert_eq!(expired(30, u64::MAX, 1_000), 30);
         assert_eq!(expired(30, u64::MAX, 7), 7);
-        let row = rows(&*view, AuditKind::Refusal, Direction::Backward).next();
+        let row = scan_kind(&*view, AuditKind::Refusal, Direction::Backward).next();
         let row = row.unwrap().unwrap();
         let size = (row.0.len() + row.1.len()) as u64;
         assert_eq!(expired(0, size * 10, 1_000), 90);
@@ -371,7 +371,7 @@ mod tests {
             store(&engine, behind, &stored);
         }
         let view = engine.view();
-        let rows = rows(&*view, AuditKind::Act, Direction::Forward).map(Result::unwrap);
+        let rows = scan_kind(&*view, AuditKind::Act, Direction::Forward).map(Result::unwrap);
         let size: usize = rows.map(|(key, value)| key.len() + value.len()).sum();
         assert_eq!(total_bytes_written(&*view, AuditKind::Act).unwrap(), size as u64);
     }

@@ -24,13 +24,12 @@ const KEY: [u8; 5] = KIND.prefix(SHARD);
 /// The number of the realm that exists from the start.
 pub const DEFAULT: RealmNumber = RealmNumber(1);
 
-/// The Raft log index that bulk-loaded rows are attributed to. In a cluster without a bulk load,
+/// The Raft log index that is assigned to bulk-loaded rows. In a cluster that was not bulk-loaded,
 /// all changes have higher indexes.
 pub const LOADED_INDEX: u64 = 1;
 
-/// The proposal that creates the default realm, with new keys, and records with which feature level
-/// the cluster was created. It has no effect if the realm exists. For `oldest_normalizer`, see
-/// [`Realm`].
+/// The mutation that creates the default realm with new keys, and records the cluster's initial
+/// feature level. It has no effect if the realm exists. For `oldest_normalizer`, see [`Realm`].
 pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutation, getrandom::Error> {
     let realm = Realm {
         oldest_normalizer,
@@ -38,8 +37,8 @@ pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutat
     };
     let mut mutation = realm::mutation(&realm, ExpectedRowState::Absent);
     mutation.writes.push(write(feature_level));
-    // A realm starts with the current identifier normalizer only if all members run this release.
-    // Storage usage is then tracked from the first account on, so its initial value is zero.
+    // The current normalizer version implies that all members run this release. They track storage
+    // usage from the first account on, so the untracked base usage is zero.
     if oldest_normalizer == NORMALIZER_VERSION {
         mutation
             .writes
@@ -77,7 +76,8 @@ pub fn write(feature_level: u32) -> Write {
     row::put(KIND, Bytes::from_static(&KEY), body)
 }
 
-/// The feature level that the cluster was created with. Release 0.1.0 wrote no row.
+/// Reads the feature level that the cluster was created with. A cluster created by release 0.1.0
+/// has no such row.
 pub fn read(view: &dyn View) -> Result<u32, EngineError> {
     let founding = row::get(view, KIND, &KEY, decode)?;
     Ok(founding.map_or(Feature::Accounts.level(), |founding| founding.value))

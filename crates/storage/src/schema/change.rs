@@ -18,7 +18,7 @@ use holdfast_types::{
 use uuid::Uuid;
 
 use super::cursor::Cursor;
-use super::{Damaged, bytes, identifier_kind, message, row, to_array};
+use super::{Damaged, bytes, decode_identifier_kind, message, row, to_array};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -36,7 +36,7 @@ pub struct ChangeRow {
     pub sequence: u32,
     /// The account's realm.
     pub realm: RealmNumber,
-    /// What happened. The stamp contains the time.
+    /// The change event. Its stamp (a hybrid logical timestamp) says when it happened.
     pub event: Versioned<ChangeEvent>,
 }
 
@@ -62,9 +62,9 @@ pub fn encode(realm: RealmNumber, event: &ChangeEvent) -> Bytes {
             actor: event.actor.actor.clone(),
             reason: event.actor.reason.clone(),
             trace_id: event.actor.trace_id.clone(),
-            import_id: id_bytes(event.actor.import),
+            import_id: encode_request_id(event.actor.import),
         }),
-        request_id: id_bytes(event.request_id),
+        request_id: encode_request_id(event.request_id),
         previous_stamp: event.previous.map(|stamp| stamp.0),
         caller: event
             .caller
@@ -83,7 +83,7 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
     let kinds = event
         .identifier_kinds
         .into_iter()
-        .map(|kind| identifier_kind(FAMILY, kind));
+        .map(|kind| decode_identifier_kind(FAMILY, kind));
     let actor = event.actor.unwrap_or_default();
     let account_id = |id: String| AccountId::of_owner(id).map_err(|error| Damaged::new(FAMILY, error.reason));
     let other_account = Some(event.other_account).filter(|id| !id.is_empty());
@@ -105,9 +105,9 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
             actor: actor.actor,
             reason: actor.reason,
             trace_id: actor.trace_id,
-            import: request_id(&actor.import_id)?,
+            import: decode_request_id(&actor.import_id)?,
         },
-        request_id: request_id(&event.request_id)?,
+        request_id: decode_request_id(&event.request_id)?,
         previous: event.previous_stamp.map(Stamp),
         caller: Some(event.caller)
             .filter(|name| !name.is_empty())
@@ -117,11 +117,11 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
     Ok((RealmNumber(event.realm), decoded))
 }
 
-fn id_bytes(id: Option<RequestId>) -> Bytes {
+fn encode_request_id(id: Option<RequestId>) -> Bytes {
     id.map_or_else(Bytes::new, |id| Bytes::copy_from_slice(id.as_bytes()))
 }
 
-fn request_id(id: &[u8]) -> Result<Option<RequestId>, Damaged> {
+fn decode_request_id(id: &[u8]) -> Result<Option<RequestId>, Damaged> {
     if id.is_empty() {
         return Ok(None);
     }
@@ -170,7 +170,8 @@ fn kind_from_proto(number: i32) -> Result<ChangeKind, Damaged> {
     }
 }
 
-/// A shard's changes in log order, from the given entry and sequence on.
+/// Scans a shard's changes in log order, starting at the change `sequence` of the log entry
+/// `index`.
 pub fn changes_from<'v>(
     view: &'v dyn View,
     shard: ShardId,

@@ -117,7 +117,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::schema::arbitrary::{self, canonical, claim, hex};
+    use crate::schema::arbitrary::{self, canonical_identifier, claim, hex};
 
     proptest! {
         #[test]
@@ -132,7 +132,7 @@ mod tests {
 
         /// Two identifiers have the same claim exactly if the rules consider them equal.
         #[test]
-        fn keys_are_as_distinct_as_identifiers(a in canonical(), b in canonical()) {
+        fn keys_are_as_distinct_as_identifiers(a in canonical_identifier(), b in canonical_identifier()) {
             let realm = arbitrary::realm(1);
             let same = key(&realm, newest(&realm), &a) == key(&realm, newest(&realm), &b);
             prop_assert_eq!(same, a.claim_bytes() == b.claim_bytes());

@@ -14,7 +14,7 @@ const KIND: RowKind = RowKind::Clock;
 
 /// Reads the row with the log clock's unconfirmed jumps and its corrections.
 pub fn read(view: &dyn View) -> Result<Record<Clock>, EngineError> {
-    Record::single(view, KIND)
+    Record::read_singleton(view, KIND)
 }
 
 /// Reads the recorded corrections of the log clock (the replicated time).
@@ -25,7 +25,8 @@ pub fn corrections(view: &dyn View) -> Result<Corrections, EngineError> {
     Ok(found.map_or(Corrections(Vec::new()), |row| row.value.corrections()))
 }
 
-/// The log clock's corrections after this command. `None` if it does not set the clock.
+/// The corrections of the log clock (the replicated time) as they are after the command `body`.
+/// `None` if the command does not set the clock.
 pub fn corrections_after(body: &Body) -> Result<Option<Corrections>, EngineError> {
     let Body::SetClock { record, .. } = body else {
         return Ok(None);
@@ -54,8 +55,9 @@ impl Clock {
 }
 
 impl Record<Clock> {
-    /// The mutation that stores the clock's row unconditionally. A log entry advances the log clock
-    /// even if its guards (preconditions) fail, so the write that records the jump must have none.
+    /// The mutation that stores the clock's row without preconditions. A log entry advances the log
+    /// clock even if its preconditions fail, so the write that records a clock jump must never
+    /// fail.
     pub fn overwrite(&self) -> Mutation {
         Mutation {
             guards: Vec::new(),
@@ -63,8 +65,9 @@ impl Record<Clock> {
         }
     }
 
-    /// The command that corrects the log clock and records the correction. It lowers the request
-    /// floor, the creation time before which request IDs are refused, to `request_floor`.
+    /// The command that corrects the log clock (the replicated time) and records the correction. It
+    /// also lowers the request floor to `request_floor`. Request IDs created before that floor are
+    /// refused.
     pub fn set_clock(mut self, correction: Correction, request_floor: Millis) -> Body {
         self.value.corrections.push(proto::ClockCorrection {
             from_stamp: correction.from.0,

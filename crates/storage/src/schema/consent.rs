@@ -1,5 +1,5 @@
-//! A person's consent decisions and purpose keys. Key: that of the account's credentials, followed
-//! by `/k`.
+//! A person's consent decisions, and the encryption key of each purpose that they consented to. The
+//! row key is the key of the account's credentials, followed by `/k`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use holdfast_types::{
     AccountId, Consents, Decision, Family, Millis, Origin, Purpose, PurposeKey, Realm, RowKind, Secret,
 };
 
-use super::{Damaged, account_ids, bytes, credential, message, to_array};
+use super::{Damaged, decode_account_ids, bytes, credential, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Consents;
@@ -49,7 +49,7 @@ pub(super) fn decode(record: Bytes) -> Result<Consents, Damaged> {
             time: Millis(one.time_ms),
             text_version: one.text_version,
             source: one.source,
-            origin: account_ids(FAMILY, one.origin)?,
+            origin: decode_account_ids(FAMILY, one.origin)?,
         })
     });
     let keys = stored.keys.into_iter().map(|one| {
@@ -57,7 +57,7 @@ pub(super) fn decode(record: Bytes) -> Result<Consents, Damaged> {
             purpose: one.purpose,
             id: to_array(FAMILY, "the id of a purpose key", &one.id)?,
             key: Secret(to_array(FAMILY, "a purpose key", &one.key)?),
-            origin: account_ids(FAMILY, one.origin)?,
+            origin: decode_account_ids(FAMILY, one.origin)?,
         })
     });
     Ok(Consents {

@@ -12,28 +12,29 @@ use holdfast_machine::{State, layout};
 use holdfast_types::{AccountId, Bucket, Family, Feature, Millis, Realm};
 use parking_lot::Mutex;
 
-use super::account::Header;
+use super::account::AccountHeader;
 use super::{Damaged, RowView, request, to_array};
 use crate::proto;
 
-/// What one request needs to read and write the idempotency records that are embedded in account
-/// rows.
+/// The per-request state for reading and writing creation records: idempotency records that are
+/// embedded in the row of the account that they created.
 pub(super) struct CreationRecords {
-    /// Whether new accounts may embed request records, because all members support that.
+    /// Whether new accounts may embed their idempotency record. True once all cluster members
+    /// support that.
     may_write: bool,
     /// Request ids created before this time are refused permanently.
     floor: Millis,
-    /// Records of request ids created before this time are ignored. Like other records, they are
-    /// kept a little longer than the realm's request window.
+    /// The idempotency records of request IDs created before this time are ignored. Like separately
+    /// stored records, they stay valid a little longer than the realm's request window.
     oldest: Millis,
-    /// The accounts that were read, so that each is read once.
-    read: Mutex<Vec<(AccountId, Option<Header>)>>,
+    /// A cache of the account headers that were read, so that each account is read only once.
+    read: Mutex<Vec<(AccountId, Option<AccountHeader>)>>,
 }
 
 impl CreationRecords {
     /// Prepares for reading and writing creation records in one view. `state` may be slightly older
     /// than the view's rows.
-    pub(super) fn at(state: &State, realm: &Realm, unconfirmed_ms: u64) -> Self {
+    pub(super) fn new(state: &State, realm: &Realm, unconfirmed_ms: u64) -> Self {
         let window_ms = realm.config.request_window_ms;
         CreationRecords {
             may_write: state.has(Feature::Sequencer),
@@ -46,25 +47,27 @@ impl CreationRecords {
         }
     }
 
-    /// The cached result of reading this account. The outer `None`: it was not read yet.
-    pub(super) fn account(&self, id: &AccountId) -> Option<Option<Header>> {
+    /// The cached result of reading this account. Returns `None` if the account was not read yet,
+    /// and `Some(None)` if it does not exist.
+    pub(super) fn account(&self, id: &AccountId) -> Option<Option<AccountHeader>> {
         let read = self.read.lock();
         let found = read.iter().find(|(known, _)| known == id);
         found.map(|(_, account)| account.clone())
     }
 
     /// Remembers an account that was read.
-    pub(super) fn cache_account(&self, id: &AccountId, account: &Option<Header>) {
+    pub(super) fn cache_account(&self, id: &AccountId, account: &Option<AccountHeader>) {
         let mut read = self.read.lock();
         read.push((id.clone(), account.clone()));
     }
 
-    /// The record of the request that created this account, if `key` is the key of that request.
+    /// The idempotency record that is embedded in `account`, if the request `key` created that
+    /// account and the record has not expired.
     pub(super) fn record(
         &self,
         key: &RequestKey,
         request_key: &Bytes,
-        account: Header,
+        account: AccountHeader,
     ) -> Result<Option<Versioned<RequestRecord>>, Damaged> {
         if key.request.birth() < self.oldest {
             return Ok(None);
@@ -85,8 +88,8 @@ impl CreationRecords {
         }))
     }
 
-    /// The creation record to embed, if the plan creates an account and embedding is allowed. The
-    /// separate request record is then not written.
+    /// The idempotency record to embed in the new account's row, if `plan` creates an account and
+    /// embedding is allowed. No separate row is then written for the record.
     pub(super) fn creation_to_embed(&self, view: &RowView, plan: &Plan) -> Option<proto::Creation> {
         let creates = |id: &AccountId| {
             let mut rows = plan.writes.iter().filter_map(|(_, row)| row.as_ref());
@@ -106,8 +109,8 @@ impl CreationRecords {
         })
     }
 
-    /// The record of the request that created this account, if it must stay embedded when the
-    /// account is rewritten.
+    /// The idempotency record of the request that created this account, if a rewrite of the
+    /// account's row must preserve it.
     pub(super) fn retained_creation_record(&self, id: &AccountId) -> Option<proto::Creation> {
         let creation = self.account(id)??.value.creation?;
         let is_needed = !is_created_before(&creation.request_key, self.floor);

@@ -83,8 +83,9 @@ fn from_proto(credential: proto::Credential) -> Result<Credential, Damaged> {
         create_time: Millis(credential.create_time_ms),
         update_time: Millis(credential.update_time_ms),
         last_use_time: credential.last_use_time_ms.map(Millis),
-        // Release 0.2.0 did not record this flag. Assume that revision 1 was imported, so that an
-        // import can continue. A later revision was replaced, which an import must not undo.
+        // Release 0.2.0 did not store `imported`. Assume that a credential at revision 1 was
+        // imported, so that an import can continue. A credential at a later revision was replaced,
+        // and an import must not undo that.
         imported: credential.imported.unwrap_or(credential.revision == 1),
         password_set: credential.password_set.map(|set| PasswordSetRevision {
             revision: set.revision,

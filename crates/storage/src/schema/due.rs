@@ -35,7 +35,8 @@ pub struct DueRow {
 }
 
 impl DueRow {
-    /// The write that deletes the deadline without running its action, once its realm is gone.
+    /// The write that deletes this deadline without running its action. It is for deadlines whose
+    /// realm no longer exists.
     pub fn removal(&self) -> Write {
         row::delete(KIND, self.stored_key.clone())
     }
@@ -47,12 +48,12 @@ pub fn key(realm: &Realm, due: &DueKey) -> Bytes {
     let mut key = BytesMut::from(&start_key(bucket, due.deadline)[..]);
     key.put_u32(realm.number.0);
     key.put_slice(due.subject.as_str().as_bytes());
-    key.put_slice(suffix(due.action).as_bytes());
+    key.put_slice(key_suffix(due.action).as_bytes());
     key.freeze()
 }
 
-/// The end of the key of a deadline with this action.
-fn suffix(action: DueAction) -> &'static str {
+/// The suffix that identifies this action in a deadline's key.
+fn key_suffix(action: DueAction) -> &'static str {
     match action {
         // No suffix, as in release 0.1.0, where this was the only action.
         DueAction::PurgeAccount => "",
@@ -128,9 +129,9 @@ pub fn decode(record: Bytes) -> Result<DueAction, Damaged> {
     }
 }
 
-/// Everything due at `now`, in all realms: bucket by bucket from `first`, and by deadline within a
-/// bucket. Later deadlines are skipped, so the cost depends only on what is due and on the number
-/// of buckets with rows.
+/// Scans the actions of all realms that are due at `now`. The scan goes bucket by bucket, starting
+/// at `first`, and by deadline within a bucket. It skips later deadlines, so its cost depends only
+/// on the number of due actions and of non-empty buckets.
 pub fn scheduled_actions_due_at<'v>(
     view: &'v dyn View,
     now: Millis,

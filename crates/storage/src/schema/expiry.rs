@@ -55,7 +55,8 @@ pub(super) fn decode(record: Bytes) -> Result<u64, Damaged> {
     Ok(message::<proto::Expiry>(FAMILY, record)?.kib)
 }
 
-/// The entries from this stamp on, each with the size of its item's value in whole KiB.
+/// Scans the expiry index from the stamp `first` on. Each entry comes with the size of its item's
+/// value, in whole KiB.
 pub fn entries<'v>(
     view: &'v dyn View,
     realm: &Realm,
@@ -71,8 +72,9 @@ pub fn entries<'v>(
     })
 }
 
-/// Up to `count` independent batches that remove the realm's own items that have expired by `now`.
-/// There is at least one, unless the realm has no inventory (the summary row of its items).
+/// Splits the realm-owned items that have expired by `now` into up to `count` independent deletion
+/// batches. Returns at least one batch, unless the realm has no inventory (the summary row of its
+/// items).
 pub fn steps(
     view: &dyn View,
     realm: &Realm,

@@ -23,11 +23,11 @@ use super::cursor::Cursor;
 use super::{Damaged, RowView, account, claim, encode_plan, item, keys, realm, row, usage};
 use crate::engine::{EngineError, Row, View};
 
-/// The row kinds, in the order in which their secrets are discarded. The undo data of merges goes
-/// first, so that no undo restores only some of an account's authentication factors. A step handles
-/// one kind, and at most one row of a kind alters a given account. So no step alters an account
-/// twice.
-const KINDS: [RowKind; 11] = [
+/// The row kinds, in the order in which their secrets are discarded. The undo data of merges comes
+/// first, so that undoing a merge cannot restore only some of an account's authentication factors.
+/// No step alters an account twice, because a step handles one kind, and at most one row of each
+/// kind alters a given account.
+const DISCARD_ORDER: [RowKind; 11] = [
     RowKind::Remains,
     RowKind::VerificationCodes,
     RowKind::Credentials,
@@ -41,9 +41,9 @@ const KINDS: [RowKind; 11] = [
     RowKind::Usage,
 ];
 /// A step ends once it has read this many rows, has this many writes, or has read this many bytes.
-const ROWS_MAX: usize = 4_096;
-const WRITES_MAX: usize = 256;
-const BYTES_MAX: u64 = 1024 * 1024;
+const STEP_ROWS_MAX: usize = 4_096;
+const STEP_WRITES_MAX: usize = 256;
+const STEP_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The progress of discarding the secrets.
 #[derive(Debug, Clone, Default)]
@@ -63,15 +63,15 @@ pub fn step(
     if !keys.value.giving_up {
         return Ok(None);
     }
-    let Some(&kind) = KINDS.get(progress.kind) else {
+    let Some(&kind) = DISCARD_ORDER.get(progress.kind) else {
         keys.value.giving_up = false;
         return Ok(Some((keys.mutation(), Progress::default())));
     };
     let mut step = DiscardStep {
         view,
         state,
-        // Guard on the keys' row, so that a delayed step cannot delete secrets that were written
-        // after the discarding finished.
+        // Make the step conditional on the row of the cluster's keys. Otherwise a delayed step
+        // could delete secrets that were written after the discarding finished.
         mutation: Mutation {
             guards: keys.mutation().guards,
             ..Mutation::default()
@@ -90,7 +90,7 @@ pub fn step(
             step.discard_row(kind, &found)?;
         }
         step.bytes += found.1.len() as u64;
-        if count >= ROWS_MAX || step.mutation.writes.len() >= WRITES_MAX || step.bytes >= BYTES_MAX {
+        if count >= STEP_ROWS_MAX || step.mutation.writes.len() >= STEP_WRITES_MAX || step.bytes >= STEP_BYTES_MAX {
             next = Progress {
                 kind: progress.kind,
                 after: Some(found.0),
@@ -104,8 +104,8 @@ pub fn step(
     Ok(Some((step.mutation, next)))
 }
 
-/// The survivor that this account is merged into. The merge remains after the secrets are
-/// discarded.
+/// The account that the account `id` was merged into, if any. The merge stays in effect after the
+/// secrets are discarded.
 pub fn survivor_of(view: &dyn View, realm: &Realm, id: &AccountId) -> Result<Option<AccountId>, EngineError> {
     let decode = |record| account::decode(id.clone(), record);
     let found = row::get(view, RowKind::Account, &account::key(realm, id), decode)?;
@@ -138,8 +138,8 @@ impl DiscardStep<'_> {
         Ok(())
     }
 
-    /// The rows of a realm. `None`: it is being purged.
-    fn rows(&self, number: RealmNumber) -> Result<Option<RowView>, EngineError> {
+    /// A view of a realm's rows. `None` if the realm is being purged.
+    fn realm_view(&self, number: RealmNumber) -> Result<Option<RowView>, EngineError> {
         let stays = |realm: &Versioned<Realm>| realm.value.deletion.is_none_or(|one| !one.purged);
         let realm = realm::read(&**self.view, number)?.filter(stays);
         Ok(realm.map(|realm| {
@@ -160,7 +160,7 @@ impl DiscardStep<'_> {
             kind.suffix().len()
         };
         let owner = account::decode_key(&key[..key.len() - suffix_bytes])?;
-        let Some(rows) = self.rows(owner.realm)? else {
+        let Some(rows) = self.realm_view(owner.realm)? else {
             self.mutation.writes.push(row::delete(kind, key.clone()));
             return Ok(());
         };
@@ -209,7 +209,7 @@ impl DiscardStep<'_> {
         let Versioned { value: held, stamp } = row::open(KIND, key, value, claim::decode)?;
         if namespace == LoginNamespace::External as u8
             && matches!(held.state, ClaimState::Held { .. })
-            && let Some(rows) = self.rows(RealmNumber(u32::from_be_bytes([a, b, c, d])))?
+            && let Some(rows) = self.realm_view(RealmNumber(u32::from_be_bytes([a, b, c, d])))?
             && let Some(owner) = rows.account(&held.owner)?
         {
             let mut listed = owner
@@ -238,7 +238,7 @@ mod tests {
     fn every_kind_that_is_sealed_is_given_up() {
         for kind in RowKind::ALL {
             let is_sealed = (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret);
-            assert!(!is_sealed || KINDS.contains(kind), "{kind:?}");
+            assert!(!is_sealed || DISCARD_ORDER.contains(kind), "{kind:?}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Revisions of an account that legal holds keep. Key: that of the account's credentials, followed
-//! by `/h` and the revision (8 bytes). The record is that of an account.
+//! Earlier revisions of an account that legal holds preserve. The row key is the key of the
+//! account's credentials, followed by `/h` and the revision (8 bytes). The record has the format of
+//! an account.
 
 use bytes::Bytes;
 use holdfast_types::{Account, AccountId, Realm, RowKind};

@@ -20,7 +20,7 @@ use crate::proto;
 const KIND: RowKind = RowKind::Import;
 const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
-const END: [u8; 5] = KIND.prefix_end(SHARD);
+const PREFIX_END: [u8; 5] = KIND.prefix_end(SHARD);
 
 /// The progress of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,8 @@ pub struct ImportProgress {
     /// Items above this index have not been tried. Those between `resume_after_index` and this
     /// index may have been imported.
     pub reserved_through_index: u64,
-    /// The creation times of the items' request ids. Sorted by `from_index`, at least one.
+    /// The runs of items whose request IDs share a creation time. There is at least one, and they
+    /// are sorted by `from_index`.
     pub segments: Vec<ImportSegment>,
     /// When the import last advanced.
     pub update_time: Millis,
@@ -80,11 +81,11 @@ pub fn mutation(
     row::put_if(KIND, key(realm, import, caller), expect, encode(progress))
 }
 
-/// The mutation that deletes up to `limit` imports that have not advanced since `before`. `None` if
-/// there are none.
+/// The mutation that deletes the progress rows of up to `limit` imports that have not advanced
+/// since `before`. `None` if there are no such imports.
 pub fn forget(view: &dyn View, before: Millis, limit: usize) -> Result<Option<Mutation>, EngineError> {
     let from = Bound::Included(Bytes::from_static(&PREFIX));
-    let end = Bound::Excluded(Bytes::from_static(&END));
+    let end = Bound::Excluded(Bytes::from_static(&PREFIX_END));
     let mut mutation = Mutation::default();
     for row in Cursor::new(view, FAMILY, from, end) {
         let (key, value) = row?;

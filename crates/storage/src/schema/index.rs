@@ -30,12 +30,12 @@ const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 
 const TYPE_TEXT: u8 = 1;
 const TYPE_TIME: u8 = 2;
-/// Sorts after every value.
+/// A byte that sorts after every encoded value, for the upper bound of a scan.
 const VALUE_UPPER_BOUND: u8 = 3;
-/// The byte after a text: the text is complete, or was cut.
+/// The terminator of an indexed text, which says whether the text is complete or truncated.
 const TEXT_COMPLETE: u8 = 0;
 const TEXT_TRUNCATED: u8 = 1;
-/// Sorts after every account id.
+/// A byte that sorts after every account ID, for the upper bound of a scan.
 const ID_UPPER_BOUND: u8 = 0xff;
 
 /// The key of an index row. [`indexed`] lists the entries of each account.
@@ -70,7 +70,7 @@ pub(super) fn entry(field: &SearchField, state: AccountState, value: &IndexedVal
         }
         IndexedValue::Time(ms) => {
             entry.put_u8(TYPE_TIME);
-            entry.put_slice(&newest_first(*ms));
+            entry.put_slice(&encode_time_descending(*ms));
         }
     }
     entry.freeze()
@@ -90,7 +90,7 @@ fn entry_prefix(field: &SearchField, state: AccountState) -> BytesMut {
 }
 
 /// Encodes a time so that later times sort first.
-fn newest_first(ms: i64) -> [u8; 8] {
+fn encode_time_descending(ms: i64) -> [u8; 8] {
     const SIGN_BIT: u64 = 1 << 63;
     (!(ms.cast_unsigned() ^ SIGN_BIT)).to_be_bytes()
 }
@@ -98,14 +98,14 @@ fn newest_first(ms: i64) -> [u8; 8] {
 /// The range of encoded values that a search matches: start (inclusive) and end (exclusive).
 fn value_range(wanted: &SearchPredicate) -> (Vec<u8>, Vec<u8>) {
     let text = |text: &str, end: &[u8]| [&[TYPE_TEXT][..], text.as_bytes(), end].concat();
-    let time = |ms: i64| [&[TYPE_TIME][..], &newest_first(ms), &[ID_UPPER_BOUND]].concat();
+    let time = |ms: i64| [&[TYPE_TIME][..], &encode_time_descending(ms), &[ID_UPPER_BOUND]].concat();
     match wanted {
         SearchPredicate::All => (vec![TYPE_TEXT], vec![VALUE_UPPER_BOUND]),
         SearchPredicate::Prefix(prefix) => {
             let first = text(prefix, &[]);
             let mut end = first.clone();
-            // The last byte belongs to a character or is the type, so it is never 0xff and can be
-            // increased.
+            // Increment the last byte to get the upper bound. That byte is part of a UTF-8
+            // character or is the type tag, so it is never `0xff`.
             if let Some(last) = end.last_mut() {
                 *last += 1;
             }
@@ -132,7 +132,7 @@ pub struct Found {
 
 /// The scan of the index rows for one account state and one spelling of the searched value.
 struct IndexScan<'v> {
-    /// The length of the key before the value.
+    /// The offset of the indexed value in each row's key.
     value_at: usize,
     /// The index entries that match any spelling of the searched value, for this account state.
     wanted: Vec<Range<Bytes>>,
@@ -198,10 +198,10 @@ fn next_match(
     let (position, at) = first.min()?;
     let source = &mut sources[at];
     let row = source.rows.next()?;
-    Some(row.and_then(|(key, _)| read(view, realm, source, &key, position)))
+    Some(row.and_then(|(key, _)| read_match(view, realm, source, &key, position)))
 }
 
-fn read(
+fn read_match(
     view: &dyn View,
     realm: RealmNumber,
     source: &IndexScan<'_>,
@@ -227,7 +227,7 @@ fn read(
     })
 }
 
-/// The length of the value at the start of these bytes.
+/// The length of the encoded index value at the start of `bytes`.
 fn value_len(bytes: &[u8]) -> Option<usize> {
     match *bytes.first()? {
         TYPE_TEXT => {

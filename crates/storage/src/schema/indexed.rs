@@ -1,5 +1,5 @@
-//! The index rows that an account has. Key: shard 0 (4 bytes), `a`, realm (4), account id, in the
-//! family of the search indexes.
+//! The list of each account's search index entries. Key: shard 0 (4 bytes), `a`, realm (4), account
+//! id, in the family of the search indexes.
 //!
 //! This list is needed to delete index rows. They could be computed from the account again, but a
 //! release that folds text differently would miss some, and these would outlive the account's
@@ -57,14 +57,15 @@ pub fn read(
 /// The writes that bring an account's search index rows up to date.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changes {
-    /// A guard that holds while the account has the index rows that were read.
+    /// The write precondition that the account's list of index rows is unchanged since it was read.
     pub guard: Guard,
     /// The rows to write. Empty if the index rows are right already.
     pub writes: Vec<Write>,
 }
 
-/// The changes that bring the search index rows of the account `id` up to date. `account` is its
-/// record, which the same mutation must write or guard, or `None` if it does not exist.
+/// Computes the writes that bring the search index rows of the account `id` up to date. `account`
+/// is the account's record, or `None` if it does not exist. The mutation that has these writes must
+/// also write the account or guard against its change.
 pub fn changes(
     view: &dyn View,
     realm: &Realm,

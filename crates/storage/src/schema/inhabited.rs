@@ -38,7 +38,7 @@ pub fn write(realm: RealmNumber) -> Write {
     row::put(KIND, key(realm), Bytes::new())
 }
 
-/// A guard that holds while the realm has had no account.
+/// The write precondition that the realm has never had an account.
 pub fn no_account_guard(realm: RealmNumber) -> Guard {
     row::guard(KIND, key(realm), ExpectedRowState::Absent)
 }

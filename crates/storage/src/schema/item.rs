@@ -92,7 +92,7 @@ pub fn decode(record: Bytes) -> Result<Item, Damaged> {
         counted_from: item.counted_from_stamp.map(Stamp),
         origin: Some(item.origin)
             .filter(|id| !id.is_empty())
-            .map(account_id)
+            .map(decode_account_id)
             .transpose()?,
         payer: Some(item.payer).filter(|name| !name.is_empty()),
         is_claimed: item.is_claimed,
@@ -146,7 +146,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
 pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
     use proto::inventory::Moving as Stored;
     let stored: proto::Inventory = message(FAMILY, record)?;
-    // `collect` would copy the entries to a list, and sort them again.
+    // Insert the entries one by one. `collect` would copy them to a list, and sort them again.
     let mut collections = BTreeMap::new();
     for (name, stored) in stored.collections {
         let stamp = Some(&stored.session_stamp).filter(|stamp| !stamp.is_empty());
@@ -166,9 +166,9 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
         collections,
         is_set_aside: stored.is_set_aside,
         moving: match stored.moving {
-            Some(Stored::ToSurvivor(id)) => Some(ItemTransfer::ToSurvivor(account_id(id)?)),
-            Some(Stored::BackTo(id)) => Some(ItemTransfer::BackTo(account_id(id)?)),
-            Some(Stored::ArrivingFrom(id)) => Some(ItemTransfer::ArrivingFrom(account_id(id)?)),
+            Some(Stored::ToSurvivor(id)) => Some(ItemTransfer::ToSurvivor(decode_account_id(id)?)),
+            Some(Stored::BackTo(id)) => Some(ItemTransfer::BackTo(decode_account_id(id)?)),
+            Some(Stored::ArrivingFrom(id)) => Some(ItemTransfer::ArrivingFrom(decode_account_id(id)?)),
             None => None,
         },
         due: stored.due_ms.map(Millis),
@@ -190,7 +190,7 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
     })
 }
 
-fn account_id(id: String) -> Result<AccountId, Damaged> {
+fn decode_account_id(id: String) -> Result<AccountId, Damaged> {
     AccountId::new(id).map_err(|error| Damaged::new(FAMILY, error.reason))
 }
 

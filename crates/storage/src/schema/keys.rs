@@ -10,17 +10,17 @@ use holdfast_machine::Write;
 use holdfast_types::{Family, Millis, RowKind};
 
 use super::Record;
-use super::row::PLAIN;
+use super::row::PLAINTEXT_KEY_ID;
 use crate::engine::{Direction, EngineError, View};
 pub use crate::proto::{Keys, WrappedKey};
 
-/// The key ID of the key that signs erasure receipts. In a stored value's envelope, the same ID
-/// means that the record is not encrypted.
-pub const RECEIPT_KEY: u8 = PLAIN;
+/// The key ID under which the signing key for erasure receipts is stored. No data key has this ID:
+/// in a stored row, it means that the record is not encrypted.
+pub const RECEIPT_KEY: u8 = PLAINTEXT_KEY_ID;
 
-/// Reads the cluster's wrapped keys. If it has none, their generation is 0.
+/// Reads the cluster's wrapped keys. If the cluster has no keys, the record's `generation` is 0.
 pub fn read(view: &dyn View) -> Result<Record<Keys>, EngineError> {
-    Record::single(view, RowKind::Keys)
+    Record::read_singleton(view, RowKind::Keys)
 }
 
 impl Keys {
@@ -29,17 +29,17 @@ impl Keys {
         self.keys.last().map(WrappedKey::key_id)
     }
 
-    /// The name of the root key that the secrets depend on. Empty: they are not sealed.
+    /// The name of the root key that wraps the cluster's keys. Empty if secrets are not encrypted.
     pub fn root_key(&self) -> String {
-        // Keys may name different root keys, because a root key in a transit (key management)
-        // service can be rotated between wrapping one key and the next.
+        // The wrapped keys may name different root keys, because a key management service can
+        // rotate the root key between two wrap calls.
         let mut names: Vec<&str> = self.keys.iter().map(|key| key.root_key.as_str()).collect();
         names.dedup();
         names.join(" and ")
     }
 
-    /// The key ID, from 1 to 255, for a new data key. It follows from `generation`, so an ID is not
-    /// reused soon: a key whose Raft proposal failed may still be in some nodes' keyrings.
+    /// The key ID for a new data key, from 1 to 255. It is derived from `generation`, so that IDs
+    /// are not reused soon. A key whose Raft proposal failed may still be in some nodes' keyrings.
     pub fn id_of_generation(&self) -> u32 {
         ((self.generation - 1) % 255 + 1) as u32
     }
@@ -103,7 +103,8 @@ impl WrappedKey {
     }
 }
 
-/// Seals the secrets among these writes with the [current](Keys::current) key, if there is one.
+/// Encrypts the secret rows among `writes` with the [current](Keys::current) data key, if there is
+/// one.
 ///
 /// # Errors
 /// [`EngineError::Locked`] if there is a secret and the ring lacks the key.
@@ -113,7 +114,7 @@ pub fn seal(writes: &mut [Write], current: Option<u8>, ring: &Keyring) -> Result
         if let Write::Put {
             family,
             key,
-            key_id: key_id @ PLAIN,
+            key_id: key_id @ PLAINTEXT_KEY_ID,
             body,
         } = write
             && RowKind::is_sealed(*family, key)
@@ -126,7 +127,8 @@ pub fn seal(writes: &mut [Write], current: Option<u8>, ring: &Keyring) -> Result
     Ok(())
 }
 
-/// Whether any account has credentials, codes or purpose keys.
+/// Whether any account has secrets: credentials, verification codes, or encryption keys for consent
+/// purposes.
 pub fn has_secrets(view: &dyn View) -> Result<bool, EngineError> {
     use std::ops::Bound::Unbounded;
     // Every row of this family is a secret, except the account copies that legal holds keep.

@@ -19,7 +19,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, Record, SHARD, account_ids, bytes, message, realm_key, row, to_array};
+use super::{Damaged, Record, SHARD, decode_account_ids, bytes, message, realm_key, row, to_array};
 use crate::engine::{EngineError, View};
 use crate::proto::{self, ErasureKind, ErasureNumber};
 pub use crate::proto::{LogMark, Order, Stages};
@@ -53,7 +53,7 @@ impl Entry {
     pub fn decode(value: &Bytes) -> Result<Entry, Damaged> {
         let envelope = envelope::decode(value).map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
         let stored: proto::Erasure = message(FAMILY, envelope.body)?;
-        let (kind, accounts) = (stored.kind(), account_ids(FAMILY, stored.accounts)?);
+        let (kind, accounts) = (stored.kind(), decode_account_ids(FAMILY, stored.accounts)?);
         let case = || to_array(FAMILY, "the id of a case", &stored.key_id).map(CaseId);
         let erasure = match (kind, &accounts[..]) {
             (ErasureKind::Purged, [account, merged @ ..]) => Erasure::Purged {
@@ -157,12 +157,13 @@ fn key(number: u64) -> Bytes {
 
 /// The number of the newest entry. 0: there is none.
 pub fn last(view: &dyn View) -> Result<u64, EngineError> {
-    Ok(Record::<ErasureNumber>::single(view, RowKind::LastErasure)?
+    Ok(Record::<ErasureNumber>::read_singleton(view, RowKind::LastErasure)?
         .value
         .number)
 }
 
-/// The mutation that appends entries. It has no effect if another entry is appended first.
+/// The mutation that appends entries to the erasure ledger. It has no effect if a concurrent append
+/// is applied first.
 pub fn append<'e>(
     view: &dyn View,
     erasures: impl IntoIterator<Item = (Option<&'e Realm>, &'e Erasure)>,
@@ -172,7 +173,7 @@ pub fn append<'e>(
     if erasures.peek().is_none() {
         return Ok(mutation);
     }
-    let mut last = Record::<ErasureNumber>::single(view, RowKind::LastErasure)?;
+    let mut last = Record::<ErasureNumber>::read_singleton(view, RowKind::LastErasure)?;
     for (realm, erasure) in erasures {
         last.value.number += 1;
         let number = last.value.number;
@@ -190,7 +191,7 @@ pub fn append<'e>(
     Ok(mutation)
 }
 
-/// The stored values of the entries after this number, in order.
+/// The undecoded values of the ledger entries after `number`, in order.
 pub fn stored_after(view: &dyn View, number: u64) -> impl Iterator<Item = Result<Bytes, EngineError>> + Send {
     let (from, end) = (Bound::Excluded(key(number)), Bound::Included(key(u64::MAX)));
     Cursor::new(view, FAMILY, from, end).map(|row| Ok(row?.1))
@@ -221,8 +222,8 @@ pub fn entries_after_stamp(
     Ok(stored_after(view, earlier).map(|value| Ok(Entry::decode(&value?)?)))
 }
 
-/// The entry for the purge of an account. `None`: it is not purged, or the purge is older than the
-/// ledger and has not been added yet.
+/// The ledger entry for the purge of an account. `None` if the account is not purged, or if its
+/// purge predates the ledger and has not been backfilled yet.
 pub fn account_purge_entry(
     view: &dyn View,
     realm: RealmNumber,
@@ -239,7 +240,7 @@ pub fn account_purge_entry(
 
 /// Reads the row that records how far erasures have advanced through each stage of their cleanup.
 pub fn stages(view: &dyn View) -> Result<Record<Stages>, EngineError> {
-    Record::single(view, RowKind::Stages)
+    Record::read_singleton(view, RowKind::Stages)
 }
 
 impl Stages {

@@ -21,8 +21,8 @@ const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 /// What is recorded about a node id.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Member {
-    /// The node has stored part of the log. If a node comes with this id and without data, it has
-    /// lost that data and is refused.
+    /// Whether the node has stored part of the Raft log. If so, a node that joins with this ID and
+    /// no data has lost its data, and is refused.
     pub joined: bool,
     /// The node was removed. This is permanent.
     pub retired: bool,
@@ -38,7 +38,7 @@ pub fn key(node: NodeId) -> Bytes {
     key.freeze()
 }
 
-/// The first key of all node ids, and the first key after them.
+/// The key range of all member rows: the inclusive start and the exclusive end.
 pub fn range() -> (Bytes, Bytes) {
     let end = KIND.prefix_end(SHARD);
     (Bytes::from_static(&PREFIX), Bytes::copy_from_slice(&end))

@@ -13,7 +13,7 @@ const KIND: RowKind = RowKind::Remains;
 const FAMILY: Family = KIND.family();
 const SUFFIX: &[u8] = &KIND.suffix();
 
-/// The key of the undo data of the merges into this account.
+/// The key of the row with the data for undoing merges into the account `survivor`.
 pub fn key(realm: &Realm, survivor: &AccountId) -> Bytes {
     credential::auxiliary_key(realm, survivor, SUFFIX)
 }
@@ -124,11 +124,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::schema::arbitrary::{self, hex, plain_account, remains};
+    use crate::schema::arbitrary::{self, hex, plain_account, merge_undo_data};
 
     proptest! {
         #[test]
-        fn records_round_trip(remains in remains()) {
+        fn records_round_trip(remains in merge_undo_data()) {
             prop_assert_eq!(decode(encode(&remains)), Ok(remains));
         }
 

@@ -120,7 +120,7 @@ fn bytes(message: &impl prost::Message) -> Bytes {
 }
 
 /// Decodes a stored kind of identifier.
-fn identifier_kind(family: Family, number: i32) -> Result<IdentifierKind, Damaged> {
+fn decode_identifier_kind(family: Family, number: i32) -> Result<IdentifierKind, Damaged> {
     u8::try_from(number)
         .ok()
         .and_then(IdentifierKind::from_u8)
@@ -128,7 +128,7 @@ fn identifier_kind(family: Family, number: i32) -> Result<IdentifierKind, Damage
 }
 
 /// Decodes a list of account ids.
-fn account_ids(family: Family, ids: Vec<String>) -> Result<Vec<AccountId>, Damaged> {
+fn decode_account_ids(family: Family, ids: Vec<String>) -> Result<Vec<AccountId>, Damaged> {
     let read = |id| AccountId::new(id).map_err(|error| Damaged::new(family, error.reason));
     ids.into_iter().map(read).collect()
 }
@@ -158,16 +158,17 @@ struct Codec<K: Kind> {
 /// Decodes the record of the row with this key.
 type Decode<Key, Value> = fn(&Key, Bytes) -> Result<Value, Damaged>;
 
-/// Generates the three functions that handle all row kinds of the account rules. They fail to
-/// compile if a kind is missing.
+/// Generates `key`, `encode` and `decode`, which dispatch on the kinds of rows that the account
+/// rules use. They fail to compile if a kind is missing.
 macro_rules! codecs {
     ($($kind:ident: $key:expr, $encode:expr, $decode:expr;)*) => {
         $(impl HasCodec for kind::$kind {
             const CODEC: Codec<Self> = Codec { key: $key, encode: $encode, decode: $decode };
         })*
 
-        /// The family and the storage key of a row. An identifier claim has one possible key per
-        /// HMAC key of the realm. This returns the newest, and [`claim::keys`] returns all.
+        /// The family and the storage key of a row. An identifier's claim (its uniqueness index
+        /// row) has one possible storage key per HMAC key of the realm. This function returns the
+        /// newest, and [`claim::keys`] returns all.
         pub fn key(realm: &Realm, row: &RowKey) -> (Family, Bytes) {
             let key = match row {
                 $(RowKey::$kind(key) => (kind::$kind::CODEC.key)(realm, key),)*

@@ -1,5 +1,6 @@
-//! The sweep that gives claims to the passkeys that were stored below feature level 3. Key: shard 0
-//! (4 bytes), `p`, in the meta family. The record is the last row visited.
+//! The background scan that adds claims (uniqueness index rows) for passkeys that were stored
+//! before feature level 3. Its progress row has the key shard 0 (4 bytes), `p`, in the meta family,
+//! and records the last row visited.
 //!
 //! From that level on, a passkey gets its claim when it is stored. So each account is visited once.
 //! If several accounts have the same passkey, the first gets the claim, and the others keep the
@@ -23,21 +24,21 @@ const KIND: RowKind = RowKind::PasskeySweep;
 const FAMILY: Family = KIND.family();
 const KEY: [u8; 5] = KIND.prefix(SHARD);
 /// The maximum number of rows that a step visits.
-const ROWS_MAX: usize = 256;
+const STEP_ROWS_MAX: usize = 256;
 
-fn read(view: &dyn View) -> Result<Option<Versioned<proto::PasskeySweep>>, EngineError> {
+fn read_progress(view: &dyn View) -> Result<Option<Versioned<proto::PasskeySweep>>, EngineError> {
     row::get(view, KIND, &KEY, |record| message(FAMILY, record))
 }
 
 /// Whether all passkeys have been visited.
 pub fn is_complete(view: &dyn View) -> Result<bool, EngineError> {
-    Ok(read(view)?.is_some_and(|sweep| sweep.value.complete))
+    Ok(read_progress(view)?.is_some_and(|sweep| sweep.value.complete))
 }
 
-/// The next step. It has no effect if a row that it relies on has changed. `None`: the sweep is
-/// complete.
+/// The mutation for the next step of the passkey scan. It has no effect if a row that the step read
+/// has changed. `None` if the scan is complete.
 pub fn step(view: &dyn View, keys: &Keyring) -> Result<Option<Mutation>, EngineError> {
-    let (from, expect) = match read(view)? {
+    let (from, expect) = match read_progress(view)? {
         Some(sweep) if sweep.value.complete => return Ok(None),
         Some(sweep) => (
             Bound::Excluded(sweep.value.last_key),
@@ -45,11 +46,11 @@ pub fn step(view: &dyn View, keys: &Keyring) -> Result<Option<Mutation>, EngineE
         ),
         None => (Bound::Unbounded, ExpectedRowState::Absent),
     };
-    let rows = Cursor::new(view, Family::Credential, from, Bound::Unbounded).take(ROWS_MAX);
+    let rows = Cursor::new(view, Family::Credential, from, Bound::Unbounded).take(STEP_ROWS_MAX);
     let rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
     let sweep = proto::PasskeySweep {
         last_key: rows.last().map(|(key, _)| key.clone()).unwrap_or_default(),
-        complete: rows.len() < ROWS_MAX,
+        complete: rows.len() < STEP_ROWS_MAX,
     };
     let mut step = row::put_if(KIND, Bytes::from_static(&KEY), expect, bytes(&sweep));
     let mut claimed = BTreeSet::new();
@@ -103,8 +104,8 @@ fn claim_passkeys(
             );
         }
     }
-    // Guard the credentials only if a claim is added. Logins change them all the time, so a
-    // needless guard would make steps fail.
+    // Require unchanged credentials only if a claim is added. Logins change credentials all the
+    // time, so a needless precondition would make steps fail.
     if step.writes.len() > writes_before {
         step.guards.push(row::guard(
             RowKind::Credentials,

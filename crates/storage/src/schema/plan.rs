@@ -1,4 +1,4 @@
-//! Encodes a plan's typed rows as the keys and bytes that the log carries.
+//! Encodes a plan (the typed rows that a request writes) as the keys and bytes of a Raft log entry.
 
 use bytes::Bytes;
 use holdfast_accounts::{Plan, Row, RowKey};
@@ -34,8 +34,8 @@ pub fn encode_plan(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError>
     Ok(Mutation { guards, ..changes })
 }
 
-/// The writes of a plan, without guards (preconditions). The leader's sequencer needs none, because
-/// each of its commands takes effect only on the state that it was evaluated on.
+/// Encodes the writes of a plan, without guards (preconditions). It is for the leader's sequencer,
+/// whose commands need no guards: each takes effect only on the state that it was evaluated on.
 pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError> {
     build_mutation(view, plan, &mut Vec::new())
 }
@@ -43,7 +43,7 @@ pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineErr
 /// The mutation of a plan, without guards. The guards of search index rows are added to `guards`.
 fn build_mutation(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Result<Mutation, EngineError> {
     let realm = view.realm();
-    let creations = view.creations();
+    let creations = view.creation_records();
     let creation = creations.and_then(|creations| creations.creation_to_embed(view, plan));
     let mut writes = Vec::with_capacity(plan.writes.len() + 1);
     for (row, value) in &plan.writes {
@@ -132,7 +132,7 @@ fn encode_row(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto:
         _ => name.kind() == row.kind(),
     };
     assert!(fits, "a plan writes a row under the key of another kind of row");
-    let (Row::Account(written), Some(creations)) = (row, view.creations()) else {
+    let (Row::Account(written), Some(creations)) = (row, view.creation_records()) else {
         return encode(row);
     };
     let creation = match written.revision {

@@ -1,5 +1,5 @@
-//! What remains of a purged realm, so that receipts can be issued and consumers can empty their
-//! copies. Like a tombstone, it has only ids and times.
+//! What remains of a purged realm, so that erasure receipts can be issued, and change feed
+//! consumers can delete their copies. Like a tombstone, it has only IDs and times.
 //!
 //! | row | key in the audit family, after shard 0 (4 bytes) |
 //! |---|---|
@@ -49,7 +49,8 @@ fn key(name: &RealmId, realm: u32) -> Bytes {
     .into()
 }
 
-/// The write that records a purge. It must be in the mutation that adds the ledger entry.
+/// The write that records a realm's purge. It must be in the same mutation as the purge's entry in
+/// the erasure ledger.
 pub(super) fn write(name: &RealmId, record: &proto::PurgedRealm) -> Write {
     row::put(REALM_KIND, key(name, record.realm), bytes(record))
 }
@@ -79,7 +80,7 @@ pub fn named(view: &dyn View, name: &RealmId) -> Result<Vec<PurgedRealm>, Engine
 }
 
 impl PurgedRealm {
-    /// The write that keeps the id of an account whose row the purge deletes.
+    /// The write that preserves an account's ID when the realm's purge deletes the account's row.
     pub(super) fn write_former_account(
         &self,
         view: &dyn View,
@@ -109,12 +110,14 @@ impl PurgedRealm {
         realm_key(ACCOUNT_KIND, self.number, account)
     }
 
-    /// Whether all rows of the realm are gone. Until then, some of its accounts are not listed.
+    /// Whether the purge has deleted all rows of the realm. Until then, the list of its former
+    /// accounts is incomplete.
     pub fn is_complete(&self, view: &dyn View) -> Result<bool, EngineError> {
         Ok(super::realm::read(view, self.number)?.is_none())
     }
 
-    /// What remains of the account with this id, or with another spelling of it.
+    /// The record that remains of the purged account with this ID, or with another spelling of the
+    /// ID.
     pub fn account(&self, view: &dyn View, id: &AccountId) -> Result<Option<FormerAccount>, EngineError> {
         for id in std::iter::once(id.clone()).chain(id.other_spellings()) {
             let key = self.account_key(id.as_str());

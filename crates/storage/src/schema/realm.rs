@@ -19,7 +19,7 @@ use holdfast_types::{
 
 use super::cursor::Cursor;
 use super::{
-    Damaged, SHARD, account, bytes, collection, consent, identifier_kind, inhabited, message, retaining, row,
+    Damaged, SHARD, account, bytes, collection, consent, decode_identifier_kind, inhabited, message, retaining, row,
     sweep, to_array, usage,
 };
 use crate::engine::{EngineError, View};
@@ -42,8 +42,8 @@ pub fn mutation(realm: &Realm, expect: ExpectedRowState) -> Mutation {
     row::put_if(KIND, key(realm.number), expect, encode(realm))
 }
 
-/// Gives a new realm the next number, and returns the mutation that stores it. That has no
-/// effect if another realm is created first.
+/// Gives a new realm the next realm number, and returns the mutation that stores the realm. The
+/// mutation has no effect if another realm is created first.
 pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineError> {
     let (last, expect) = last_number(view)?;
     let number = last.0 + 1;
@@ -77,9 +77,9 @@ pub fn last_number(view: &dyn View) -> Result<(RealmNumber, ExpectedRowState), E
     }))
 }
 
-/// The mutation that changes a realm from `before` to `after`. If the change would alter the keys
-/// of identifier claims, it takes effect only if the realm never had an account. If it alters the
-/// search indexes, their build starts over.
+/// The mutation that changes a realm from `before` to `after`. A change that would alter the keys
+/// of the identifier uniqueness index takes effect only if the realm never had an account. A change
+/// of the search indexes restarts their build.
 pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
     let mut mutation = mutation(after, ExpectedRowState::Stamp(before.stamp));
     if before.value.config.search != after.config.search {
@@ -108,9 +108,9 @@ pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (
     (after, mutation)
 }
 
-/// The mutation that ends all sessions of a realm by replacing its session seed, and invalidates
-/// its verification codes from before `code_generation`. The seed is random, so that two restores
-/// of the same cluster cannot produce the same seed.
+/// The mutation that ends all sessions of a realm, by replacing its session seed. It also
+/// invalidates the realm's verification codes from before `code_generation`. The seed is random, so
+/// that two restores of the same cluster get different seeds.
 pub fn end_sessions(before: &Versioned<Realm>, code_generation: u64) -> Result<Mutation, getrandom::Error> {
     let mut after = Realm {
         code_generation,
@@ -159,7 +159,8 @@ pub fn all(view: &dyn View) -> impl Iterator<Item = Result<Versioned<Realm>, Eng
 /// Encodes the record of a realm.
 pub fn encode(realm: &Realm) -> Bytes {
     let config = &realm.config;
-    // Search indexes and the rule for failed logins take no bytes unless they are set.
+    // Search indexes and the rule for failed logins are stored only if they differ from these
+    // defaults.
     let unset = RealmConfig::default();
     bytes(&proto::Realm {
         id: realm.id.as_str().to_owned(),
@@ -240,7 +241,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
         id: RealmId::new(realm.id).map_err(|error| Damaged::new(FAMILY, error.reason))?,
         number: RealmNumber(realm.number),
         slot_key: to_array(FAMILY, "a slot key", &realm.slot_key)?,
-        claim_keys: realm.claim_keys.iter().map(claim_key).collect::<Result<_, _>>()?,
+        claim_keys: realm.claim_keys.iter().map(claim_key_from_proto).collect::<Result<_, _>>()?,
         config: RealmConfig {
             quarantine_ms: config.quarantine_ms,
             deletion_grace_ms: config.deletion_grace_ms,
@@ -320,11 +321,11 @@ fn quarantines_to_proto(lengths: &BTreeMap<IdentifierKind, u64>) -> proto::Quara
 }
 
 fn quarantines_from_proto(stored: &proto::Quarantines) -> Result<BTreeMap<IdentifierKind, u64>, Damaged> {
-    let read = |one: &proto::Quarantine| Ok((identifier_kind(FAMILY, one.kind)?, one.length_ms));
+    let read = |one: &proto::Quarantine| Ok((decode_identifier_kind(FAMILY, one.kind)?, one.length_ms));
     stored.kinds.iter().map(read).collect()
 }
 
-fn claim_key(key: &proto::ClaimKey) -> Result<ClaimKey, Damaged> {
+fn claim_key_from_proto(key: &proto::ClaimKey) -> Result<ClaimKey, Damaged> {
     Ok(ClaimKey {
         id: u8::try_from(key.id)
             .map_err(|_| Damaged::new(FAMILY, format!("{} is not a claim key id", key.id)))?,

@@ -51,8 +51,8 @@ const KEY_RANGES: [KeyRange; 15] = [
     KeyRange::Prefixed(RowKind::Realm),
 ];
 
-/// The mutation with which the purge begins. From then on, the deletion cannot be undone, and
-/// nothing is written to the realm.
+/// The mutation that starts a realm's purge. Once it is applied, the deletion cannot be undone, and
+/// no request writes to the realm.
 pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> Result<Mutation, EngineError> {
     let deletion = Deletion {
         purged: true,
@@ -117,7 +117,8 @@ impl Progress {
     }
 }
 
-/// The next step, which may have no writes. `None`: the realm is gone.
+/// The mutation for the next step of the realm's purge. It may have no writes. `None` if the realm
+/// no longer exists.
 pub fn step(
     view: &dyn View,
     realm: RealmNumber,
@@ -166,8 +167,8 @@ pub fn step(
     Ok(Some(step))
 }
 
-/// The record of this realm's running purge. `None`: the purge began below feature level 4, or has
-/// ended.
+/// The record of this realm's running purge. `None` if the purge has ended, or began before feature
+/// level 4, which introduced these records.
 fn running_purge_record(view: &dyn View, number: RealmNumber) -> Result<Option<PurgedRealm>, EngineError> {
     let Some(realm) = realm::read(view, number)? else {
         return Ok(None);

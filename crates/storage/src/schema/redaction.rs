@@ -23,7 +23,7 @@ use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
 /// A step of the redaction scan ends early once it has read this many bytes.
-const BYTES_MAX: usize = 256 * 1024;
+const STEP_BYTES_MAX: usize = 256 * 1024;
 
 /// The progress of the redaction scan.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
             step.extend(row::replace(kind, found.0.clone(), stamp, value));
         }
         read_bytes += found.1.len();
-        if count >= REDACTION_ROWS_MAX || read_bytes >= BYTES_MAX {
+        if count >= REDACTION_ROWS_MAX || read_bytes >= STEP_BYTES_MAX {
             progress.ranges.push((kind, Bound::Excluded(found.0), end));
             break;
         }
@@ -90,8 +90,8 @@ pub fn redact_new_records(
     Ok((if changes { bytes(&decoded) } else { records.clone() }, guards))
 }
 
-/// Whether rows of purged realms, or items of purged accounts, still await deletion. Only the
-/// erasures up to the ledger entry `number` count.
+/// Whether rows of purged realms, or items of purged accounts, still await deletion. Only erasures
+/// up to the entry `number` of the erasure ledger are considered.
 pub fn has_purged_rows_to_delete(
     view: &Arc<dyn View>,
     number: u64,
@@ -122,12 +122,13 @@ pub fn has_purged_rows_to_delete(
     Ok(false)
 }
 
-/// Redacts records about erased people. It holds the realms that are not purged.
+/// Removes free text about erased people from change and audit records. It holds the realms that
+/// are not purged, to look up accounts in them.
 struct Redactor {
     realms: BTreeMap<RealmNumber, RowView>,
     /// The start of the oldest realm purge that is still running.
     oldest_purge: Option<Stamp>,
-    /// Only the purges up to this entry of the ledger count. `None`: all do.
+    /// Only purges up to this entry of the erasure ledger are considered. `None` means all purges.
     through: Option<u64>,
 }
 
@@ -194,8 +195,9 @@ impl Redactor {
     }
 
     /// Redacts the audit records about erased people, and returns whether any changed. The entries
-    /// of a group share one reason, so those of erased people move to a new group without it.
-    /// `is_read`: the records are of credential reads, whose `subject` is the account's name.
+    /// of a group share one free-text reason, so the entries about erased people move to a new
+    /// group that has no reason. `is_read` says that the records are of credential reads, whose
+    /// `subject` is the account's name.
     fn redact(&self, records: &mut proto::AuditRecords, is_read: bool) -> Result<bool, EngineError> {
         let mut redacted = Vec::new();
         for group in &mut records.groups {

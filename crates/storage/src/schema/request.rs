@@ -12,7 +12,7 @@ use holdfast_types::{
     AccountId, AccountState, Caller, Family, ItemObstacle, Millis, Realm, Refusal, RowKind,
 };
 
-use super::{Damaged, account, bytes, identifier_kind, merge, message, to_array};
+use super::{Damaged, account, bytes, decode_identifier_kind, merge, message, to_array};
 use crate::proto;
 use crate::proto::item_refused::Obstacle;
 
@@ -100,11 +100,11 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
         outcome: match outcome {
             Kind::Done(done) => Outcome::Done {
                 action: action_from_proto(done.action()),
-                account: account_id(done.account)?,
+                account: decode_account_id(done.account)?,
                 revision: done.revision,
             },
             Kind::Transacted(done) => Outcome::Transacted {
-                account: account_id(done.account)?,
+                account: decode_account_id(done.account)?,
                 revision: done.revision,
                 items: ItemStepResults {
                     revision: done.item_revision,
@@ -123,7 +123,7 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
                 },
             },
             Kind::Refused(refused) => Outcome::Refused {
-                account: account_id(refused.account)?,
+                account: decode_account_id(refused.account)?,
                 refusal: match (refused.part, refusal_from_proto(refused.refusal)?) {
                     (Some(part), refusal) => Refusal::InPart {
                         part,
@@ -136,7 +136,7 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
     })
 }
 
-fn account_id(id: String) -> Result<AccountId, Damaged> {
+fn decode_account_id(id: String) -> Result<AccountId, Damaged> {
     AccountId::of_owner(id).map_err(|error| Damaged::new(FAMILY, error.reason))
 }
 
@@ -228,7 +228,7 @@ fn refusal_from_proto(refusal: Option<proto::refused::Refusal>) -> Result<Refusa
             state: state_from_proto(forbids.state)?,
         },
         Kind::IdentifierUnavailable(taken) => Refusal::IdentifierUnavailable {
-            kind: identifier_kind(FAMILY, taken.kind)?,
+            kind: decode_identifier_kind(FAMILY, taken.kind)?,
             index: taken.index,
         },
         Kind::IdentifierNotFound(missing) => Refusal::IdentifierNotFound { index: missing.index },

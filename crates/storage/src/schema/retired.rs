@@ -1,5 +1,5 @@
-//! Retired secrets: those that an account had before. Key: that of its credentials, followed by
-//! `/r`.
+//! Retired secrets: an account's former secrets. The row key is the key of the account's
+//! credentials, followed by `/r`.
 
 use bytes::Bytes;
 use holdfast_types::{AccountId, Family, Realm, RetiredSecret, RowKind};

@@ -17,7 +17,7 @@ use super::Damaged;
 use crate::engine::{EngineError, View};
 
 /// The key id of a record that is not encrypted.
-pub(super) const PLAIN: u8 = 0;
+pub(super) const PLAINTEXT_KEY_ID: u8 = 0;
 
 /// The write that stores a record.
 pub(super) fn put(kind: RowKind, key: Bytes, record: Bytes) -> Write {
@@ -25,12 +25,12 @@ pub(super) fn put(kind: RowKind, key: Bytes, record: Bytes) -> Write {
     Write::Put {
         family: kind.family(),
         key,
-        key_id: PLAIN,
+        key_id: PLAINTEXT_KEY_ID,
         body: record,
     }
 }
 
-/// The write that replaces a row's record but keeps its stamp.
+/// The mutation that replaces a row's record, but keeps the row's stamp (its version timestamp).
 pub(super) fn replace(kind: RowKind, key: Bytes, stamp: Stamp, record: Bytes) -> Mutation {
     let (family, body) = (kind.family(), record);
     Mutation {
@@ -52,8 +52,8 @@ fn envelope_of(kind: RowKind, key: &[u8], value: &Bytes) -> Result<envelope::Env
     envelope::decode(value).map_err(|error| Damaged::new(kind.family(), error.to_string()))
 }
 
-/// Removes the envelope from a stored value and decodes its record. For kinds that are never
-/// sealed.
+/// Removes the envelope from a stored value and decodes its record. Use it only for row kinds that
+/// are never encrypted.
 pub(super) fn open<T>(
     kind: RowKind,
     key: &[u8],
@@ -68,7 +68,7 @@ fn open_envelope<T>(
     envelope: envelope::Envelope,
     decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
 ) -> Result<Versioned<T>, Damaged> {
-    if envelope.key_id != PLAIN {
+    if envelope.key_id != PLAINTEXT_KEY_ID {
         let what = format!(
             "it is encrypted with key {}, which this build does not know",
             envelope.key_id
@@ -81,7 +81,7 @@ fn open_envelope<T>(
     })
 }
 
-/// Like [`open`], for a row that may be sealed.
+/// Like [`open`], but decrypts the row if it is encrypted.
 pub(super) fn unseal<T>(
     keys: Option<&Keyring>,
     kind: RowKind,
@@ -89,7 +89,7 @@ pub(super) fn unseal<T>(
     decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
 ) -> Result<Versioned<T>, EngineError> {
     let envelope = envelope_of(kind, key, value)?;
-    if envelope.key_id == PLAIN || !RowKind::is_sealed(kind.family(), key) {
+    if envelope.key_id == PLAINTEXT_KEY_ID || !RowKind::is_sealed(kind.family(), key) {
         return Ok(open_envelope(kind, envelope, decode)?);
     }
     let envelope::Envelope { key_id, stamp, body } = envelope;
@@ -128,8 +128,8 @@ impl<M: prost::Message + Default> Record<M> {
         })
     }
 
-    /// Reads the only row of a kind.
-    pub(super) fn single(view: &dyn View, kind: RowKind) -> Result<Self, EngineError> {
+    /// Reads the row of a kind that has only one row.
+    pub(super) fn read_singleton(view: &dyn View, kind: RowKind) -> Result<Self, EngineError> {
         Self::read(view, kind, Bytes::copy_from_slice(&kind.prefix(super::SHARD)))
     }
 
@@ -216,9 +216,9 @@ mod tests {
             let value = envelope::encode(key_id, Stamp(7), b"record");
             open(kind, &key.prefix(ShardId(0)), &value, Ok).map_err(|damaged| damaged.what)
         };
-        let row = opened(kind, PLAIN).unwrap();
+        let row = opened(kind, PLAINTEXT_KEY_ID).unwrap();
         assert_eq!((&row.value[..], row.stamp), (&b"record"[..], Stamp(7)));
         assert!(opened(kind, 3).unwrap_err().contains("encrypted with key 3"));
-        assert!(opened(RowKind::Access, PLAIN).unwrap_err().contains("its key"));
+        assert!(opened(RowKind::Access, PLAINTEXT_KEY_ID).unwrap_err().contains("its key"));
     }
 }

@@ -11,7 +11,7 @@ use holdfast_machine::State;
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
 use parking_lot::Mutex;
 
-use super::account::{AccountDecodeLevel, Header};
+use super::account::{AccountDecodeLevel, AccountHeader};
 use super::creation::CreationRecords;
 use super::{account, claim, clock, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
@@ -22,17 +22,18 @@ use crate::reading::INITIAL_ROWS_CAPACITY;
 pub struct RowView {
     view: Arc<dyn View>,
     realm: Arc<Versioned<Realm>>,
-    /// The storage keys of identifier claims that were found under an older HMAC key. A plan refers
-    /// to a claim by its identifier, but its guard must name the row that was read.
+    /// The storage keys of the identifier claims (uniqueness index rows) that were found under an
+    /// older HMAC key. A planned write refers to a claim by its identifier, but its precondition
+    /// must name the row that was actually read.
     older_claims: Mutex<BTreeMap<Vec<u8>, Bytes>>,
     /// Whether the realm is known to have had an account.
     inhabited: Arc<AtomicBool>,
     /// The cache of computed storage keys, if this view has one.
-    keys: Option<Mutex<Keys>>,
-    /// The state for request records that are embedded in accounts, if this view is used to
-    /// evaluate a write.
+    keys: Option<Mutex<KeyCache>>,
+    /// The state for idempotency records that are embedded in account rows. It is set only if this
+    /// view evaluates a write request.
     creations: Option<CreationRecords>,
-    /// The feature level of the state, if this view is used to evaluate a write.
+    /// The cluster's feature level. It is set only if this view evaluates a write request.
     feature_level: u32,
     /// The keyring that decrypts sealed rows.
     keyring: Option<Arc<Keyring>>,
@@ -41,7 +42,7 @@ pub struct RowView {
 }
 
 /// Storage keys by row. There are only a few, so a list is the fastest map.
-type Keys = Vec<(RowKey, (Family, Bytes))>;
+type KeyCache = Vec<(RowKey, (Family, Bytes))>;
 
 impl RowView {
     /// The rows of `realm` in `view`.
@@ -71,23 +72,23 @@ impl RowView {
     }
 
     /// Prepares this view for evaluating a write request, whose result is a *plan*. `state`
-    /// determines where request (idempotency) records are stored. They stay valid `unconfirmed_ms`
-    /// longer, which is how far the log clock may be ahead.
+    /// determines where idempotency records are stored. `unconfirmed_ms` is how far the log clock
+    /// (the replicated time) may be ahead, and extends the validity of those records.
     ///
     /// The view caches the storage keys of the rows that are read. A plan guards and writes most of
     /// them, and computing a key needs hashing.
     pub fn for_write_evaluation(self, state: &State, unconfirmed_ms: u64) -> Self {
         RowView {
             keys: Some(Mutex::new(Vec::with_capacity(INITIAL_ROWS_CAPACITY))),
-            creations: Some(CreationRecords::at(state, self.realm(), unconfirmed_ms)),
+            creations: Some(CreationRecords::new(state, self.realm(), unconfirmed_ms)),
             feature_level: state.feature_level,
             detail: AccountDecodeLevel::Whole,
             ..self
         }
     }
 
-    /// Declares that no account has this ID, so that a view that evaluates a write does not look it
-    /// up. The ID is a placeholder that only determines where the request record is stored.
+    /// Declares that no account has this ID, so that evaluating a write does not look it up. The ID
+    /// is a placeholder that only determines where the request's idempotency record is stored.
     pub fn with_placeholder_id(self, id: &AccountId) -> Self {
         self.creations
             .iter()
@@ -95,8 +96,8 @@ impl RowView {
         self
     }
 
-    /// Shares with other views whether this realm has had an account. Once that is true, it stays
-    /// true, so it need not be read again.
+    /// Sets the flag, shared with other views, that caches whether this realm has ever had an
+    /// account. The flag never returns to false, so once it is set, its row need not be read again.
     pub fn with_has_had_accounts_flag(self, inhabited: Arc<AtomicBool>) -> Self {
         RowView { inhabited, ..self }
     }
@@ -131,7 +132,7 @@ impl RowView {
     }
 
     /// Reads the row `name`, which has this storage key.
-    fn read(&self, name: &RowKey, key: &[u8]) -> Result<Option<Versioned<Row>>, EngineError> {
+    fn read_row(&self, name: &RowKey, key: &[u8]) -> Result<Option<Versioned<Row>>, EngineError> {
         let value = self.view.get(name.kind().family(), key)?;
         let open = |value| {
             row::unseal(self.keyring.as_deref(), name.kind(), (key, &value), |record| {
@@ -151,11 +152,11 @@ impl RowView {
         name: &RowKey,
         identifier: &CanonicalIdentifier,
     ) -> Result<Option<Versioned<Row>>, EngineError> {
-        if let Some(claim) = self.read(name, &self.key(name).1)? {
+        if let Some(claim) = self.read_row(name, &self.key(name).1)? {
             return Ok(Some(claim));
         }
         for key in claim::older_keys(self.realm(), identifier) {
-            if let Some(claim) = self.read(name, &key)? {
+            if let Some(claim) = self.read_row(name, &key)? {
                 let mut older = self.older_claims.lock();
                 older.insert(identifier.claim_bytes(), key);
                 return Ok(Some(claim));
@@ -164,33 +165,35 @@ impl RowView {
         Ok(None)
     }
 
-    /// Reads the record of a request, which may be embedded in the account that it created.
+    /// Reads a request's idempotency record, which may be embedded in the account that the request
+    /// created.
     fn read_request(
         &self,
         name: &RowKey,
         request: &RequestKey,
     ) -> Result<Option<Versioned<Row>>, EngineError> {
         let (_, key) = self.key(name);
-        // Check the record in the account's row first. If the request ID was reused for another
-        // account in the same key bucket, the separate row is the record of that other request.
+        // Check the record that is embedded in the account's row first. The separate row belongs to
+        // a different request if the request ID was reused for another account in the same key
+        // bucket.
         if let Some(creations) = &self.creations
-            && let Some(account) = self.account_header(&request.home)?
+            && let Some(account) = self.read_account_header(&request.home)?
             && let Some(record) = creations.record(request, &key, account)?
         {
             return Ok(Some(record.map(Row::Request)));
         }
-        self.read(name, &key)
+        self.read_row(name, &key)
     }
 
-    /// The state for request records that are embedded in accounts, if this view is used to
-    /// evaluate a write.
-    pub(super) fn creations(&self) -> Option<&CreationRecords> {
+    /// The state for idempotency records that are embedded in account rows. `None` unless this view
+    /// evaluates a write request.
+    pub(super) fn creation_records(&self) -> Option<&CreationRecords> {
         self.creations.as_ref()
     }
 
-    /// An account whose body is still encoded. A view that evaluates a write reads each account
-    /// once.
-    fn account_header(&self, id: &AccountId) -> Result<Option<Header>, EngineError> {
+    /// Reads an account's header, and leaves its body encoded. A view that evaluates a write caches
+    /// the result, so it reads each account once.
+    fn read_account_header(&self, id: &AccountId) -> Result<Option<AccountHeader>, EngineError> {
         let known = self
             .creations
             .as_ref()
@@ -219,7 +222,7 @@ impl RowView {
         detail: AccountDecodeLevel,
     ) -> Result<Option<Versioned<Account>>, EngineError> {
         let read = |header| account::read_body(id.clone(), header, detail);
-        Ok(self.account_header(id)?.map(read).transpose()?)
+        Ok(self.read_account_header(id)?.map(read).transpose()?)
     }
 
     /// The realm, with the stamp that its row had when it was read.
@@ -268,7 +271,7 @@ impl accounts::View for RowView {
             RowKey::Account(id) => Ok(self.account(id)?.map(|account| account.map(Row::Account))),
             RowKey::Claim(identifier) => self.read_claim(name, identifier),
             RowKey::Request(request) => self.read_request(name, request),
-            _ => self.read(name, &self.key(name).1),
+            _ => self.read_row(name, &self.key(name).1),
         }
     }
 
@@ -281,7 +284,7 @@ impl accounts::View for RowView {
     }
 
     fn has_account(&self, id: &AccountId) -> Result<bool, EngineError> {
-        Ok(self.account_header(id)?.is_some())
+        Ok(self.read_account_header(id)?.is_some())
     }
 
     fn feature_level(&self) -> u32 {

@@ -52,8 +52,9 @@ pub(super) fn from_proto(stored: proto::Session) -> Result<Session, Damaged> {
     })
 }
 
-/// Fills in the session data of an item whose row has the stamp `row`, and caps its expiry at the
-/// session's absolute timeout. Every read calls this, so no write can bypass the cap.
+/// Fills in the session data of an item, and caps its expiry at the session's absolute timeout.
+/// `row` is the stamp of the item's row. Every read calls this function, so no write can bypass the
+/// cap.
 pub(super) fn fill_session_data(
     realm: &Realm,
     corrections: &Corrections,
@@ -73,9 +74,9 @@ pub(super) fn fill_session_data(
         id: SessionId::derive(realm, &key.account, &key.place, 0),
         start: written,
         idle: match expiry.minus(item.update_time.0).0 {
-            // Writing only the item's value advances the update time but not the expiry, which
-            // shortens this span. So a span below the collection's default `ttl` is taken to be
-            // that default.
+            // The idle timeout is inferred from the time between the last update and the expiry.
+            // Writing only the item's value shortens that time, because it does not move the
+            // expiry. So a time below the collection's default `ttl` is taken to be that default.
             ms if Some(ms) <= rules.default_ttl_ms => IdleTimeout::OfCollection,
             ms => IdleTimeout::Own(ms),
         },

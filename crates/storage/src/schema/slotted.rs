@@ -14,7 +14,8 @@ use crate::engine::{EngineError, Row, View};
 pub(super) enum ScannedRow {
     /// A row of the realm.
     Own(Row),
-    /// The key of another realm's row. The scan has made a seek, which may cost a disk read.
+    /// The key of another realm's row. The scan has skipped ahead with a seek, which may cost a
+    /// disk read.
     Foreign(Bytes),
 }
 

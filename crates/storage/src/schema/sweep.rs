@@ -90,10 +90,10 @@ pub struct IndexSweepBatch {
 
 /// The next accounts for a realm's index build. `None`: no index needs to be built or dropped.
 pub fn round(view: &dyn View, number: RealmNumber) -> Result<Option<IndexSweepBatch>, EngineError> {
-    round_with_limit(view, number, ROUND_BATCHES_MAX)
+    list_next_batches(view, number, ROUND_BATCHES_MAX)
 }
 
-fn round_with_limit(
+fn list_next_batches(
     view: &dyn View,
     number: RealmNumber,
     portions_max: usize,
@@ -133,9 +133,9 @@ fn round_with_limit(
     Ok(Some(IndexSweepBatch { realm, portions, end }))
 }
 
-/// The keys of the rows that list these accounts' index entries, if they are not in memory. The
-/// caller prefetches them: they are in another order than the accounts, so a step would otherwise
-/// wait for the disk once per account.
+/// The keys of the rows that list the index entries of `accounts`, for those rows that are not in
+/// memory. The caller prefetches these rows. They are sorted differently from the accounts, so a
+/// step would otherwise wait for the disk once per account.
 pub fn uncached_index_list_keys(
     view: &dyn View,
     realm: RealmNumber,
@@ -159,8 +159,8 @@ pub struct SweepStep {
     pub visited: usize,
 }
 
-/// Updates the index rows of as many of these accounts as fit into one step, from the first on.
-/// `None`: the realm has changed, so the caller must list the accounts again.
+/// Builds one step of the index build, which updates the index rows of as many of `accounts` as
+/// fit, in order. `None` if the realm has changed, so the caller must list the accounts again.
 pub fn step(
     view: &dyn View,
     realm: &Versioned<Realm>,

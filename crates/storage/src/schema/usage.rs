@@ -36,7 +36,7 @@ pub fn key(realm: RealmNumber, payer: &UsageOwner) -> Bytes {
     }
 }
 
-fn read(view: &dyn View, key: &[u8]) -> Result<Option<Usage>, EngineError> {
+fn read_usage(view: &dyn View, key: &[u8]) -> Result<Option<Usage>, EngineError> {
     Ok(row::get(view, KIND, key, decode)?.map(|row| row.value))
 }
 
@@ -46,7 +46,7 @@ pub fn usage_since_tracking_began(
     realm: RealmNumber,
     payer: &UsageOwner,
 ) -> Result<Usage, EngineError> {
-    Ok(read(view, &key(realm, payer))?.unwrap_or_default())
+    Ok(read_usage(view, &key(realm, payer))?.unwrap_or_default())
 }
 
 /// The write that stores the new usage sum of a realm or a caller.
@@ -59,9 +59,10 @@ pub fn write(realm: RealmNumber, payer: &UsageOwner, sum: Usage) -> Write {
     }
 }
 
-/// The base: what the realm stored before usage tracking began. `None`: not known yet.
+/// The realm's base usage: what it stored before usage tracking began. `None` if that is not known
+/// yet.
 pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, EngineError> {
-    read(view, &part_key(realm, BASE_PART, ""))
+    read_usage(view, &part_key(realm, BASE_PART, ""))
 }
 
 /// The mutation that stores the realm's usage from before tracking began, unless it is stored
@@ -94,9 +95,10 @@ pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String
     read.collect()
 }
 
-/// The mutation that adds `by` to a realm's usage, for writes that the leader's sequencer does not
-/// count. It changes the base row if there is one: the growth row changes with every write, so a
-/// conditional write to it would rarely succeed in a busy realm.
+/// The mutation that adds `by` to a realm's storage usage, for writes that the leader does not
+/// count automatically. It changes the row of the base usage if that exists. The other row, with
+/// the growth since then, changes with every write, so a conditional write to it would rarely
+/// succeed in a busy realm.
 pub(super) fn adjust_usage(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<Mutation, EngineError> {
     let key = match base(view, realm)? {
         Some(_) => part_key(realm, BASE_PART, ""),
@@ -109,13 +111,14 @@ pub(super) fn adjust_usage(view: &dyn View, realm: RealmNumber, by: Usage) -> Re
     Ok(row::put_if(KIND, key, expect, encode(sum)))
 }
 
-/// The mutation that resets the item usage in the row with this key.
+/// The mutation that resets the storage usage of items to zero, for the realm or caller whose usage
+/// row has this key.
 pub(super) fn reset_item_usage(view: &dyn View, key: &Bytes) -> Result<Mutation, EngineError> {
     let parts = key[PREFIX.len()..].split_first_chunk::<4>();
     let (realm, part) = parts.ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
     let (realm, mut mutation) = (RealmNumber(u32::from_be_bytes(*realm)), Mutation::default());
     match part {
-        // A caller's usage consists only of items.
+        // A caller's usage counts only items, so its whole row is deleted.
         [b'c', ..] => mutation.writes.push(row::delete(KIND, key.clone())),
         b"r" => {
             let sum = base(view, realm)?.unwrap_or_default()

@@ -1,11 +1,11 @@
-//! Verification codes. Key: that of the account's credentials, followed by `/v`.
+//! Verification codes. The row key is the key of the account's credentials, followed by `/v`.
 
 use bytes::Bytes;
 use holdfast_types::{
     AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, RowKind, Secret, VerificationCode,
 };
 
-use super::{Damaged, bytes, credential, identifier_kind, message, to_array};
+use super::{Damaged, bytes, credential, decode_identifier_kind, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::VerificationCodes;
@@ -78,7 +78,7 @@ fn pending_from_proto(pending: proto::PendingIdentifier) -> Result<PendingIdenti
     let replaces = Some(pending.replaces).filter(|hash| !hash.is_empty());
     let replaces = replaces.map(|hash| to_array(FAMILY, "the hash of an identifier", &hash));
     Ok(PendingIdentifier {
-        kind: identifier_kind(FAMILY, pending.kind)?,
+        kind: decode_identifier_kind(FAMILY, pending.kind)?,
         issuer: pending.issuer,
         value: pending.value,
         replaces: replaces.transpose()?,

@@ -29,20 +29,20 @@ use crate::engine::{EngineError, Row, View};
 use crate::proto;
 pub use crate::proto::Visit;
 
-const FAMILIES: [Family; 4] = [
+const SCANNED_FAMILIES: [Family; 4] = [
     Family::Credential,
     Family::Activity,
     Family::Account,
     Family::Claim,
 ];
 /// The time from the end of one scan of all rows to the start of the next.
-const INTERVAL_MS: u64 = 7 * 86_400_000;
+const SCAN_INTERVAL_MS: u64 = 7 * 86_400_000;
 /// A step of the scan ends early once it has read this many bytes.
-const BYTES_MAX: usize = 1024 * 1024;
+const STEP_BYTES_MAX: usize = 1024 * 1024;
 
 /// Reads the stored progress of the weekly scan of all account rows.
 pub fn read(view: &dyn View) -> Result<Record<Visit>, EngineError> {
-    Record::single(view, RowKind::Visit)
+    Record::read_singleton(view, RowKind::Visit)
 }
 
 impl Visit {
@@ -50,27 +50,29 @@ impl Visit {
     pub fn without_accounts(key_id: Option<u8>) -> Self {
         Visit {
             key_id: key_id.map_or(0, u32::from),
-            family: FAMILIES.len() as u32,
+            family: SCANNED_FAMILIES.len() as u32,
             ledger_complete: true,
             has_requests: true,
             ..Visit::default()
         }
     }
 
-    /// The fraction of the secrets that has been visited, from 0 to 1.
+    /// The fraction of the secret rows that the scan has processed, from 0 to 1.
     pub fn ratio(&self) -> f64 {
-        // Secrets are in the first half of `FAMILIES`, so they are done when the scan is half done.
+        // Secrets are in the first half of `SCANNED_FAMILIES`, so they are done when the scan is
+        // half done.
         (self.ratio_of_all() * 2.0).min(1.0)
     }
 
-    /// The fraction of all rows that has been visited, from 0 to 1.
+    /// The fraction of all rows that the scan has processed, from 0 to 1.
     pub fn ratio_of_all(&self) -> f64 {
-        (f64::from(self.family) + f64::from(self.slot) / 65_536.0) / FAMILIES.len() as f64
+        (f64::from(self.family) + f64::from(self.slot) / 65_536.0) / SCANNED_FAMILIES.len() as f64
     }
 }
 
-/// The next step of the scan, and the key of the last row that it reads. `after` is the previous
-/// step's last key, if that step is known to have been applied. `None`: there is nothing to do.
+/// The mutation for the scan's next step, and the key of the last row that the step reads. `after`
+/// is the previous step's last key, if that step is known to have been applied. Returns `None` if
+/// there is nothing to do.
 pub fn step(
     view: &dyn View,
     ring: &Keyring,
@@ -83,12 +85,12 @@ pub fn step(
         return Ok(None);
     }
     let key_id = keys.value.current().map_or(0, u32::from);
-    let family = FAMILIES.get(visit.value.family as usize).copied();
+    let family = SCANNED_FAMILIES.get(visit.value.family as usize).copied();
     let is_resealing = key_id != 0 && !keys.value.resealed;
     let corrections = super::clock::corrections(view)?;
     let has_rested = visit
         .stamp
-        .is_some_and(|stamp| corrections.time_of(stamp).plus(INTERVAL_MS) <= log_clock);
+        .is_some_and(|stamp| corrections.time_of(stamp).plus(SCAN_INTERVAL_MS) <= log_clock);
     let is_unproven = is_resealing && visit.value.resealed_some;
     let is_same_key = visit.value.key_id == key_id || planted!("data-key-dropped-early");
     let adds_requests = Feature::RequestsInLedger.is_available_at(feature_level) && !visit.value.has_requests;
@@ -167,7 +169,7 @@ impl VisitStep<'_> {
             read_bytes += found.1.len();
             if count >= VISIT_ROWS_MAX
                 || self.mutation.guards.len() >= VISIT_WRITES_MAX
-                || read_bytes >= BYTES_MAX
+                || read_bytes >= STEP_BYTES_MAX
             {
                 let slot = found.0.get(2..4).and_then(|slot| slot.try_into().ok());
                 self.visit.slot = slot.map_or(0, u16::from_be_bytes).into();
@@ -235,8 +237,8 @@ impl VisitStep<'_> {
         else {
             return Ok(());
         };
-        // The digest of the creating request only serves to recognize retries, and none is accepted
-        // once the request window has passed.
+        // The digest of the request that created the account is needed only to recognize retries.
+        // No retry is accepted once the request window has passed.
         let is_unneeded = stamp
             .millis()
             .plus(2 * rules.config.request_window_ms + CLOCK_SKEW_MS_MAX)

@@ -1,13 +1,13 @@
-//! The tables of fields, and the page of the types that they name.
+//! Renders the Markdown tables of message fields, and the reference page of the fields' types.
 
 use std::collections::BTreeMap;
 
 use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::text::{self, paragraphs, table_cell};
+use super::text::{self, comment_paragraphs, table_cell};
 use crate::schema::{OUTPUT_ONLY, REQUIRED, has_behavior};
 
-const PACKAGE: &str = "holdfast.v1.";
+const PACKAGE_PREFIX: &str = "holdfast.v1.";
 
 /// The enums that have a page of their own.
 const ENUMS_WITH_OWN_PAGE: [(&str, &str); 2] = [("Reason", "errors.md"), ("AlarmKind", "alarms.md")];
@@ -47,8 +47,8 @@ fn collect_sections(message: &MessageDescriptor, sections: &mut BTreeMap<String,
         if let Some(choices) = kind.as_enum() {
             sections.insert(name, enum_section(choices));
         } else if let Some(inner) = kind.as_message() {
-            let about = paragraphs(&inner.parent_file(), inner.path());
-            sections.insert(name, format!("{about}\n\n{}", table(inner)));
+            let about = comment_paragraphs(&inner.parent_file(), inner.path());
+            sections.insert(name, format!("{about}\n\n{}", fields_table(inner)));
             collect_sections(inner, sections);
         }
     }
@@ -56,7 +56,7 @@ fn collect_sections(message: &MessageDescriptor, sections: &mut BTreeMap<String,
 
 fn enum_section(choices: &EnumDescriptor) -> String {
     let file = choices.parent_file();
-    let about = paragraphs(&file, choices.path());
+    let about = comment_paragraphs(&file, choices.path());
     let mut section = format!("{about}\n\n| value | meaning |\n|---|---|\n");
     for value in choices.values() {
         section += &format!("| `{}` | {} |\n", value.name(), table_cell(&file, value.path()));
@@ -64,8 +64,8 @@ fn enum_section(choices: &EnumDescriptor) -> String {
     section
 }
 
-/// The fields of a message, and which of them exclude each other.
-pub(super) fn table(message: &MessageDescriptor) -> String {
+/// Renders a message's fields as a Markdown table, and says which fields are mutually exclusive.
+pub(super) fn fields_table(message: &MessageDescriptor) -> String {
     if message.fields().len() == 0 {
         return "It has no fields.\n".to_owned();
     }
@@ -80,21 +80,21 @@ pub(super) fn table(message: &MessageDescriptor) -> String {
             ""
         };
         let (name, meaning) = (field.name(), table_cell(&file, field.path()));
-        table += &format!("| `{name}` | {}{behavior} | {meaning} |\n", type_of(&field));
+        table += &format!("| `{name}` | {}{behavior} | {meaning} |\n", type_cell(&field));
     }
     // The compiler turns each `optional` field into a oneof with a single field.
     for choice in message.oneofs().filter(|choice| choice.fields().len() > 1) {
         let names: Vec<String> = choice.fields().map(|one| format!("`{}`", one.name())).collect();
-        let about = paragraphs(&file, choice.path());
+        let about = comment_paragraphs(&file, choice.path());
         table += &format!("\nOnly one of {} may be set. {about}\n", names.join(", "));
     }
     table
 }
 
-fn type_of(field: &FieldDescriptor) -> String {
+fn type_cell(field: &FieldDescriptor) -> String {
     let kind = value_kind(field);
     let name = match (short_type_name(&kind), &kind) {
-        (Some(name), _) => external_link(&kind, &name).unwrap_or_else(|| text::link(&name, "types.md")),
+        (Some(name), _) => external_link(&kind, &name).unwrap_or_else(|| text::heading_link(&name, "types.md")),
         (None, Kind::Message(known)) => known.name().to_owned(),
         (None, scalar) => format!("{scalar:?}"),
     };
@@ -122,10 +122,10 @@ fn short_type_name(kind: &Kind) -> Option<String> {
         Kind::Enum(choices) => choices.full_name(),
         _ => return None,
     };
-    name.strip_prefix(PACKAGE).map(str::to_owned)
+    name.strip_prefix(PACKAGE_PREFIX).map(str::to_owned)
 }
 
-/// A link to a type that is not on the page of types, such as a request inside a batch.
+/// A link to a type that is documented outside `types.md`, such as a request inside a batch.
 fn external_link(kind: &Kind, name: &str) -> Option<String> {
     if let Some((_, page)) = ENUMS_WITH_OWN_PAGE.iter().find(|(known, _)| *known == name) {
         return Some(format!("[{name}]({page})"));
@@ -134,7 +134,7 @@ fn external_link(kind: &Kind, name: &str) -> Option<String> {
     message.parent_pool().services().find_map(|service| {
         let mut methods = service.methods();
         let method = methods.find(|method| [method.input(), method.output()].contains(message))?;
-        let (page, anchor) = (text::page_file(service.name()), method.name().to_lowercase());
+        let (page, anchor) = (text::page_file_name(service.name()), method.name().to_lowercase());
         Some(format!("[{name}]({page}#{anchor})"))
     })
 }

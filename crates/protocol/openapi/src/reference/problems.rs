@@ -3,7 +3,7 @@
 use prost_reflect::{DescriptorPool, EnumDescriptor};
 
 use super::advice;
-use super::text::{self, paragraphs};
+use super::text::{self, comment_paragraphs};
 
 const REASONS_INTRO: &str = "\
 # Errors
@@ -26,11 +26,11 @@ pub(super) fn reasons_page(api: &DescriptorPool) -> Result<String, String> {
     let reasons = value_sections(&find_enum(api, "Reason")?, "REASON_", advice::REASON_ADVICE)?;
     let outcome = find_enum(api, "Outcome")?;
     let file = outcome.parent_file();
-    let about = paragraphs(&file, outcome.path());
+    let about = comment_paragraphs(&file, outcome.path());
     let mut page = format!("{REASONS_INTRO}{reasons}\n## Outcome\n\n{about}\n\n");
     for value in outcome.values().skip(1) {
         let name = value.name().trim_start_matches("OUTCOME_");
-        page += &format!("- `{name}`: {}\n", paragraphs(&file, value.path()));
+        page += &format!("- `{name}`: {}\n", comment_paragraphs(&file, value.path()));
     }
     Ok(page)
 }
@@ -65,8 +65,8 @@ fn value_sections(choices: &EnumDescriptor, prefix: &str, advice: &[(&str, &str)
             .iter()
             .find(|(known, _)| *known == name)
             .ok_or_else(|| format!("say in {ADVICE_FILE} what to do about {}", value.name()))?;
-        let meaning = paragraphs(&value.parent_file(), value.path());
-        links.push(text::link(name, ""));
+        let meaning = comment_paragraphs(&value.parent_file(), value.path());
+        links.push(text::heading_link(name, ""));
         sections += &format!("\n## {name}\n\n{meaning}\n\n**What to do:** {what_to_do}\n");
     }
     links.sort();

@@ -15,16 +15,17 @@ const PAGE_INTRO: &str = "\
 
 ";
 
-/// The reference page of roles. The methods of a service that admit the same roles share a row. The
-/// services for applications come first, and in each service the methods for the most roles.
-pub(super) fn page() -> String {
+/// Renders the reference page of roles. Methods of one service that allow the same roles share a
+/// row. Services for applications come first. Within a service, the methods that allow the most
+/// roles come first.
+pub(super) fn roles_page() -> String {
     let mut rows: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for method in methods::ALL {
         let (service, verb) = method.service_and_verb();
         let service = service.trim_start_matches("holdfast.v1.");
         let admitted = Role::ALL.map(|role| method.callers.include(role));
         let row = rows.entry((method.port, service, Reverse(admitted)));
-        row.or_default().push(text::link(verb, &text::page_file(service)));
+        row.or_default().push(text::heading_link(verb, &text::page_file_name(service)));
     }
     let roles = Role::ALL.map(|role| format!(" `{}` |", role.name())).concat();
     let mut table = format!(

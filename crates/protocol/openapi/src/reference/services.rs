@@ -5,7 +5,7 @@ use holdfast_types::Role;
 use prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor};
 
 use super::fields;
-use super::text::{self, paragraphs};
+use super::text::{self, comment_paragraphs};
 
 const PAGE_INTRO: &str = "\
 # Methods
@@ -16,23 +16,24 @@ Each method leads to its roles, deadline and fields. [Clients](../clients.md) ex
 See also [types](types.md), [errors](errors.md), and the [table of roles](roles.md).
 ";
 
-/// The page with the first sentence about each method. The services for applications come first.
+/// Renders the index page, which has the first sentence of each method's comment. Services for
+/// applications come first.
 pub(super) fn index_page(api: &DescriptorPool) -> String {
     let mut services: Vec<ServiceDescriptor> = api.services().collect();
     services.sort_by_key(|service| (!is_on_client_port(service), service.name().to_owned()));
     let mut page = PAGE_INTRO.to_owned();
     for service in services {
-        let (name, file) = (service.name(), text::page_file(service.name()));
+        let (name, file) = (service.name(), text::page_file_name(service.name()));
         page += &format!(
             "\n## {name}\n\n[{name}]({file}) is on the {} port.\n\n",
             port_name(&service)
         );
         page += "| method | purpose |\n|---|---|\n";
         for method in service.methods() {
-            let about = paragraphs(&method.parent_file(), method.path());
+            let about = comment_paragraphs(&method.parent_file(), method.path());
             let first = about.lines().next().and_then(|line| line.split(". ").next());
             let purpose = first.unwrap_or_default().trim_end_matches('.');
-            page += &format!("| {} | {purpose} |\n", text::link(method.name(), &file));
+            page += &format!("| {} | {purpose} |\n", text::heading_link(method.name(), &file));
         }
     }
     page
@@ -53,8 +54,8 @@ fn port_name(service: &ServiceDescriptor) -> &'static str {
 
 /// The page of a service.
 pub(super) fn service_page(service: &ServiceDescriptor) -> Result<String, String> {
-    let about = paragraphs(&service.parent_file(), service.path());
-    let links: Vec<String> = service.methods().map(|one| text::link(one.name(), "")).collect();
+    let about = comment_paragraphs(&service.parent_file(), service.path());
+    let links: Vec<String> = service.methods().map(|one| text::heading_link(one.name(), "")).collect();
     let mut page = format!(
         "# {}\n\n{about}\n\nMethods on the {} port: {}. [All methods](methods.md).\n",
         service.name(),
@@ -71,7 +72,7 @@ pub(super) fn service_page(service: &ServiceDescriptor) -> Result<String, String
 }
 
 fn method_section(method: &MethodDescriptor, declared: &Method) -> String {
-    let about = paragraphs(&method.parent_file(), method.path());
+    let about = comment_paragraphs(&method.parent_file(), method.path());
     let about = with_links_to_reasons(&about, method.parent_pool());
     let mut section = format!(
         "\n## {}\n\n{about}\n\n{}",
@@ -83,13 +84,13 @@ fn method_section(method: &MethodDescriptor, declared: &Method) -> String {
         ("Response", method.output(), method.is_server_streaming()),
     ] {
         let stream = if is_stream { "a stream of " } else { "" };
-        let table = fields::table(&message);
+        let table = fields::fields_table(&message);
         section += &format!("\n**{title}:** {stream}`{}`\n\n{table}", message.name());
     }
     section
 }
 
-/// What the option `method_rules` declares, as a list.
+/// Renders the method's `method_rules` option as a Markdown list.
 fn describe_rules(method: &Method) -> String {
     let roles = if method.callers == Callers::All {
         "none needed".to_owned()
@@ -120,7 +121,7 @@ fn describe_rules(method: &Method) -> String {
     let batch = match method.is_batchable {
         true => format!(
             "- **Can be sent in:** {}\n",
-            text::link("Batch", &text::page_file("BatchService"))
+            text::heading_link("Batch", &text::page_file_name("BatchService"))
         ),
         false => String::new(),
     };
@@ -132,7 +133,7 @@ fn describe_rules(method: &Method) -> String {
     )
 }
 
-/// Turns the names of reasons into links, except in code.
+/// Turns the names of error reasons in `about` into links, except inside Markdown code.
 fn with_links_to_reasons(about: &str, api: &DescriptorPool) -> String {
     let reasons = api.get_enum_by_name("holdfast.v1.Reason");
     let is_reason = |word: &str| {
@@ -146,7 +147,7 @@ fn with_links_to_reasons(about: &str, api: &DescriptorPool) -> String {
     for piece in about.split_inclusive(ends_word) {
         let word = piece.trim_end_matches(ends_word);
         if !in_code && is_reason(word) {
-            linked += &text::link(word, "errors.md");
+            linked += &text::heading_link(word, "errors.md");
             linked += &piece[word.len()..];
         } else {
             linked += piece;

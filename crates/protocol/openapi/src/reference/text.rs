@@ -5,13 +5,13 @@ use prost_reflect::FileDescriptor;
 use crate::schema::raw_comment;
 
 /// The comment above a definition. It keeps its paragraphs and lists.
-pub(super) fn paragraphs(file: &FileDescriptor, path: &[i32]) -> String {
+pub(super) fn comment_paragraphs(file: &FileDescriptor, path: &[i32]) -> String {
     comment_to_markdown(raw_comment(file, path))
 }
 
 /// The comment above a definition, on one line for a table cell.
 pub(super) fn table_cell(file: &FileDescriptor, path: &[i32]) -> String {
-    let text = paragraphs(file, path);
+    let text = comment_paragraphs(file, path);
     text.replace('|', "\\|").replace('\n', "<br>")
 }
 
@@ -29,7 +29,7 @@ fn comment_to_markdown(comment: &str) -> String {
 }
 
 /// The file name of a service's page: `privacy-admin-service.md` for `PrivacyAdminService`.
-pub(super) fn page_file(service: &str) -> String {
+pub(super) fn page_file_name(service: &str) -> String {
     let mut name = String::new();
     for letter in service.chars() {
         if letter.is_ascii_uppercase() && !name.is_empty() {
@@ -41,7 +41,7 @@ pub(super) fn page_file(service: &str) -> String {
 }
 
 /// A link to the heading `name` on a page.
-pub(super) fn link(name: &str, page: &str) -> String {
+pub(super) fn heading_link(name: &str, page: &str) -> String {
     format!("[{name}]({page}#{})", name.replace('.', "").to_lowercase())
 }
 
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn names_become_files_and_anchors() {
-        assert_eq!(page_file("PrivacyAdminService"), "privacy-admin-service.md");
-        assert_eq!(link("Outer.Inner", "a.md"), "[Outer.Inner](a.md#outerinner)");
+        assert_eq!(page_file_name("PrivacyAdminService"), "privacy-admin-service.md");
+        assert_eq!(heading_link("Outer.Inner", "a.md"), "[Outer.Inner](a.md#outerinner)");
     }
 }

@@ -17,7 +17,7 @@ use crate::codegen::{BoxMessageStream, RequestExt, Service};
 use crate::connection::{Connection, KeepAlive, Side};
 use crate::network::{self, MessageKind};
 use crate::pipe::{
-    Call, RequestBody, ResponseFrame, await_arrival, server_request, wire_response, wire_status,
+    Call, RequestBody, ResponseFrame, await_arrival, server_request, transmitted_response, transmitted_status,
 };
 use crate::{Request, Response, Status};
 
@@ -131,8 +131,8 @@ impl Router {
                 biased;
                 () = &mut stop => break,
                 next = accepted.recv() => {
-                    // Another process took the port. This process has been killed and does not know
-                    // it yet.
+                    // The queue closes when another process takes over the port. This process has
+                    // then been killed, but has not stopped yet.
                     let Some((kept, calls)) = next else { break };
                     let connection = Arc::clone(kept.connection());
                     connections.retain(|connection| Arc::strong_count(connection) > 1);
@@ -141,7 +141,7 @@ impl Router {
                     madsim::task::spawn(async move {
                         tokio::select! {
                             biased;
-                            () = kept.watch(keep_alive) => {}
+                            () = kept.hold_until_closed(keep_alive) => {}
                             () = serving.serve_calls(connection, calls) => {}
                         }
                     });
@@ -154,7 +154,7 @@ impl Router {
         }
         serving.wait_until_idle().await;
         for connection in &connections {
-            connection.finish(Side::Server);
+            connection.close(Side::Server);
         }
         Ok(())
     }
@@ -208,7 +208,7 @@ impl RunningServer {
             madsim::task::spawn(async move {
                 let caller = Arc::clone(&call.caller);
                 let gone = async {
-                    caller.finished().await;
+                    caller.wait_until_set().await;
                     network::await_delivery(connection.client, connection.server).await;
                 };
                 tokio::select! {
@@ -263,10 +263,10 @@ impl RunningServer {
         let _ = match response {
             Err(status) => {
                 say(MessageKind::Refuses(status.code()));
-                answers.send(ResponseFrame::Head(Err(wire_status(&status)))).await
+                answers.send(ResponseFrame::Head(Err(transmitted_status(&status)))).await
             }
             Ok(response) => {
-                let (metadata, mut messages) = wire_response(response);
+                let (metadata, mut messages) = transmitted_response(response);
                 let sending = async {
                     answers.send(ResponseFrame::Head(Ok(metadata))).await?;
                     while let Some(message) = messages.next().await {
@@ -274,7 +274,7 @@ impl RunningServer {
                             Ok(_) => MessageKind::Answers,
                             Err(status) => MessageKind::Refuses(status.code()),
                         });
-                        let message = message.map_err(|status| wire_status(&status));
+                        let message = message.map_err(|status| transmitted_status(&status));
                         answers.send(ResponseFrame::Message(message)).await?;
                     }
                     answers.send(ResponseFrame::End).await

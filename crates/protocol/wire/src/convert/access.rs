@@ -127,7 +127,8 @@ pub fn revoke_certificate(message: v1::RevokeCertificateRequest) -> Result<Revok
     }))
 }
 
-/// Checks a StopCaller request. Unlike an access rule, it may name a caller without a certificate.
+/// Validates a `StopCaller` request. Unlike an access rule, the request may name a caller that has
+/// no certificate.
 pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerRequest, Rejection> {
     let mut check = Check::new();
     let name = &message.caller;

@@ -14,7 +14,7 @@ use holdfast_types::{
 
 use super::check::{Check, entry};
 use super::lifecycle::{
-    legal_hold_to_message, legal_holds, read_merge, read_restriction, restriction_terms,
+    legal_hold_to_message, legal_holds, read_merge, read_restriction, read_restriction_terms,
     restriction_to_message,
 };
 use super::time;
@@ -213,7 +213,7 @@ fn read_account(check: &mut Check, message: v1::Account) -> Option<(RealmId, Acc
     Some((realm, account))
 }
 
-/// Reads the attributes that are valid.
+/// Parses an account's attributes, and returns the valid ones.
 fn read_attributes(
     check: &mut Check,
     messages: BTreeMap<String, v1::Attribute>,
@@ -286,19 +286,19 @@ pub(super) fn read_new_account(check: &mut Check, path: &str, message: v1::Accou
             .collect(),
         attributes: read_new_attributes(check, format_args!("{path}.attributes"), message.attributes),
         labels: message.labels,
-        restriction_terms: restriction_terms(
+        restriction_terms: read_restriction_terms(
             check,
             format_args!("{path}.restrictions"),
             &message.restrictions,
         ),
-        restrictions: restriction_codes(check, format_args!("{path}.restrictions"), message.restrictions),
+        restrictions: read_restriction_codes(check, format_args!("{path}.restrictions"), message.restrictions),
         credentials: Vec::new(),
         secrets: None,
     }
 }
 
 /// Reads the codes of restrictions. Each may occur only once.
-pub(super) fn restriction_codes(
+pub(super) fn read_restriction_codes(
     check: &mut Check,
     path: fmt::Arguments<'_>,
     restrictions: Vec<v1::Restriction>,
@@ -371,8 +371,9 @@ fn read_verification(
     }
 }
 
-/// Reads a reference to an identifier of a known account.
-pub(super) fn identifier_ref(
+/// Parses a reference to an identifier whose account the request names. Unlike a lookup, it must
+/// not set `login_only`.
+pub(super) fn read_identifier_ref(
     check: &mut Check,
     path: &str,
     message: v1::IdentifierReference,
@@ -383,11 +384,11 @@ pub(super) fn identifier_ref(
             "is only for LookupAccount; leave it out here",
         );
     }
-    read_lookup(check, path, message)
+    read_lookup_identifier(check, path, message)
 }
 
-/// Reads the identifier of a lookup.
-pub(super) fn read_lookup(
+/// Parses the identifier by which an account is looked up.
+pub(super) fn read_lookup_identifier(
     check: &mut Check,
     path: &str,
     message: v1::IdentifierReference,
@@ -461,8 +462,8 @@ fn read_new_attribute(
     })
 }
 
-/// Reads the states that a list or an export includes. If none are given, all states except
-/// DELETED.
+/// Parses the account states that a list or an export includes. The default is all states except
+/// `DELETED`.
 pub(super) fn read_states(check: &mut Check, field: &str, states: &[i32]) -> BTreeSet<AccountState> {
     use AccountState::{Active, Deleted, Merged, PendingDeletion, Suspended};
     if states.is_empty() {

@@ -47,12 +47,12 @@ impl Filter {
     pub fn has(&self, call: &AuditedCall, entry: &AuditEntry) -> bool {
         (self.since..self.until).contains(&entry.time)
             && (self.caller.is_empty() || self.caller == call.caller)
-            && (self.account.is_empty() || self.is_account(&entry.account))
+            && (self.account.is_empty() || self.matches_account(&entry.account))
     }
 
     /// Whether `name` is the wanted account. UUIDs match case-insensitively, because a record keeps
     /// the caller's spelling.
-    fn is_account(&self, name: &str) -> bool {
+    fn matches_account(&self, name: &str) -> bool {
         let is_uuid = |name: &str| {
             let id = name.rsplit('/').next().and_then(|id| AccountId::new(id).ok());
             id.is_some_and(|id| !id.other_spellings().is_empty())
@@ -81,7 +81,7 @@ impl Filter {
 /// Where a page begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Start {
-    /// The row with the first record.
+    /// The position of the audit log row that holds the page's first record.
     pub place: AuditPosition,
     /// The number of this row's records that earlier pages returned.
     pub skipped: u32,
@@ -273,6 +273,6 @@ mod tests {
             account: uuid.into(),
             ..filter.clone()
         };
-        assert!(filter.is_account("realms/default/accounts/0199C0DE-7A3B-7C4D-8E5F-0A1B2C3D4E5F"));
+        assert!(filter.matches_account("realms/default/accounts/0199C0DE-7A3B-7C4D-8E5F-0A1B2C3D4E5F"));
     }
 }

@@ -6,7 +6,7 @@
 use holdfast_accounts::IdentifierRef;
 use holdfast_types::{FieldViolation, RealmId, Rejection};
 
-use super::accounts::read_lookup;
+use super::accounts::read_lookup_identifier;
 use super::check::Check;
 use super::mutations::{self, WriteRequest};
 use super::read_mask::{ReadMask, read_mask};
@@ -46,7 +46,7 @@ pub fn look_up_accounts(message: v1::BatchLookupAccountsRequest) -> Result<Batch
     let realm = check.realm_name("parent", &message.parent);
     let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
-    check_count(&mut check, "identifiers", message.identifiers.len());
+    check_batch_size(&mut check, "identifiers", message.identifiers.len());
     let (realm, freshness, mask) = check.finish(realm.map(|realm| (realm, freshness, mask)))?;
     Ok(BatchLookup {
         realm,
@@ -59,7 +59,7 @@ pub fn look_up_accounts(message: v1::BatchLookupAccountsRequest) -> Result<Batch
 fn read_identifier(message: v1::IdentifierReference) -> Result<WantedIdentifier, Rejection> {
     let mut check = Check::new();
     let login_only = message.login_only;
-    let identifier = read_lookup(&mut check, "identifier", message);
+    let identifier = read_lookup_identifier(&mut check, "identifier", message);
     check.finish(identifier.map(|identifier| WantedIdentifier {
         identifier,
         login_only,
@@ -72,7 +72,7 @@ pub fn changes(
 ) -> Result<Vec<Result<WriteRequest, Rejection>>, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    check_count(&mut check, "changes", message.changes.len());
+    check_batch_size(&mut check, "changes", message.changes.len());
     let realm = check.finish(realm)?;
     let changes = message.changes.into_iter();
     Ok(changes.map(|change| read_change(&realm, change)).collect())
@@ -98,7 +98,7 @@ fn read_change(realm: &RealmId, message: v1::BatchedChange) -> Result<WriteReque
 }
 
 /// Checks the number of items.
-pub(super) fn check_count(check: &mut Check, field: &str, count: usize) {
+pub(super) fn check_batch_size(check: &mut Check, field: &str, count: usize) {
     if !(1..=BATCH_ITEMS_MAX).contains(&count) {
         check.wrong(
             field,
@@ -107,7 +107,7 @@ pub(super) fn check_count(check: &mut Check, field: &str, count: usize) {
     }
 }
 
-/// The error of an item that failed.
+/// Converts the failure of one batch item to its protobuf error.
 pub fn error(problem: &Problem) -> v1::BatchError {
     let mut bytes = 0;
     let violations = problem.violations.iter().take_while(|violation| {

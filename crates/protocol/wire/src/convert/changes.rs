@@ -35,9 +35,9 @@ const CHANGE_FIELDS: [&str; 14] = [
 /// Maximum number of fields in a filter. The node keeps them in memory while the stream is open.
 const FILTER_FIELDS_MAX: usize = 1_000;
 
-/// The field to report for a cursor that does not belong to this cluster.
+/// The request field that the error names if a cursor belongs to another cluster.
 pub const CURSOR_FIELD: &str = "cursor";
-/// The field to report for a consistency token that does not belong to this cluster.
+/// The request field that the error names if a consistency token belongs to another cluster.
 pub const TOKEN_FIELD: &str = "consistency_token";
 
 /// A parsed WatchAccounts request.
@@ -51,7 +51,7 @@ pub struct WatchAccounts {
     pub filter: Filter,
     /// Whether each change comes with the account.
     pub include_accounts: bool,
-    /// Whether the included account comes with its secrets.
+    /// Whether the accounts that are sent with the changes include their secrets.
     pub include_secrets: bool,
     /// Name of the consumer; may be empty.
     pub consumer: String,
@@ -88,7 +88,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// A hash of the filter, which binds a cursor to it.
+    /// A hash of the filter. Cursors contain it, so a cursor is valid only with the same filter.
     pub(super) fn digest(&self) -> [u8; 8] {
         let mut hasher = blake3::Hasher::new();
         for kind in &self.kinds {
@@ -114,7 +114,7 @@ impl Filter {
         self.states.is_empty() || self.states.contains(&state)
     }
 
-    /// Whether the stream delivers this change of an account that is in `state` now. A change that
+    /// Whether the stream delivers this change, given the account's current `state`. A change that
     /// may have altered the state always passes the state filter. Otherwise a client would not
     /// learn that an account no longer matches.
     pub fn has_change(&self, change: &ChangeEvent, state: AccountState) -> bool {

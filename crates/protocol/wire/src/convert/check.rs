@@ -4,7 +4,7 @@ use holdfast_types::{AccountId, Actor, FieldViolation, RealmId, Rejection, Reque
 
 use crate::v1;
 
-/// Collects the violations of one request.
+/// Collects the field violations (validation errors) of one request.
 #[derive(Debug, Default)]
 pub struct Check {
     violations: Vec<FieldViolation>,
@@ -32,7 +32,8 @@ impl Check {
         value
     }
 
-    /// Returns the value if there are no violations. `value` may be `None` only if there are some.
+    /// Returns `value` if there are no violations, and a rejection otherwise. `value` may be `None`
+    /// only if a violation was recorded.
     pub fn finish<T>(self, value: Option<T>) -> Result<T, Rejection> {
         match value {
             Some(value) if self.violations.is_empty() => Ok(value),
@@ -68,7 +69,8 @@ impl Check {
         self.realm_id(field, realm)
     }
 
-    /// Reads the name of an item owner: an account name, in which the account `-` means the realm.
+    /// Parses the resource name of an item's owner. It has the form of an account name, in which
+    /// the account ID `-` stands for the realm itself.
     pub(super) fn owner_name(&mut self, field: &str, name: &str) -> Option<(RealmId, AccountId)> {
         match name.strip_suffix("/accounts/-") {
             Some(realm) => Some((self.realm_name(field, realm)?, AccountId::realm())),
@@ -168,7 +170,7 @@ pub fn shown(text: &str) -> String {
     }
 }
 
-/// The path of a map entry.
+/// The field path of the entry `key` in the map field `map`, for error messages.
 pub fn entry(map: &str, key: &str) -> String {
     format!("{map}[\"{}\"]", shown(key))
 }

@@ -8,7 +8,7 @@ use holdfast_types::{Collection, OTHER_CALLERS, OfRealm, OnMerge, Role, SessionR
 use super::access::{self, CALLER_BYTES_MAX, roles_to_message};
 use super::check::{Check, entry};
 use super::time;
-use super::transactions::ttl_ms;
+use super::transactions::read_ttl_ms;
 use crate::v1;
 
 /// Reads the map of collections in `field`.
@@ -57,7 +57,7 @@ fn read_collection(check: &mut Check, field: &str, message: &v1::Collection) -> 
             .unwrap_or(of_realm.map_or(unset.items_max, |_| REALM_ITEMS_MAX)),
         default_ttl_ms: message
             .default_ttl
-            .and_then(|ttl| ttl_ms(check, &format!("{field}.default_ttl"), ttl)),
+            .and_then(|ttl| read_ttl_ms(check, &format!("{field}.default_ttl"), ttl)),
         feed: message.feed,
         secret: message.secret,
         unique_keys: message.unique_keys(),
@@ -66,7 +66,7 @@ fn read_collection(check: &mut Check, field: &str, message: &v1::Collection) -> 
             lifetime_max_ms: message
                 .ttl_max
                 .filter(|ttl| of_realm.is_none() && *ttl != prost_types::Duration::default())
-                .and_then(|ttl| ttl_ms(check, &format!("{field}.ttl_max"), ttl)),
+                .and_then(|ttl| read_ttl_ms(check, &format!("{field}.ttl_max"), ttl)),
             evicts: message.evict_oldest(),
             raise: None,
         },
@@ -82,8 +82,8 @@ fn read_collection(check: &mut Check, field: &str, message: &v1::Collection) -> 
     }
 }
 
-/// Fills in the rules that the request's message (`said`) leaves unset, from the old rules or from
-/// the defaults for sessions.
+/// Fills in the collection rules that the request's message, `said`, leaves unset. Their values
+/// come from the `old` rules, or from the defaults for session collections.
 pub(super) fn fill_unset_rules(rules: &mut Collection, said: &v1::Collection, old: Option<&Collection>) {
     if let Some(old) = old {
         rules.sessions = said.sessions.unwrap_or(old.sessions);
@@ -114,7 +114,7 @@ fn read_realm_ownership(check: &mut Check, field: &str, message: &v1::Collection
             return Some(OfRealm {
                 ttl_max_ms: message
                     .ttl_max
-                    .and_then(|ttl| ttl_ms(check, &format!("{field}.ttl_max"), ttl)),
+                    .and_then(|ttl| read_ttl_ms(check, &format!("{field}.ttl_max"), ttl)),
                 no_personal_data: message.no_personal_data,
             });
         }

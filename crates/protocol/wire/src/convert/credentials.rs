@@ -25,8 +25,8 @@ use super::time;
 use crate::v1;
 
 /// The default number of digits and period of a TOTP code.
-const TOTP_DIGITS: u32 = 6;
-const TOTP_PERIOD_SECONDS: u32 = 30;
+const DEFAULT_TOTP_DIGITS: u32 = 6;
+const DEFAULT_TOTP_PERIOD_SECONDS: u32 = 30;
 
 /// Parses and validates an AddCredential request.
 pub fn add_credential(message: v1::AddCredentialRequest) -> Result<WriteRequest, Rejection> {
@@ -36,7 +36,7 @@ pub fn add_credential(message: v1::AddCredentialRequest) -> Result<WriteRequest,
     let new = credential.and_then(|credential| read_new_credential(&mut check, "credential", credential));
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    let kept_session = kept_session(&mut check, message.kept_session);
+    let kept_session = read_kept_session(&mut check, message.kept_session);
     let operation = request_id
         .zip(new)
         .map(|(request_id, new)| Operation::AddCredential {
@@ -64,7 +64,7 @@ pub(super) fn read_new_credential(
     };
     Some(NewCredential {
         display_name: message.display_name,
-        value: read_value(check, path, value)?,
+        value: read_credential_value(check, path, value)?,
     })
 }
 
@@ -72,10 +72,10 @@ pub(super) fn read_new_credential(
 pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let id = credential_id(&mut check, "credential_id", &message.credential_id);
+    let id = read_credential_id(&mut check, "credential_id", &message.credential_id);
     let credential = check.required("credential", message.credential);
     let etag = etag(message.etag);
-    let kept_session = kept_session(&mut check, message.kept_session);
+    let kept_session = read_kept_session(&mut check, message.kept_session);
     let same_password = message.same_password;
     let value = credential.as_ref().and_then(|one| one.value.as_ref());
     if same_password && !matches!(value, Some(v1::credential::Value::PasswordHash(_))) {
@@ -89,7 +89,7 @@ pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Write
     }
     let replacement = id.zip(credential).and_then(|(id, credential)| {
         let value = match credential.value {
-            Some(value) => Some(read_value(&mut check, "credential", value)?),
+            Some(value) => Some(read_credential_value(&mut check, "credential", value)?),
             None => None,
         };
         Some(ReplaceCredential {
@@ -111,10 +111,10 @@ pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Write
 pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let id = credential_id(&mut check, "credential_id", &message.credential_id);
+    let id = read_credential_id(&mut check, "credential_id", &message.credential_id);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    let kept_session = kept_session(&mut check, message.kept_session);
+    let kept_session = read_kept_session(&mut check, message.kept_session);
     let operation = id.map(|id| Operation::RevokeCredential {
         id,
         kept_session,
@@ -123,14 +123,14 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<WriteRe
     build_request(check, name, request_id, actor, operation)
 }
 
-pub(super) fn kept_session(check: &mut Check, message: Option<v1::KeptSession>) -> Option<KeptSession> {
+pub(super) fn read_kept_session(check: &mut Check, message: Option<v1::KeptSession>) -> Option<KeptSession> {
     let v1::KeptSession {
         collection,
         key,
         required,
     } = message?;
     check.collection("kept_session.collection", &collection);
-    check.item_key("kept_session.key", &key);
+    check.check_item_key("kept_session.key", &key);
     Some(KeptSession {
         place: ItemPlace { collection, key },
         is_required: required,
@@ -160,7 +160,7 @@ pub fn list_credentials(message: v1::ListCredentialsRequest) -> Result<ListCrede
     }))
 }
 
-/// The account of a GetLoginRecord request.
+/// How a `GetLoginRecord` request selects its account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoginAccount {
     /// The account with the identifier that a person typed.
@@ -180,7 +180,7 @@ pub struct GetLoginRecord {
     pub account: LoginAccount,
     /// The kinds of credential to return.
     pub kinds: BTreeSet<CredentialKind>,
-    /// The fields of the account to return. `None`: no account.
+    /// The account fields to return. `None` if the response omits the account.
     pub mask: Option<ReadMask>,
     /// How fresh the response must be.
     pub freshness: Freshness,
@@ -312,13 +312,13 @@ fn read_kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<CredentialKind> {
     read
 }
 
-pub(super) fn credential_id(check: &mut Check, field: &str, id: &str) -> Option<CredentialId> {
+pub(super) fn read_credential_id(check: &mut Check, field: &str, id: &str) -> Option<CredentialId> {
     CredentialId::parse(id)
         .map_err(|error| check.wrong(field, error.reason))
         .ok()
 }
 
-fn read_value(check: &mut Check, path: &str, value: v1::credential::Value) -> Option<CredentialValue> {
+fn read_credential_value(check: &mut Check, path: &str, value: v1::credential::Value) -> Option<CredentialValue> {
     use v1::credential::Value;
     Some(match value {
         Value::PasswordHash(password) => CredentialValue::PasswordHash(Secret(password.hash)),
@@ -383,7 +383,7 @@ fn read_totp(check: &mut Check, path: &str, totp: v1::Totp) -> Option<Totp> {
         }
     };
     let period_seconds = match totp.period {
-        None => TOTP_PERIOD_SECONDS,
+        None => DEFAULT_TOTP_PERIOD_SECONDS,
         Some(period) if period.nanos == 0 && (1..=3_600).contains(&period.seconds) => period.seconds as u32,
         Some(_) => {
             check.wrong(
@@ -397,7 +397,7 @@ fn read_totp(check: &mut Check, path: &str, totp: v1::Totp) -> Option<Totp> {
         secret: Secret(totp.secret.into()),
         algorithm,
         digits: if totp.digits == 0 {
-            TOTP_DIGITS
+            DEFAULT_TOTP_DIGITS
         } else {
             totp.digits
         },

@@ -81,7 +81,7 @@ impl Cursor {
 
     /// Decodes the cursor of a stream with any filter.
     pub fn decode_any(bytes: &[u8]) -> Result<Self, &'static str> {
-        let (_, mut rest) = opaque::decode_any(bytes).ok_or(INVALID_CURSOR)?;
+        let (_, mut rest) = opaque::decode_with_digest(bytes).ok_or(INVALID_CURSOR)?;
         decode_cursor(&mut rest).ok_or(INVALID_CURSOR)
     }
 }
@@ -118,7 +118,7 @@ fn decode_cursor(rest: &mut &[u8]) -> Option<Cursor> {
     })
 }
 
-/// The token of the page that begins at `place` in the history of the account with this name.
+/// Encodes the page token that continues at `place` in the change history of the account `name`.
 pub fn encode_page(name: &str, place: OlderChange) -> String {
     let mut bytes = Vec::new();
     match place {
@@ -132,13 +132,14 @@ pub fn encode_page(name: &str, place: OlderChange) -> String {
             bytes.extend_from_slice(&sequence.to_be_bytes());
         }
     }
-    opaque::to_page_token(digest(name), &bytes)
+    opaque::to_page_token(account_name_digest(name), &bytes)
 }
 
-/// Decodes the start of a page. The error says what is wrong with the token.
+/// Decodes a page token into a position in the change history of the account `name`. The error says
+/// what is wrong with the token.
 pub fn decode_page(name: &str, token: &str) -> Result<OlderChange, &'static str> {
     const WRONG_SCOPE_ERROR: &str = "belongs to the changes of another account";
-    let position = opaque::from_page_token(digest(name), token, WRONG_SCOPE_ERROR)?;
+    let position = opaque::from_page_token(account_name_digest(name), token, WRONG_SCOPE_ERROR)?;
     decode_position(&position).ok_or(opaque::INVALID_TOKEN)
 }
 
@@ -154,7 +155,7 @@ fn decode_position(mut rest: &[u8]) -> Option<OlderChange> {
     rest.is_empty().then_some(place)
 }
 
-fn digest(name: &str) -> [u8; 8] {
+fn account_name_digest(name: &str) -> [u8; 8] {
     opaque::digest(&blake3::hash(name.as_bytes()))
 }
 

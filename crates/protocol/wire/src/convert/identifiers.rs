@@ -6,7 +6,7 @@ use holdfast_accounts::{
 };
 use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, Secret};
 
-use super::accounts::{account_name, identifier_ref};
+use super::accounts::{account_name, read_identifier_ref};
 use super::check::Check;
 use super::mutations::{WriteRequest, build_masked_request, build_request};
 use super::reads::{Freshness, read_freshness};
@@ -16,7 +16,7 @@ use crate::v1;
 
 /// How long a verification code is valid if the request does not say.
 const DEFAULT_CODE_TTL_MS: u64 = 86_400_000;
-/// The longest text that is accepted as a code.
+/// The maximum length of a verification code in a request, in bytes.
 const CODE_BYTES_MAX: usize = 256;
 
 /// A parsed CheckIdentifier request.
@@ -86,8 +86,8 @@ pub fn release_identifier(message: v1::ReleaseIdentifierRequest) -> Result<Write
     )
 }
 
-/// Reads a CreateVerificationCode request. The code is derived from the caller's request id, which
-/// is therefore a secret. So the request is recorded under another id.
+/// Parses a `CreateVerificationCode` request. The code is derived from the caller's request ID, so
+/// that ID is a secret. The idempotency record is therefore stored under a different ID.
 pub fn create_verification_code(
     message: v1::CreateVerificationCodeRequest,
 ) -> Result<WriteRequest, Rejection> {
@@ -96,7 +96,7 @@ pub fn create_verification_code(
     let identifier = read_identifier(&mut check, message.identifier);
     let purpose = read_purpose(&mut check, message.purpose);
     let replaced = message.replaced_identifier;
-    let replaced = replaced.and_then(|replaced| identifier_ref(&mut check, "replaced_identifier", replaced));
+    let replaced = replaced.and_then(|replaced| read_identifier_ref(&mut check, "replaced_identifier", replaced));
     let lifetime_ms = match message.ttl {
         None => Some(DEFAULT_CODE_TTL_MS),
         ttl => {
@@ -170,5 +170,5 @@ fn read_purpose(check: &mut Check, number: i32) -> CodePurpose {
 
 fn read_identifier(check: &mut Check, message: Option<v1::IdentifierReference>) -> Option<IdentifierRef> {
     let message = check.required("identifier", message)?;
-    identifier_ref(check, "identifier", message)
+    read_identifier_ref(check, "identifier", message)
 }

@@ -34,7 +34,7 @@ pub struct ImportOptions {
     pub actor: Actor,
     /// Restore accounts as they were exported.
     pub restore: bool,
-    /// For the mode MIRROR: the generation number of the realm's mirror setting, which must match.
+    /// For the mode `MIRROR`: the generation number that the realm's mirror setting must have.
     pub mirror_generation: Option<u64>,
 }
 
@@ -272,12 +272,12 @@ fn read_secrets(
     secrets: Option<v1::AccountSecrets>,
 ) -> ItemSecrets {
     let Some(secrets) = secrets else {
-        return (imported_credentials(check, id, credentials), None);
+        return (read_imported_credentials(check, id, credentials), None);
     };
     if !credentials.is_empty() {
         check.wrong("credentials", "must be empty if `secrets` is set: put them there");
     }
-    let mut credentials = imported_credentials(check, id, secrets.credentials.clone());
+    let mut credentials = read_imported_credentials(check, id, secrets.credentials.clone());
     let secrets = super::secrets::read(check, secrets, &mut credentials);
     (credentials, Some(Box::new(secrets)))
 }
@@ -294,9 +294,9 @@ fn read_account_with_secrets(
     }
 }
 
-/// Reads the credentials of an item. Their ids are derived from `item`, an id that is the same
-/// whenever the item is sent.
-fn imported_credentials(
+/// Parses the credentials of an import item. Their IDs are derived from `item`, so they stay the
+/// same if the item is sent again.
+fn read_imported_credentials(
     check: &mut Check,
     item: RequestId,
     messages: Vec<v1::Credential>,
@@ -313,8 +313,8 @@ fn imported_credentials(
 }
 
 /// Splits credentials into the valid ones and the violations of the others. The service rejects a
-/// whole item if one credential is invalid, so a program can use this to import the account without
-/// it.
+/// whole item if one credential is invalid, so an importer can use this function to import the
+/// account without that credential.
 pub fn valid_credentials(messages: Vec<v1::Credential>) -> (Vec<v1::Credential>, Vec<FieldViolation>) {
     let (mut valid, mut read, mut violations) = (Vec::new(), Vec::new(), Vec::new());
     for (at, message) in messages.into_iter().enumerate() {

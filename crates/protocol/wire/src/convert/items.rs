@@ -8,7 +8,7 @@ use holdfast_types::{
     AccountId, Collection, FieldViolation, HELD_ITEMS, Item, ItemPlace, ItemValue, Realm, RealmId, Rejection,
 };
 
-use super::batch::check_count;
+use super::batch::check_batch_size;
 use super::check::Check;
 use super::read_mask::{ReadMask, read_mask};
 use super::reads::{Freshness, read_freshness, read_page_size};
@@ -18,7 +18,8 @@ use crate::v1;
 /// The wildcard for all accounts or all collections in a ListItems request.
 const WILDCARD: &str = "-";
 
-/// The parts of `realms/R/accounts/A/collections/C`, and the rest after the next `/`.
+/// Splits a resource name `realms/R/accounts/A/collections/C/…` into `[R, A, C]` and the rest after
+/// the next `/`.
 fn split_name(name: &str) -> Option<([&str; 3], Option<&str>)> {
     let (realm, rest) = name.strip_prefix("realms/")?.split_once('/')?;
     let (account, rest) = rest.strip_prefix("accounts/")?.split_once('/')?;
@@ -30,8 +31,9 @@ fn split_name(name: &str) -> Option<([&str; 3], Option<&str>)> {
 }
 
 impl Check {
-    /// Reads the name of an item. Its account ID may be `-`: the realm itself, or the owner of a
-    /// unique key, depending on the collection.
+    /// Parses the resource name of an item. The account ID may be the wildcard `-`. Depending on
+    /// the collection, it stands for the realm itself, or for the account that owns the item's
+    /// unique key.
     pub(super) fn item_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
         let parts = split_name(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
         let Some((named, key)) = parts else {
@@ -41,17 +43,18 @@ impl Check {
             );
             return None;
         };
-        self.item_key(field, key);
+        self.check_item_key(field, key);
         self.read_item_key(field, named, key)
     }
 
-    /// Reads the name of an account's collection. The key of the result is empty.
+    /// Parses the resource name of an account's collection. It is returned as an [`ItemKey`] with
+    /// an empty key.
     pub(super) fn collection_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
-        let named = self.collection_parts(field, name)?;
+        let named = self.split_collection_name(field, name)?;
         self.read_item_key(field, named, "")
     }
 
-    fn collection_parts<'n>(&mut self, field: &str, name: &'n str) -> Option<[&'n str; 3]> {
+    fn split_collection_name<'n>(&mut self, field: &str, name: &'n str) -> Option<[&'n str; 3]> {
         let Some((named, None)) = split_name(name) else {
             self.wrong(
                 field,
@@ -89,7 +92,7 @@ impl Check {
         }
     }
 
-    pub(super) fn item_key(&mut self, field: &str, key: &str) {
+    pub(super) fn check_item_key(&mut self, field: &str, key: &str) {
         if !(1..=ITEM_KEY_BYTES_MAX).contains(&key.len()) {
             let bytes = key.len();
             self.wrong(
@@ -191,7 +194,7 @@ pub struct LookupItem {
     pub place: ItemPlace,
     /// How fresh the response must be.
     pub freshness: Freshness,
-    /// The fields of the account to return. `None`: no account.
+    /// The account fields to return. `None` if the response omits the account.
     pub mask: Option<ReadMask>,
 }
 
@@ -200,7 +203,7 @@ pub fn lookup_item(message: &v1::LookupItemRequest) -> Result<LookupItem, Reject
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     check.collection("collection", &message.collection);
-    check.item_key("key", &message.key);
+    check.check_item_key("key", &message.key);
     let place = ItemPlace::new(&message.collection, &message.key);
     let freshness = read_freshness(&mut check, message.consistency.clone());
     let mask = message
@@ -219,7 +222,7 @@ pub fn lookup_item(message: &v1::LookupItemRequest) -> Result<LookupItem, Reject
 pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    check_count(&mut check, "names", message.names.len());
+    check_batch_size(&mut check, "names", message.names.len());
     let mut keys = Vec::with_capacity(message.names.len());
     for (at, name) in message.names.iter().enumerate() {
         // Nearly all names are valid, so the field path is formatted only for invalid ones.
@@ -244,7 +247,8 @@ pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, R
 pub struct ListItems {
     /// The realm that the request addresses.
     pub realm: RealmId,
-    /// The account. `None`: all accounts, or the realm if the collection belongs to the realm.
+    /// The account whose items are listed. `None` means all accounts, or the realm itself if the
+    /// collection belongs to the realm.
     pub account: Option<AccountId>,
     /// The collection. `None`: all collections that callers can write.
     pub collection: Option<String>,
@@ -272,7 +276,8 @@ impl ListItems {
         opaque::to_page_token(self.digest, &encrypted_position::encrypt(realm, position))
     }
 
-    /// The position at which the previous page has ended.
+    /// Decrypts the page token into the position where the previous page ended. `None` for the
+    /// first page.
     pub fn after(&self, realm: &Realm) -> Result<Option<Bytes>, Rejection> {
         let foreign = || {
             Rejection::Invalid(vec![FieldViolation::new(
@@ -310,8 +315,8 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
         );
     }
     let mut named = [&message.parent, "/", &prefix].concat();
-    // The range and order enter the digest only if they are set, so that the page tokens of earlier
-    // releases stay valid.
+    // The range and order are hashed into the page token's digest only if they are set, so that the
+    // page tokens of earlier releases stay valid.
     if message.descending || !start_key.is_empty() || !end_key.is_empty() {
         named += &format!("\0{start_key}\0{end_key}\0{}", message.descending);
     }
@@ -322,7 +327,7 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
         position.map_err(|why| check.wrong("page_token", why)).ok()
     });
     let list = check
-        .collection_parts("parent", &message.parent)
+        .split_collection_name("parent", &message.parent)
         .and_then(|[realm, account, collection]| {
             if ![WILDCARD, HELD_ITEMS].contains(&collection) {
                 check.collection("parent", collection);

@@ -141,12 +141,13 @@ pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rej
     let name = check.account_name("name", &message.name);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    let kept_session = super::credentials::kept_session(&mut check, message.kept_session);
+    let kept_session = super::credentials::read_kept_session(&mut check, message.kept_session);
     let operation = Operation::Lifecycle(Lifecycle::EndSessions { kept_session });
     super::mutations::build_request(check, name, request_id, actor, Some(operation))
 }
 
-/// Converts to protobuf the lists of collections in which sessions were and were not ended.
+/// Converts to protobuf the result of ending an account's sessions: the collections in which
+/// sessions were ended, and those in which they were not.
 pub fn session_reach_to_message(reach: holdfast_types::SessionStampScope) -> v1::SessionReach {
     v1::SessionReach {
         reached_collections: reach.reached,
@@ -218,8 +219,9 @@ fn read_whole_ms(check: &mut Check, field: &str, duration: prost_types::Duration
     ms
 }
 
-/// Reads the expiry and case reference of the restrictions that a request sets all at once.
-pub(super) fn restriction_terms(
+/// Parses the expiry and case reference of each restriction, for a request that sets an account's
+/// whole list of restrictions.
+pub(super) fn read_restriction_terms(
     check: &mut Check,
     path: fmt::Arguments<'_>,
     restrictions: &[v1::Restriction],
@@ -242,7 +244,8 @@ pub(super) fn restriction_terms(
     terms
 }
 
-/// Reads the merge of an account into another one, from a server's response.
+/// Reads from a server's response whether the account was merged into another, and the details of
+/// that merge.
 pub(super) fn read_merge(check: &mut Check, account: &v1::Account) -> Option<Merge> {
     if account.merged_into.is_empty() {
         return None;

@@ -171,7 +171,8 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
     check.finish(time.map(|time| (time, actor)))
 }
 
-/// Which of the checks before a cluster bootstrap may be skipped if their target is unreachable.
+/// Which checks may be skipped when a cluster is bootstrapped, if the location or nodes that they
+/// contact are unreachable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SkippableBootstrapChecks {
     /// Bootstrap even if the backup location is unreachable.

@@ -12,12 +12,12 @@ use holdfast_types::{AccountId, Actor, Caller, ItemPlace, Realm, RealmId, Reject
 use prost_types::FieldMask;
 
 use super::accounts::{
-    identifier_ref, read_new_account, read_new_attributes, read_new_identifier, restriction_codes,
+    read_identifier_ref, read_new_account, read_new_attributes, read_new_identifier, read_restriction_codes,
 };
 use super::check::{Check, etag, shown};
-use super::lifecycle::restriction_terms;
+use super::lifecycle::read_restriction_terms;
 use super::read_mask::{ReadMask, read_mask};
-use super::update_mask::update_paths;
+use super::update_mask::read_update_paths;
 use crate::v1;
 
 /// The paths allowed in UpdateAccount's mask.
@@ -45,11 +45,12 @@ pub struct WriteRequest {
 pub enum AccountChoice {
     /// The caller chose the account's ID.
     Named(AccountId),
-    /// A new account. Its ID is derived from this request ID, so every retry gets the same one. A
-    /// multi-account transaction gets such an ID too, only to decide where its idempotency record
-    /// is stored.
+    /// The account is new, and its ID is derived from this request ID, so every retry gets the same
+    /// account ID. A multi-account transaction also gets a derived ID, which only decides where its
+    /// idempotency record is stored.
     Derived(RequestId),
-    /// The owner of this unique key: an account or the realm. It is resolved during evaluation.
+    /// The target is whoever owns this unique item key: an account or the realm. The owner is
+    /// looked up when the request is evaluated.
     OfKey(Box<ItemPlace>),
 }
 
@@ -60,8 +61,9 @@ impl AccountChoice {
 }
 
 impl WriteRequest {
-    /// The id of the account. `realm` must be the realm of this mutation.
-    pub fn account_in(&self, realm: &Realm, caller: &Caller) -> AccountId {
+    /// The ID of the account that the request addresses, derived if the request names none. `realm`
+    /// must be the request's realm.
+    pub fn resolve_account_id(&self, realm: &Realm, caller: &Caller) -> AccountId {
         match &self.account {
             AccountChoice::Named(account) => account.clone(),
             AccountChoice::OfKey(place) => placeholder_account_for_key(realm, place),
@@ -73,7 +75,7 @@ impl WriteRequest {
 
     /// Converts the mutation to a request for the accounts crate.
     pub fn into_request(self, realm: &Realm, caller: Caller) -> Request {
-        let account = self.account_in(realm, &caller);
+        let account = self.resolve_account_id(realm, &caller);
         Request {
             realm: realm.number,
             caller,
@@ -150,7 +152,7 @@ pub(super) fn read_update(
         remove_attributes: remove_attributes.into_iter().collect(),
         ..Update::default()
     };
-    let mask = update_paths(check, mask);
+    let mask = read_update_paths(check, mask);
     if mask.as_ref().is_some_and(Vec::is_empty) {
         reject_unmasked_fields(check, account);
     }
@@ -163,8 +165,8 @@ pub(super) fn read_update(
             "restrictions" => {
                 let restrictions = account.restrictions.clone();
                 update.restriction_terms =
-                    restriction_terms(check, format_args!("account.restrictions"), &restrictions);
-                update.restrictions = Some(restriction_codes(
+                    read_restriction_terms(check, format_args!("account.restrictions"), &restrictions);
+                update.restrictions = Some(read_restriction_codes(
                     check,
                     format_args!("account.restrictions"),
                     restrictions,
@@ -224,7 +226,7 @@ pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<Write
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let realm = name.as_ref().map(|(realm, _)| realm);
-    let changes = identifier_changes(&mut check, "changes", realm, message.changes);
+    let changes = read_identifier_changes(&mut check, "changes", realm, message.changes);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let operation = changes.map(|changes| {
@@ -236,20 +238,21 @@ pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<Write
     build_masked_request(check, name, request_id, actor, operation, message.read_mask)
 }
 
-/// Reads the list in `field`. All changes are converted, so that all violations are found.
-pub(super) fn identifier_changes(
+/// Parses the list of identifier changes in `field`. It continues after an invalid change, so that
+/// all violations are reported.
+pub(super) fn read_identifier_changes(
     check: &mut Check,
     field: &str,
     realm: Option<&RealmId>,
     changes: Vec<v1::IdentifierChange>,
 ) -> Option<Vec<IdentifierChange>> {
-    let read = |(at, change)| identifier_change(check, &format!("{field}[{at}]"), realm, change);
+    let read = |(at, change)| read_identifier_change(check, &format!("{field}[{at}]"), realm, change);
     let changes: Vec<_> = changes.into_iter().enumerate().map(read).collect();
     changes.into_iter().collect()
 }
 
-/// Reads one change. `realm` is that of the account that changes.
-fn identifier_change(
+/// Parses one identifier change. `realm` is the realm of the account that is being changed.
+fn read_identifier_change(
     check: &mut Check,
     path: &str,
     realm: Option<&RealmId>,
@@ -261,13 +264,13 @@ fn identifier_change(
             read_new_identifier(check, format_args!("{path}.add"), new).map(IdentifierChange::Add)
         }
         Some(Change::Remove(old)) => {
-            identifier_ref(check, &format!("{path}.remove"), old).map(IdentifierChange::Remove)
+            read_identifier_ref(check, &format!("{path}.remove"), old).map(IdentifierChange::Remove)
         }
         Some(Change::Replace(replacement)) => {
             let old_path = format!("{path}.replace.old_identifier");
             let old = check
                 .required(&old_path, replacement.old_identifier)
-                .and_then(|old| identifier_ref(check, &old_path, old));
+                .and_then(|old| read_identifier_ref(check, &old_path, old));
             let new_path = format!("{path}.replace.new_identifier");
             let new = check
                 .required(&new_path, replacement.new_identifier)
@@ -291,7 +294,7 @@ fn read_identifier_move(
     let identifier_path = format!("{path}.identifier");
     let identifier = check
         .required(&identifier_path, message.identifier)
-        .and_then(|identifier| identifier_ref(check, &identifier_path, identifier));
+        .and_then(|identifier| read_identifier_ref(check, &identifier_path, identifier));
     let from_path = format!("{path}.from_account");
     let (its_realm, from) = check.account_name(&from_path, &message.from_account)?;
     if realm.is_some_and(|realm| *realm != its_realm) {

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 const FORMAT_VERSION: u8 = 1;
 
-/// What is wrong with a page token that this cluster did not issue.
+/// The error text for a page token that this cluster did not issue.
 pub(super) const INVALID_TOKEN: &str = "is not a valid page token; pass `next_page_token` unchanged";
 
 /// The digest of a request's parameters: the first 8 bytes of their hash.
@@ -42,7 +42,7 @@ pub(super) fn decode<'a>(
     damaged: &'static str,
     foreign: &'static str,
 ) -> Result<&'a [u8], &'static str> {
-    let (found, position) = decode_any(bytes).ok_or(damaged)?;
+    let (found, position) = decode_with_digest(bytes).ok_or(damaged)?;
     if found == digest {
         Ok(position)
     } else {
@@ -51,7 +51,7 @@ pub(super) fn decode<'a>(
 }
 
 /// Decodes the digest and the position. `None`: the bytes are damaged.
-pub(super) fn decode_any(bytes: &[u8]) -> Option<([u8; 8], &[u8])> {
+pub(super) fn decode_with_digest(bytes: &[u8]) -> Option<([u8; 8], &[u8])> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     let (digest, position) = body.strip_prefix(&[FORMAT_VERSION])?.split_first_chunk::<8>()?;
     (crc32fast::hash(body) == u32::from_be_bytes(*crc)).then_some((*digest, position))
@@ -62,8 +62,8 @@ pub(super) fn to_page_token(digest: [u8; 8], position: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(encode(digest, position))
 }
 
-/// Returns the position of a page token. The error says what is wrong with the token: `foreign` if
-/// it belongs to other parameters.
+/// Decodes the position in a page token. The error says what is wrong with the token. It is the
+/// text `foreign` if the token was issued for other request parameters.
 pub(super) fn from_page_token(
     digest: [u8; 8],
     token: &str,

@@ -14,21 +14,21 @@ use super::opaque::{self, INVALID_TOKEN, take_bytes};
 pub struct Position {
     /// The hash slot of the last account read.
     pub slot: Slot,
-    /// The account id of that record.
+    /// The ID of the last account read.
     pub account: AccountId,
 }
 
 /// The parameters that select the accounts of a list. A token is valid only for the same
 /// parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parameters {
+pub struct ListParameters {
     /// The realm that the request addresses.
     pub realm: RealmId,
     /// The requested states.
     pub states: BTreeSet<AccountState>,
 }
 
-impl Parameters {
+impl ListParameters {
     fn digest(&self) -> [u8; 8] {
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.realm.as_str().as_bytes());
@@ -40,14 +40,14 @@ impl Parameters {
 }
 
 /// The token for the page after `position`.
-pub fn encode(parameters: &Parameters, position: &Position) -> String {
+pub fn encode(parameters: &ListParameters, position: &Position) -> String {
     let mut bytes = position.slot.0.to_be_bytes().to_vec();
     bytes.extend_from_slice(position.account.as_str().as_bytes());
     opaque::to_page_token(parameters.digest(), &bytes)
 }
 
 /// Decodes the end of the previous page. The error says what is wrong with the token.
-pub fn decode(parameters: &Parameters, token: &str) -> Result<Position, &'static str> {
+pub fn decode(parameters: &ListParameters, token: &str) -> Result<Position, &'static str> {
     const WRONG_LIST_ERROR: &str =
         "belongs to another list; the other fields must be the same as for the previous page";
     let position = opaque::from_page_token(parameters.digest(), token, WRONG_LIST_ERROR)?;
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn tokens_come_back_and_belong_to_one_list() {
-        let parameters = Parameters {
+        let parameters = ListParameters {
             realm: RealmId::default_realm(),
             states: [AccountState::Active].into_iter().collect(),
         };
@@ -77,7 +77,7 @@ mod tests {
         let token = encode(&parameters, &position);
         assert_eq!(decode(&parameters, &token), Ok(position.clone()));
 
-        let other = Parameters {
+        let other = ListParameters {
             states: BTreeSet::new(),
             ..parameters.clone()
         };

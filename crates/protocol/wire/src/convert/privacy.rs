@@ -20,10 +20,10 @@ const DAY_MS: u64 = 86_400_000;
 /// The maximum period of a retention rule.
 const RETENTION_MS_MAX: u64 = 36_500 * DAY_MS;
 /// Maximum number of attributes with a retention rule.
-const ATTRIBUTES_MAX: usize = 100;
+const RETENTION_ATTRIBUTES_MAX: usize = 100;
 
-/// Reads a RecordConsent request. `random` has the ID and the bytes of a new encryption key for the
-/// consent's purpose.
+/// Parses a `RecordConsent` request. `random` supplies the ID and the bytes of a new encryption key
+/// for the purpose that the person consents to.
 pub fn record_consent(
     message: v1::RecordConsentRequest,
     random: ([u8; 8], [u8; 32]),
@@ -56,7 +56,7 @@ pub fn record_consent(
     )
 }
 
-/// A read about one account.
+/// A parsed request that reads data of one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccountReadRequest {
     /// The realm that the request addresses.
@@ -188,8 +188,8 @@ pub struct ListRetentionEffects {
     pub freshness: Freshness,
 }
 
-fn page_parameters(realm: &RealmId) -> page::Parameters {
-    page::Parameters {
+fn page_parameters(realm: &RealmId) -> page::ListParameters {
+    page::ListParameters {
         realm: realm.clone(),
         states: BTreeSet::new(),
     }
@@ -289,8 +289,8 @@ pub(super) fn read_retention(check: &mut Check, field: &str, message: &v1::Reten
         )
     });
     let attributes = format!("{field}.attributes");
-    if message.attributes.len() > ATTRIBUTES_MAX {
-        check.wrong(&attributes, format!("must have at most {ATTRIBUTES_MAX} entries"));
+    if message.attributes.len() > RETENTION_ATTRIBUTES_MAX {
+        check.wrong(&attributes, format!("must have at most {RETENTION_ATTRIBUTES_MAX} entries"));
     }
     let read = |(name, time): (&String, &prost_types::Duration)| {
         let field = entry(&attributes, name);
@@ -307,7 +307,7 @@ pub(super) fn read_retention(check: &mut Check, field: &str, message: &v1::Reten
         attributes_ms: message
             .attributes
             .iter()
-            .take(ATTRIBUTES_MAX)
+            .take(RETENTION_ATTRIBUTES_MAX)
             .filter_map(read)
             .collect(),
         accounts_per_day_max: message.accounts_per_day_max,

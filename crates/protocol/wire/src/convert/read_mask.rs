@@ -94,17 +94,17 @@ impl ReadMask {
         };
         let mut account = keep_fields(account, |field| field == "name" || fields.contains(field));
         if let Some(names) = attributes {
-            account.attributes.retain(|name, _| selects(names, name));
+            account.attributes.retain(|name, _| matches_any(names, name));
         }
         if let Some(keys) = labels {
-            account.labels.retain(|key, _| selects(keys, key));
+            account.labels.retain(|key, _| matches_any(keys, key));
         }
         account
     }
 }
 
 /// Whether one of the `wanted` names or wildcards matches `name`.
-fn selects(wanted: &BTreeSet<String>, name: &str) -> bool {
+fn matches_any(wanted: &BTreeSet<String>, name: &str) -> bool {
     let mut groups = name
         .match_indices('.')
         .map(|(at, _)| format!("{}.*", &name[..at]));
@@ -137,7 +137,8 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
             Some((map @ ("attributes" | "labels"), name)) => {
                 // Label keys have no dots, so wildcards apply only to attributes.
                 let group = path.strip_suffix(".*").filter(|_| map == "attributes");
-                // A name that no entry can have would silently select nothing.
+                // Reject an invalid attribute name or label key, because it would silently select
+                // nothing.
                 if let Err(why) = search_field(group.unwrap_or(path)) {
                     let why = format!(
                         "`{}` {why}; a wildcard is written as in attributes.profile.*",

@@ -6,9 +6,9 @@ use std::time::Duration;
 use holdfast_accounts::IdentifierRef;
 use holdfast_types::{AccountId, AccountState, Actor, ConsistencyToken, RealmId, Rejection};
 
-use super::accounts::{read_lookup, read_states};
+use super::accounts::{read_lookup_identifier, read_states};
 use super::check::Check;
-use super::page::{self, Parameters, Position};
+use super::page::{self, ListParameters, Position};
 use super::read_mask::{ReadMask, read_mask};
 use super::time;
 use crate::v1;
@@ -30,17 +30,17 @@ pub struct Freshness {
     pub at_least: Option<ConsistencyToken>,
 }
 
-/// The field to report for a token of another cluster.
+/// The request field that the error names if a consistency token belongs to another cluster.
 pub const AT_LEAST_FIELD: &str = "consistency.at_least_token";
 
-/// The consistency of a read: which recent changes may be missing from its response.
+/// The consistency level of a read, which says what recent changes its response may miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReadMode {
-    /// No change that was acknowledged before the read began may be missing.
+    /// The response reflects every change that was acknowledged before the read began.
     #[default]
     Linearizable,
-    /// Changes acknowledged within this time before the read may be missing. `None`: any change
-    /// may.
+    /// The response may miss changes that were acknowledged within this time before the read.
+    /// `None` means unbounded staleness.
     Stale(Option<Duration>),
 }
 
@@ -164,7 +164,7 @@ pub struct LookupAccount {
     pub mask: ReadMask,
 }
 
-/// The field to report for an identifier that is malformed and so has no canonical form.
+/// The request field that the error names if an identifier is malformed and cannot be normalized.
 pub const LOOKUP_VALUE_FIELD: &str = "identifier.value";
 
 /// Parses and validates a LookupAccount request.
@@ -175,7 +175,7 @@ pub fn lookup_account(message: v1::LookupAccountRequest) -> Result<LookupAccount
     let login_only = identifier
         .as_ref()
         .is_some_and(|identifier| identifier.login_only);
-    let identifier = identifier.and_then(|identifier| read_lookup(&mut check, "identifier", identifier));
+    let identifier = identifier.and_then(|identifier| read_lookup_identifier(&mut check, "identifier", identifier));
     let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     let lookup = realm.zip(identifier).map(|(realm, identifier)| LookupAccount {
@@ -204,7 +204,7 @@ pub(super) fn read_page_size(check: &mut Check, size: i32) -> usize {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccounts {
     /// Which accounts the list contains. Page tokens are valid only for the same parameters.
-    pub parameters: Parameters,
+    pub parameters: ListParameters,
     /// The maximum number of accounts in the response, 1 to [`PAGE_SIZE_MAX`].
     pub page_size: usize,
     /// The end of the previous page. `None` for the first page.
@@ -221,7 +221,7 @@ pub fn list_accounts(message: v1::ListAccountsRequest) -> Result<ListAccounts, R
     let realm = check.realm_name("parent", &message.parent);
     let page_size = read_page_size(&mut check, message.page_size);
     let states = read_states(&mut check, "states", &message.states);
-    let parameters = realm.map(|realm| Parameters { realm, states });
+    let parameters = realm.map(|realm| ListParameters { realm, states });
     let mut after = None;
     if let (Some(parameters), false) = (&parameters, message.page_token.is_empty()) {
         match page::decode(parameters, &message.page_token) {
@@ -283,7 +283,8 @@ pub struct ExportState {
     pub actor: Actor,
     /// Whether the node should keep the exported state on its disk, so that the export can resume.
     pub keep: bool,
-    /// To resume an export: the name of the retained state, and the last row that the caller has.
+    /// Set to resume an export: the UUID of the state that the node has kept, and the last row that
+    /// the caller has received.
     pub continued: Option<(uuid::Uuid, bytes::Bytes)>,
 }
 

@@ -9,7 +9,7 @@ use super::check::Check;
 use super::opaque;
 use super::reads::{Freshness, read_freshness, read_page_size};
 use super::realms::{NewRules, read_bounded_ms};
-use super::update_mask::update_paths;
+use super::update_mask::read_update_paths;
 use crate::v1;
 
 /// How long the deletion of a realm can be undone, unless its request says otherwise.
@@ -22,7 +22,7 @@ const PAGE_TOKEN_DIGEST: [u8; 8] = *b"realms/-";
 pub struct ListRealms {
     /// The maximum number of realms in the response.
     pub page_size: usize,
-    /// The last name of the previous page, or empty.
+    /// The name of the last realm on the previous page. Empty for the first page.
     pub after: Vec<u8>,
     /// How fresh the response must be.
     pub freshness: Freshness,
@@ -94,8 +94,8 @@ fn build_realm_change<T>(
     }))
 }
 
-/// Reads a CreateRealm request. The result's `details` are the realm whose rules are copied, and
-/// the rules that differ.
+/// Parses a `CreateRealm` request. The result's `details` field has the realm to copy rules from,
+/// and the rules that override the copied ones.
 pub fn create_realm(
     message: v1::CreateRealmRequest,
 ) -> Result<RealmChange<(Option<RealmId>, NewRules)>, Rejection> {
@@ -105,7 +105,7 @@ pub fn create_realm(
     let rules_of = Some(&message.rules_of).filter(|name| !name.is_empty());
     let rules_of = rules_of.and_then(|name| check.realm_name("rules_of", name));
     let config = realm.config.unwrap_or_default();
-    let paths = update_paths(&mut check, message.update_mask).unwrap_or_default();
+    let paths = read_update_paths(&mut check, message.update_mask).unwrap_or_default();
     if paths.is_empty() && config != v1::RealmConfig::default() {
         check.wrong(
             "update_mask",

@@ -11,7 +11,7 @@ use holdfast_types::{
 
 use super::accounts::realm_name;
 use super::check::{Check, entry, shown};
-use super::update_mask::update_paths;
+use super::update_mask::read_update_paths;
 use super::{collections, privacy, time};
 use crate::v1;
 
@@ -31,8 +31,8 @@ const COLLECTIONS_PATH: &str = "config.collections";
 /// A predicate for whether a collection sets a rule.
 type RulePredicate = fn(&v1::Collection) -> bool;
 /// Update mask paths for collection rules that earlier releases lack, each with a test for whether
-/// a collection uses the rule. [`COLLECTIONS_PATH`] already covers them. They are added only so
-/// that an earlier release rejects the request instead of ignoring the rule.
+/// a collection uses the rule. [`COLLECTIONS_PATH`] already covers them. These paths are added to a
+/// mask only so that an earlier release rejects the request instead of ignoring the rule.
 const NEWER_RULE_PATHS: [(&str, RulePredicate); 4] = [
     ("config.collections.evict_oldest", v1::Collection::evict_oldest),
     ("config.collections.sessions", v1::Collection::sessions),
@@ -246,7 +246,7 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
     let realm = check.required("realm", message.realm).unwrap_or_default();
     let name = check.realm_name("realm.name", &realm.name);
     let config = check.required("realm.config", realm.config).unwrap_or_default();
-    let paths = update_paths(&mut check, message.update_mask);
+    let paths = read_update_paths(&mut check, message.update_mask);
     if paths.as_ref().is_some_and(Vec::is_empty) {
         check.wrong("update_mask", format!("must name at least one of {UPDATE_PATHS}"));
     }

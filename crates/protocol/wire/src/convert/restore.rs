@@ -13,9 +13,9 @@ use super::time;
 use crate::v1;
 use crate::v1::AccountState as State;
 
-/// Rejects an account whose state forbids its use, if an import without `restore` would make it
-/// usable. An ACTIVE account may have restrictions: a program may read an account, add a
-/// restriction and import it. The account then becomes SUSPENDED.
+/// Rejects an account that is unusable in its given state, if an import without `restore` would
+/// make it usable. An `ACTIVE` account with restrictions is accepted, because a client may read an
+/// account, add a restriction and import it. The account then becomes `SUSPENDED`.
 pub(super) fn check_import_state(check: &mut Check, path: &str, account: &v1::Account) {
     if !account.legal_holds.is_empty() {
         let otherwise = "are set, and this import would end them. To keep them, import with `restore`. To import the \
@@ -43,7 +43,8 @@ pub(super) fn check_import_state(check: &mut Check, path: &str, account: &v1::Ac
 }
 
 /// Rejects a patch that marks the account as suspended, deleted, merged or under legal hold, if the
-/// import would not apply that state. Otherwise the caller would assume that it had.
+/// import would not apply that state. Otherwise the caller would wrongly assume that the state was
+/// applied.
 pub(super) fn check_patch_state(check: &mut Check, path: &str, account: &v1::Account) {
     if !account.legal_holds.is_empty() {
         let otherwise = "are set, but an import places none. Use PlaceLegalHold, or leave them out";
@@ -114,8 +115,8 @@ pub(super) fn read_timestamps(
     }
 }
 
-/// Reads the account that this one was merged into, if the state says so. Both are in the same
-/// realm.
+/// Parses `merged_into`, the account that this one was merged into, if the state is `MERGED`. Both
+/// accounts are in the same realm.
 fn read_merged_into(check: &mut Check, path: &str, account: &v1::Account) -> Option<AccountId> {
     let field = format!("{path}.merged_into");
     if account.state() == State::Merged {
@@ -128,8 +129,8 @@ fn read_merged_into(check: &mut Check, path: &str, account: &v1::Account) -> Opt
     None
 }
 
-/// Reads the deletion, if the state says that there is one. Restrictions and times must agree with
-/// the state. Otherwise an account could become usable again because a part of its record was lost.
+/// Parses the account's deletion, if its state implies one. The restrictions and timestamps must
+/// agree with the state. Otherwise an account whose record is incomplete could become usable again.
 fn read_deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option<Deletion> {
     let state = State::try_from(account.state);
     let restricted = !account.restrictions.is_empty();

@@ -34,7 +34,7 @@ pub struct SearchAccounts {
 impl SearchAccounts {
     /// The token of the page that begins after this position.
     pub fn token_after(&self, position: &[u8]) -> String {
-        opaque::to_page_token(digest(&self.realm, &self.search), position)
+        opaque::to_page_token(search_digest(&self.realm, &self.search), position)
     }
 }
 
@@ -78,13 +78,13 @@ pub fn search_accounts(message: v1::SearchAccountsRequest) -> Result<SearchAccou
 fn read_query(check: &mut Check, field: &SearchField, query: Option<Query>) -> Option<SearchPredicate> {
     match query {
         None => Some(SearchPredicate::All),
-        Some(Query::Prefix(typed)) => read_text(check, field, "prefix", &typed).map(SearchPredicate::Prefix),
-        Some(Query::Value(typed)) => read_text(check, field, "value", &typed).map(SearchPredicate::Text),
+        Some(Query::Prefix(typed)) => read_search_text(check, field, "prefix", &typed).map(SearchPredicate::Prefix),
+        Some(Query::Value(typed)) => read_search_text(check, field, "value", &typed).map(SearchPredicate::Text),
         Some(Query::Time(range)) => read_time_range(check, field, range),
     }
 }
 
-fn read_text(check: &mut Check, field: &SearchField, name: &str, typed: &str) -> Option<String> {
+fn read_search_text(check: &mut Check, field: &SearchField, name: &str, typed: &str) -> Option<String> {
     let text = searched_text(field, typed)
         .map_err(|why| check.wrong(name, why))
         .ok()?;
@@ -134,8 +134,9 @@ fn read_search_states(check: &mut Check, requested: &[i32]) -> BTreeSet<AccountS
     states
 }
 
-/// Identifies the realm and the search. A token is valid only for the same ones.
-fn digest(realm: &RealmId, search: &Search) -> [u8; 8] {
+/// Hashes the realm and the search. A page token contains this digest, so it is valid only for the
+/// same realm and search.
+fn search_digest(realm: &RealmId, search: &Search) -> [u8; 8] {
     let mut hasher = blake3::Hasher::new();
     let mut part = |bytes: &[u8]| {
         hasher.update(&(bytes.len() as u64).to_be_bytes());
@@ -171,7 +172,7 @@ fn digest(realm: &RealmId, search: &Search) -> [u8; 8] {
 fn decode_token(realm: &RealmId, search: &Search, token: &str) -> Result<Vec<u8>, &'static str> {
     const WRONG_SEARCH_ERROR: &str =
         "belongs to another search; the other fields must be the same as for the previous page";
-    opaque::from_page_token(digest(realm, search), token, WRONG_SEARCH_ERROR)
+    opaque::from_page_token(search_digest(realm, search), token, WRONG_SEARCH_ERROR)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ pub fn to_message(
 ) -> v1::AccountSecrets {
     let names = |origin: &Origin| origin.iter().map(ToString::to_string).collect();
     // Export only keys whose consent is still granted. An account merge in release 0.3.0 may have
-    // left others behind.
+    // left keys without consent behind.
     let keys = consents
         .keys
         .iter()
@@ -51,8 +51,8 @@ pub fn to_message(
     }
 }
 
-/// Reads the secrets of an import item. `imported` has the item's credentials, already parsed. This
-/// adds their IDs and usage data.
+/// Parses the secrets of an import item. `imported` has the item's credentials, which are already
+/// parsed. This function fills in their IDs and usage data.
 pub(super) fn read(
     check: &mut Check,
     message: v1::AccountSecrets,
@@ -125,7 +125,7 @@ fn read_metadata(
     one: &mut ImportedCredential,
 ) -> CredentialTimes {
     if !message.credential_id.is_empty() {
-        let id = credentials::credential_id(check, &format!("{path}.credential_id"), &message.credential_id);
+        let id = credentials::read_credential_id(check, &format!("{path}.credential_id"), &message.credential_id);
         one.id = id.unwrap_or(one.id);
     }
     let mut moment = |field: &str, time: Option<Timestamp>| {

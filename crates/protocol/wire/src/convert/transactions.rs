@@ -46,7 +46,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> 
         value,
         expiry: read_expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
         restored: restored.and_then(|time| time::millis(&mut check, "restored_update_time", time)),
-        stamp: read_stamp(&mut check, StepPath::Alone, &message.session_stamp),
+        stamp: read_session_stamp(&mut check, StepPath::Alone, &message.session_stamp),
         is_login: false,
     };
     single_step_transaction(
@@ -82,7 +82,7 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
     } else {
         expiry
     };
-    let action = update_action(&mut check, StepPath::Alone, value, expiry);
+    let action = build_update_action(&mut check, StepPath::Alone, value, expiry);
     let condition = etag(message.etag).map_or(ItemCondition::Any, ItemCondition::Etag);
     single_step_transaction(
         check,
@@ -169,12 +169,12 @@ pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<WriteRe
     )
 }
 
-/// Reads the session of a login.
+/// Parses the session that a login creates, as a transaction.
 pub(super) fn read_session(check: &mut Check, message: v1::LoginSession) -> Transaction {
     use v1::login_session::Value;
     let (path, collection, key) = (StepPath::Session, message.collection, message.key);
     check.collection("session.collection", &collection);
-    check.item_key("session.key", &key);
+    check.check_item_key("session.key", &key);
     let value = match message.value {
         Some(Value::Data(data)) => ItemValue::Data(data),
         Some(Value::Json(text)) => ItemValue::Json(text),
@@ -191,7 +191,7 @@ pub(super) fn read_session(check: &mut Check, message: v1::LoginSession) -> Tran
             value,
             expiry: read_expiry(check, path, message.ttl, message.expire_time),
             restored: None,
-            stamp: read_stamp(check, path, &message.session_stamp),
+            stamp: read_session_stamp(check, path, &message.session_stamp),
             is_login: false,
         },
     };
@@ -241,14 +241,14 @@ fn single_step_transaction(
     check.finish(mutation)
 }
 
-fn update_action(check: &mut Check, path: StepPath, value: Option<ItemValue>, expiry: Expiry) -> ItemAction {
+fn build_update_action(check: &mut Check, path: StepPath, value: Option<ItemValue>, expiry: Expiry) -> ItemAction {
     if value.is_none() && expiry == Expiry::Default {
         check.wrong(path.field("ttl"), "is required, or `expire_time`, or a new value");
     }
     ItemAction::Update { value, expiry }
 }
 
-fn read_stamp(check: &mut Check, path: StepPath, text: &str) -> Option<SessionStamp> {
+fn read_session_stamp(check: &mut Check, path: StepPath, text: &str) -> Option<SessionStamp> {
     let stamp = SessionStamp::parse(text);
     if stamp.is_none() && !text.is_empty() {
         check.wrong(path.field("session_stamp"), "is not as GetLoginRecord returns it");
@@ -278,7 +278,7 @@ fn check_value(check: &mut Check, step: &ItemStep) {
 fn read_expiry(check: &mut Check, path: StepPath, ttl: Option<Duration>, time: Option<Timestamp>) -> Expiry {
     let read = match (ttl, time) {
         (None, None) => None,
-        (Some(ttl), None) => ttl_ms(check, &path.field("ttl"), ttl).map(Expiry::After),
+        (Some(ttl), None) => read_ttl_ms(check, &path.field("ttl"), ttl).map(Expiry::After),
         (None, Some(time)) => time::millis(check, &path.field("expire_time"), time).map(Expiry::At),
         (Some(_), Some(_)) => {
             check.wrong(path.field("ttl"), "cannot be set together with `expire_time`");
@@ -289,7 +289,7 @@ fn read_expiry(check: &mut Check, path: StepPath, ttl: Option<Duration>, time: O
 }
 
 /// Reads the lifetime of an item, truncated to milliseconds.
-pub(super) fn ttl_ms(check: &mut Check, field: &str, ttl: Duration) -> Option<u64> {
+pub(super) fn read_ttl_ms(check: &mut Check, field: &str, ttl: Duration) -> Option<u64> {
     let ms = u64::try_from(time::read_non_negative_duration(check, field, ttl)?.as_millis()).ok();
     let ms = ms.filter(|ms| (1..=ITEM_TTL_MS_MAX).contains(ms));
     if ms.is_none() {

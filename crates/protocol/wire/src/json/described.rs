@@ -17,8 +17,8 @@ pub struct Described {
 }
 
 impl Method {
-    /// Describes an encoded request. All requests have their actor and reason in the same field, so
-    /// a new RPC needs no entry here.
+    /// Describes an encoded request for the audit log. All requests have their actor and reason in
+    /// the same field, so a new RPC needs no code here.
     pub fn describe(&self, request: &[u8]) -> Described {
         let message = DynamicMessage::decode(self.0.input(), request).ok();
         let Some(Value::Object(mut fields)) = message.and_then(to_json) else {

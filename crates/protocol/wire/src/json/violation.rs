@@ -20,7 +20,8 @@ enum ExpectedType {
 /// Converts an error of the JSON parser into an API error. `path` is where the parser stopped.
 pub(super) fn to_problem(request: &MessageDescriptor, path: &Path, error: &serde_json::Error) -> Problem {
     if !error.is_data() {
-        // The message of a syntax error contains a position, but no value.
+        // It is safe to quote a syntax error, because its message has a position but no value from
+        // the request.
         let description = format!("is not valid JSON: {error}");
         return Problem::invalid(vec![FieldViolation::new(MESSAGE, description)]);
     }
@@ -33,12 +34,12 @@ pub(super) fn to_problem(request: &MessageDescriptor, path: &Path, error: &serde
         }
     }
     let said = error.to_string();
-    let description = if let Some(unknown) = quoted_after(&said, "unrecognized field name") {
+    let description = if let Some(unknown) = quoted_word_after(&said, "unrecognized field name") {
         push_segment(&mut field, unknown);
         "is not a field of this message".to_owned()
-    } else if let Some(choice) = quoted_after(&said, "multiple fields provided for oneof") {
+    } else if let Some(choice) = quoted_word_after(&said, "multiple fields provided for oneof") {
         expected.describe_oneof(choice)
-    } else if let Some(name) = quoted_after(&said, DUPLICATE_KEY) {
+    } else if let Some(name) = quoted_word_after(&said, DUPLICATE_KEY) {
         push_segment(&mut field, name);
         "occurs twice".to_owned()
     } else {
@@ -51,7 +52,7 @@ pub(super) fn to_problem(request: &MessageDescriptor, path: &Path, error: &serde
 }
 
 /// The word in quotes that follows `before`.
-fn quoted_after<'a>(said: &'a str, before: &str) -> Option<&'a str> {
+fn quoted_word_after<'a>(said: &'a str, before: &str) -> Option<&'a str> {
     let (_, rest) = said.strip_prefix(before)?.split_once('\'')?;
     rest.rsplit_once('\'').map(|(word, _)| word)
 }

@@ -59,7 +59,7 @@ impl Problem {
 }
 
 /// The error for a transaction whose step at `index` was refused.
-pub(super) fn step_refusal(obstacle: ItemObstacle, index: u32, operation: &Operation) -> Problem {
+pub(super) fn refused_step_error(obstacle: ItemObstacle, index: u32, operation: &Operation) -> Problem {
     if operation.required_session().is_some() {
         let why = "the session has ended, or is that of another account; the person must log in again";
         return with_field_path("kept_session", Problem::new(Reason::ItemNotFound, why));
@@ -88,8 +88,8 @@ pub(super) fn step_refusal(obstacle: ItemObstacle, index: u32, operation: &Opera
     with_field_path(&format!("{list}[{at}]{field}"), problem).fact("index", at)
 }
 
-/// The refusal of one part of a transaction: the same as for a transaction on that account alone,
-/// plus the path of the part.
+/// The error for a refused part of a multi-account transaction. It is the error that a transaction
+/// on that account alone would get, plus the part's field path.
 pub(super) fn transaction_part_error(part: u32, refusal: &Refusal, operation: &Operation) -> Problem {
     let own = match operation {
         Operation::Transact(transaction) => transaction.parts.get(part as usize),
@@ -123,7 +123,7 @@ fn with_field_path(field: &str, mut problem: Problem) -> Problem {
     problem.fact(FIELD_KEY, field)
 }
 
-/// The field of a request that would add too many items.
+/// The path of the request field to report if a transaction would add too many items.
 pub(super) fn field_over_limit(transaction: &Transaction) -> String {
     if is_single_item(transaction) {
         "name"

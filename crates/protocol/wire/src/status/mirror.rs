@@ -1,11 +1,12 @@
-//! The failures of mirrored realms and of comparisons.
+//! The errors for realms that mirror another database, and for imported accounts that differ from
+//! the stored ones.
 
 use holdfast_types::FieldViolation;
 
 use super::{Problem, Reason};
 use crate::v1;
 
-pub(super) fn realm_is_mirrored() -> Problem {
+pub(super) fn realm_mirrored_error() -> Problem {
     Problem::new(
         Reason::RealmMirrored,
         "this realm mirrors another database until the switch; make the change there",
@@ -31,7 +32,7 @@ fn top_level_field(path: &str) -> &str {
     }
 }
 
-pub(super) fn account_differs(paths: &[String]) -> Problem {
+pub(super) fn account_differs_error(paths: &[String]) -> Problem {
     let violation = |paths: &[String]| match top_level_field(&paths[0]) {
         // A path to the whole field sorts before those of its subfields, and covers them.
         field if paths[0] == field => FieldViolation::new(field, "differs"),
@@ -44,7 +45,8 @@ pub(super) fn account_differs(paths: &[String]) -> Problem {
     }
 }
 
-/// The paths that a comparison found to differ: subfields where it names them, else whole fields.
+/// Lists the paths in which an imported account differs from the stored one, separated by commas.
+/// It lists subfields where the result names them, and whole fields otherwise.
 pub fn differing_paths(result: &v1::ImportItemResult) -> String {
     let violations = result.violations.iter();
     let paths = violations.map(|one| one.description.strip_prefix(PATHS_PREFIX).unwrap_or(&one.field));

@@ -36,8 +36,8 @@ impl Problem {
     }
 }
 
-/// A message that cannot be decoded. prost names the path to the invalid field from the inside out:
-/// `Message.field: Outer.field: what is wrong`.
+/// Converts prost's error text for a message that cannot be decoded. The text has the path of the
+/// invalid field, innermost first: `Message.field: Outer.field: what is wrong`.
 fn parse_decode_error(said: &str) -> Problem {
     let mut rest = said
         .strip_prefix("failed to decode Protobuf message: ")

@@ -39,9 +39,10 @@ pub struct Place {
 /// The result of looking for an account's previous change.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Found {
-    /// The change, and the position of the one before it. `None`: it is the account's first.
+    /// The change was found. The second field is the position of the change before it, or `None` if
+    /// this is the account's first change.
     Change(Box<ChangeRow>, Option<OlderChange>),
-    /// The search has read as many rows as allowed. It can continue here.
+    /// The search has reached its row limit. It can continue from this position.
     NotYet(OlderChange),
     /// The change is no longer retained.
     Expired,
@@ -59,7 +60,7 @@ impl<'v> ChangeLog<'v> {
         Ok(ChangeLog { view, state, applied })
     }
 
-    /// The log indexes whose changes are kept.
+    /// The range of Raft log indexes whose changes are still retained.
     pub fn kept(&self) -> Range<u64> {
         self.state.change_floor..self.applied + 1
     }
@@ -89,7 +90,8 @@ impl<'v> ChangeLog<'v> {
         changes_from(self.view, self.state.shard, index, sequence)
     }
 
-    /// The newest stamp that is older than all changes from this position on.
+    /// The latest stamp (hybrid logical timestamp) that precedes all changes at or after this
+    /// position.
     pub fn stamp_before(&self, index: u64, sequence: u32) -> Result<Stamp, EngineError> {
         let next = self.changes_from(index, sequence).next().transpose()?;
         Ok(next.map_or(self.state.stamp, |next| Stamp(next.event.stamp.0 - 1)))
@@ -97,13 +99,13 @@ impl<'v> ChangeLog<'v> {
 
     /// The first change at or after a log index.
     pub fn first_from(&self, index: u64) -> Result<Option<Place>, EngineError> {
-        let first = self.rows(index..u64::MAX, Direction::Forward).next();
+        let first = self.scan_rows(index..u64::MAX, Direction::Forward).next();
         first.map(position_of_row).transpose()
     }
 
     /// The last change before a log index.
     pub fn last_before(&self, index: u64) -> Result<Option<Place>, EngineError> {
-        let last = self.rows(self.kept().start..index, Direction::Backward).next();
+        let last = self.scan_rows(self.kept().start..index, Direction::Backward).next();
         last.map(position_of_row).transpose()
     }
 
@@ -111,8 +113,9 @@ impl<'v> ChangeLog<'v> {
     pub fn first_at(&self, stamp: Stamp) -> Result<Option<Place>, EngineError> {
         let Range { mut start, mut end } = self.kept();
         let mut found = None;
-        // Binary search over the first change of each entry. Invariant: those before `start` are
-        // older than the stamp, and `found` is the first one at or after `end`.
+        // Binary search over the first change of each log entry. Invariant: entries before `start`
+        // begin with a change older than `stamp`, and `found` is the first change at or after
+        // `end`.
         while start < end {
             let middle = start + (end - start) / 2;
             match self.first_from(middle)? {
@@ -124,11 +127,12 @@ impl<'v> ChangeLog<'v> {
                 _ => end = middle,
             }
         }
-        // The previous entry may have later changes that are not older than the stamp.
+        // The search compared only the first change of each entry. A later change of the previous
+        // entry may also be at or after `stamp`.
         match self.last_before(start)? {
             Some(last) if last.stamp >= stamp => {
                 let mut places = self
-                    .rows(last.index..start, Direction::Forward)
+                    .scan_rows(last.index..start, Direction::Forward)
                     .map(position_of_row);
                 places
                     .find(|place| !matches!(place, Ok(place) if place.stamp < stamp))
@@ -138,8 +142,9 @@ impl<'v> ChangeLog<'v> {
         }
     }
 
-    /// The oldest log index from which the changes take at most about `bytes_max` bytes. The size
-    /// is estimated from samples, because reading the whole log would take long.
+    /// The oldest log index such that the changes from there on take at most about `bytes_max`
+    /// bytes. The size is estimated from samples, because reading the whole change log would be
+    /// slow.
     pub fn oldest_index_within_bytes(&self, bytes_max: u64) -> Result<u64, EngineError> {
         let kept = self.kept();
         let width = (kept.end - kept.start) / SIZE_ESTIMATE_RANGES + 1;
@@ -160,7 +165,7 @@ impl<'v> ChangeLog<'v> {
     /// ones.
     fn estimate_range_bytes(&self, indexes: Range<u64>) -> Result<u64, EngineError> {
         let (mut count, mut bytes, mut last) = (0, 0, indexes.start);
-        for row in self.rows(indexes.clone(), Direction::Forward) {
+        for row in self.scan_rows(indexes.clone(), Direction::Forward) {
             let row = row?;
             let index = decode_position(&row)?.index;
             // End the sample only between log entries, because one entry may have many changes.
@@ -176,8 +181,8 @@ impl<'v> ChangeLog<'v> {
         Ok(bytes)
     }
 
-    /// Finds the previous change of an account, or of its items if `of_items` is set. Unless
-    /// `place` gives the change's stamp, this needs a scan, which reads at most `rows_max` rows.
+    /// Finds an account's previous change, or the previous change of its items if `of_items` is
+    /// set. If `place` does not have the change's stamp, this scans up to `rows_max` rows.
     pub fn older(
         &self,
         realm: RealmNumber,
@@ -199,7 +204,7 @@ impl<'v> ChangeLog<'v> {
                 };
                 for row in self.changes_from(place.index, place.sequence) {
                     let row = row?;
-                    // Changes of one request have the same stamp.
+                    // The changes of one request share a stamp, so another stamp ends the search.
                     if row.event.stamp != stamp {
                         break;
                     }
@@ -232,7 +237,7 @@ impl<'v> ChangeLog<'v> {
     }
 
     /// The rows of the changes at these log indexes.
-    fn rows(
+    fn scan_rows(
         &self,
         indexes: Range<u64>,
         direction: Direction,
@@ -438,7 +443,7 @@ mod tests {
         let engine = log(1, &changes);
         let view = engine.view();
         let log = ChangeLog::open(&*view, SHARD, 6_400).unwrap();
-        let row = log.rows(1..2, Direction::Forward).next().unwrap().unwrap();
+        let row = log.scan_rows(1..2, Direction::Forward).next().unwrap().unwrap();
         let bytes = (row.0.len() + row.1.len()) as u64;
         let kept = 6_401 - log.oldest_index_within_bytes(bytes * 1_000).unwrap();
         assert!((850..=1_000).contains(&kept), "{kept}");

@@ -64,8 +64,9 @@ pub struct ScannedItem {
     pub item: Option<(ItemKey, Item)>,
 }
 
-/// The rows of a scope after the [position](ScannedItem::position) `after`. The position may come
-/// from a caller, but cannot lead outside the scope. The items may be expired or deleted.
+/// Scans the rows of `scope` after the [position](ScannedItem::position) `after`. That position may
+/// come from a client, but cannot move the scan outside `scope`. The results may include expired or
+/// deleted items.
 pub fn scan<'v>(
     view: &'v dyn View,
     keys: &'v Keyring,
@@ -73,7 +74,7 @@ pub fn scan<'v>(
     scope: Scope<'_>,
     after: Option<Bytes>,
 ) -> Box<dyn Iterator<Item = Result<ScannedItem, EngineError>> + Send + 'v> {
-    let read = move |met| read(view, keys, realm, met);
+    let read = move |met| decode_scanned_item(view, keys, realm, met);
     let (mut from, mut end, descending) = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
         Scope::Accounts => return Box::new(scan_accounts(view, realm, after).map(read)),
@@ -138,7 +139,7 @@ fn scan_accounts<'v>(
         .chain(later)
 }
 
-fn read(
+fn decode_scanned_item(
     view: &dyn View,
     keys: &Keyring,
     realm: &Realm,
@@ -158,9 +159,9 @@ fn read(
     })
 }
 
-/// One step of the search for the session with this ID, among the items of `collection` (whose key
-/// is ignored). Returns `Break` with the session's key, or with `None` if there is no such session.
-/// `Continue` has the position after which the next step begins.
+/// Runs one step of the search for the session `id` in `collection`, whose item key is ignored.
+/// `Break` has the session's key, or `None` if there is no such session. `Continue` has the
+/// position after which the next step begins.
 pub fn find_session(
     view: &dyn View,
     (keys, realm): (&Keyring, &Realm),
@@ -245,8 +246,8 @@ pub fn inventory(
     Ok(row::get(view, RowKind::Inventory, &key, decode_inventory)?.map(|row| row.value))
 }
 
-/// The scopes that the cleanup of `owner`'s items reads, in key order. If the owner is the realm
-/// itself, these are only its deleted collections.
+/// The key ranges that are scanned to clean up the items of `owner`, in key order. If the owner is
+/// the realm itself, only its deleted collections are scanned.
 fn cleanup_scopes<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Scope<'a>> {
     if !owner.is_realm() {
         return vec![Scope::Account(owner)];
@@ -312,8 +313,9 @@ pub fn cleanup_step(
     Ok(Some(step))
 }
 
-/// The next step in moving items to or from this account, after a merge or its undo. Also returns
-/// the account that the items leave, whose cleanup runs the step. `None`: no items are moving.
+/// The next step in moving items to or from `account`, after a merge or the undo of a merge. Also
+/// returns the source account, because the step is part of that account's item cleanup. `None` if
+/// no items are moving.
 pub fn next_move(
     rows: &RowView,
     keys: &Keyring,

@@ -97,7 +97,7 @@ impl Replica {
 
     /// The next round of index building, with only one batch of accounts.
     fn round(&self) -> Option<IndexSweepBatch> {
-        round_with_limit(&*self.view(), REALM, 1).unwrap()
+        list_next_batches(&*self.view(), REALM, 1).unwrap()
     }
 
     /// The mutation that indexes the next batch of accounts.

@@ -3,7 +3,7 @@
 use holdfast_accounts::{ConsumedLoginProof, Login, Operation, UsedCredential};
 use holdfast_types::Rejection;
 
-use super::credential_id;
+use super::read_credential_id;
 use crate::convert::check::{Check, etag};
 use crate::convert::mutations::{WriteRequest, build_request};
 use crate::convert::{time, transactions};
@@ -23,8 +23,8 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
         let session = check.required("session", message.session);
         session.map(|session| transactions::read_session(&mut check, session))
     } else {
-        // A failed login must always be counted, so its other fields are not validated. An attacker
-        // may control some of them.
+        // A failed login must always be counted, so its other fields are dropped instead of
+        // validated. An attacker may control some of those fields.
         (message.password, message.used) = (None, None);
         (message.session).map(|session| transactions::read_session(&mut Check::new(), session))
     };
@@ -48,7 +48,8 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
     read_login(check, recorded, more)
 }
 
-/// Reads the fields that RecordLogin and CompleteLogin share. `more` has the other fields.
+/// Parses the fields that `RecordLogin` and `CompleteLogin` share. `more` supplies the login's
+/// remaining fields.
 fn read_login(
     mut check: Check,
     message: v1::RecordLoginRequest,
@@ -113,7 +114,7 @@ fn read_used_credential(check: &mut Check, used: Used) -> Option<UsedCredential>
         }
     };
     Some(UsedCredential {
-        id: credential_id(check, &format!("{path}.credential_id"), &id)?,
+        id: read_credential_id(check, &format!("{path}.credential_id"), &id)?,
         etag: etag(expected),
         what,
     })

@@ -1,4 +1,5 @@
-//! Converts the requests that only sessions have. Each becomes a transaction with one step.
+//! Converts the requests that apply only to sessions, not to other items. Each becomes a
+//! transaction with one step.
 
 use holdfast_accounts::{ItemAction, ItemCondition, ItemKey, SessionAction};
 use holdfast_types::{ItemValue, RealmId, Rejection, SessionId};
@@ -29,7 +30,7 @@ pub fn rotate_session(message: v1::RotateSessionRequest) -> Result<WriteRequest,
     use v1::rotate_session_request::Value;
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
-    check.item_key("new_key", &message.new_key);
+    check.check_item_key("new_key", &message.new_key);
     let action = ItemAction::Session(SessionAction::Rotate {
         key: message.new_key,
         value: message.value.map(|value| match value {
@@ -47,8 +48,8 @@ pub fn rotate_session(message: v1::RotateSessionRequest) -> Result<WriteRequest,
     )
 }
 
-/// Reads an EndSession request. The leader later fills in the session's key and revision from a
-/// scan.
+/// Parses an `EndSession` request, which has only the session's ID. The leader later scans the
+/// collection to fill in the session's key and revision.
 pub fn end_session(message: v1::EndSessionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.collection_name("parent", &message.parent);

@@ -10,9 +10,9 @@ use holdfast_accounts::{
 };
 use holdfast_types::{AccountId, FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
 
-use super::{check_value, read_expiry, read_stamp, update_action};
+use super::{check_value, read_expiry, read_session_stamp, build_update_action};
 use crate::convert::accounts::read_new_account;
-use crate::convert::batch::check_count;
+use crate::convert::batch::check_batch_size;
 use crate::convert::check::{Check, etag};
 use crate::convert::mutations::{self, AccountChoice, WriteRequest};
 use crate::convert::read_mask::read_mask;
@@ -61,7 +61,7 @@ pub fn batch_transact(
 ) -> Result<Vec<Result<WriteRequest, Rejection>>, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    check_count(&mut check, "transactions", message.transactions.len());
+    check_batch_size(&mut check, "transactions", message.transactions.len());
     let realm = check.finish(realm)?;
     let read = |message| match transact(message)? {
         mutation if mutation.realm == realm => Ok(mutation),
@@ -105,15 +105,16 @@ fn read_single_account(
     };
     let transaction = read_part(check, only);
     let changes = take(&mut message.identifier_changes);
-    let changes = mutations::identifier_changes(check, "identifier_changes", realm, changes)?;
+    let changes = mutations::read_identifier_changes(check, "identifier_changes", realm, changes)?;
     Some(Transaction {
         identifiers: (!changes.is_empty()).then_some(ChangeIdentifiers { etag: None, changes }),
         ..transaction
     })
 }
 
-/// Reads a transaction on several accounts, with one part for each. Such a request has no `name`,
-/// so a release that does not know parts rejects it instead of applying only some of it.
+/// Parses a transaction on several accounts, with one part per account. Such a request has no
+/// `name` field. So an earlier release, which does not support parts, rejects the request instead
+/// of applying it partially.
 fn read_parts(
     check: &mut Check,
     realm: Option<&RealmId>,
@@ -174,7 +175,7 @@ fn read_parts(
     })
 }
 
-/// The id that the request has chosen for the account that it creates.
+/// The account ID that the request specifies for the account that it creates, if any.
 fn id_of_new_account(check: &mut Check, parts: &[v1::TransactionPart]) -> Option<AccountId> {
     let mut all = parts
         .iter()
@@ -190,7 +191,8 @@ fn id_of_new_account(check: &mut Check, parts: &[v1::TransactionPart]) -> Option
     check.optional_account_id(&format!("parts[{at}].new_account.account_id"), &new.account_id)?
 }
 
-/// Reads a part that creates its account. It has no `name`, so earlier releases refuse it.
+/// Parses a transaction part that creates its account. Such a part has no `name`, so earlier
+/// releases reject it.
 fn read_account_creation_part(check: &mut Check, new: v1::NewAccount, mut rest: v1::TransactionPart) -> Part {
     let writes = take(&mut rest.writes);
     if rest != v1::TransactionPart::default() {
@@ -267,8 +269,8 @@ fn read_part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
     }
 }
 
-/// Builds the steps, conditions first. A recorded refusal refers to a step by its index in this
-/// order.
+/// Builds a transaction's steps: first the conditions, then the writes. The order matters, because
+/// a stored refusal identifies the failed step by its index.
 fn read_steps(
     check: &mut Check,
     conditions: Vec<v1::ItemCondition>,
@@ -331,7 +333,7 @@ fn read_write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep 
     use v1::item_write::Change;
     let path = StepPath::Write(at);
     let expiry = read_expiry(check, path, message.ttl, message.expire_time);
-    let stamp = read_stamp(check, path, &message.session_stamp);
+    let stamp = read_session_stamp(check, path, &message.session_stamp);
     if stamp.is_some() && !matches!(message.change, Some(Change::Data(_) | Change::Json(_))) {
         check.wrong(
             path.field("session_stamp"),
@@ -357,7 +359,7 @@ fn read_write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep 
                 v1::item_update::Value::Data(data) => ItemValue::Data(data),
                 v1::item_update::Value::Json(text) => ItemValue::Json(text),
             });
-            update_action(check, path, value, expiry)
+            build_update_action(check, path, value, expiry)
         }
         Some(Change::Delete(true)) => {
             if expiry != Expiry::Default {
@@ -415,6 +417,6 @@ pub(super) fn read_increment(
 
 fn read_item_path(check: &mut Check, path: StepPath, collection: String, key: String) -> ItemPlace {
     check.collection(&path.field("collection"), &collection);
-    check.item_key(&path.field("key"), &key);
+    check.check_item_key(&path.field("key"), &key);
     ItemPlace { collection, key }
 }
