@@ -14,11 +14,11 @@ use crate::stats::ClientStats;
 use crate::target::{
     Change, Class, ExistingAccountPolicy, Extension, Failure, Found, Login, Session, Updated,
 };
-use crate::workload::{FIRST_VERSION, KeyChooser, Operation};
+use crate::workload::{FIRST_VERSION, AccountChooser, Operation};
 
-/// Maximum number of attempts at one update. Many conflicts in a row are normal if all clients
-/// update the most popular account, because each success is a conflict for all the others. But so
-/// many mean that something is wrong.
+/// Maximum number of attempts at one update. Long runs of conflicts are normal if all clients
+/// update the most popular account, because each success is a conflict for all the others. Reaching
+/// this limit means that something is wrong.
 const UPDATE_ATTEMPTS_MAX: u32 = 10_000;
 
 /// Size of the session that a login stores.
@@ -27,9 +27,9 @@ const SESSION_BYTES: usize = 200;
 /// State shared by all clients of a run.
 pub(crate) struct RunState {
     pub(crate) plan: Plan,
-    keys: KeyChooser,
+    keys: AccountChooser,
     versions: VersionCache,
-    /// The pool of short-lived login sessions. `None`: sessions outlast the run.
+    /// The pool of short-lived login sessions. `None` if all sessions outlast the run.
     pub(crate) visits: Option<SessionPool>,
 }
 
@@ -41,7 +41,7 @@ impl RunState {
             0
         };
         RunState {
-            keys: KeyChooser::new(plan.distribution, plan.accounts),
+            keys: AccountChooser::new(plan.distribution, plan.accounts),
             versions: VersionCache::new(known as usize),
             visits: plan
                 .session_lifetime
@@ -87,8 +87,8 @@ pub(crate) struct Actor<S> {
 impl<S: Session> Actor<S> {
     pub(crate) fn new(session: S, world: Arc<RunState>, client: usize) -> Self {
         let client = client as u64;
-        // `first_new` differs between runs, so each run requests accounts in another order.
-        // Otherwise a repeated run would find all its accounts in caches.
+        // Seed with `first_new`, which differs between runs, so that each run requests accounts in
+        // a different order. Otherwise a repeated run would find all its accounts cached.
         let random = StdRng::seed_from_u64(world.plan.first_new ^ (client << 48));
         Actor {
             session,
@@ -120,7 +120,7 @@ impl<S: Session> Actor<S> {
                 self.get(operation).await.map(|()| 1)
             }
             Operation::Check => self.check_session().await.map(|()| 1),
-            Operation::Extend => self.extend().await.map(|()| 1),
+            Operation::Extend => self.extend_session().await.map(|()| 1),
             Operation::Lookup => self.lookup().await.map(|()| 1),
             Operation::LookupAbsent => {
                 let number = self.new_account_number();
@@ -173,7 +173,7 @@ impl<S: Session> Actor<S> {
                     self.session
                         .get(&id)
                         .await?
-                        .ok_or_else(|| missing_error(&id))?
+                        .ok_or_else(|| missing_account_error(&id))?
                         .version
                 }
             };
@@ -242,7 +242,7 @@ impl<S: Session> Actor<S> {
         match found {
             Some(found) if found == id => Ok(()),
             Some(found) => Err(wrong_account_error(&found, &id)),
-            None => Err(missing_error(&id)),
+            None => Err(missing_account_error(&id)),
         }
     }
 
@@ -267,16 +267,16 @@ impl<S: Session> Actor<S> {
             .world
             .session_pool()?
             .0
-            .pick_any(&mut self.random, Instant::now());
+            .pick_session(&mut self.random, Instant::now());
         let id = self.world.plan.population.id(visit.account);
         match self.session.check_session(&visit.key).await? {
             Some(found) if found == id => Ok(()),
             Some(found) => Err(wrong_account_error(&found, &id)),
-            None => Err(missing_error(&format!("a session of {id}"))),
+            None => Err(missing_account_error(&format!("a session of {id}"))),
         }
     }
 
-    async fn extend(&mut self) -> Result<(), Failure> {
+    async fn extend_session(&mut self) -> Result<(), Failure> {
         let ((visits, lifetime), began) = (self.world.session_pool()?, Instant::now());
         let Some(visit) = visits.pick_recent(&mut self.random, began) else {
             return self.login(true).await;
@@ -288,9 +288,9 @@ impl<S: Session> Actor<S> {
             lifetime,
         };
         if !self.session.extend_session(extension).await? {
-            return Err(missing_error("a session to extend"));
+            return Err(missing_account_error("a session to extend"));
         }
-        visits.extend(&visit, began);
+        visits.record_extension(&visit, began);
         Ok(())
     }
 
@@ -347,7 +347,7 @@ impl<S: Session> Actor<S> {
     }
 }
 
-/// A batched login to the account with this number. Its session gets this key.
+/// Builds a batched login to account `number`. The new session's key is made from `key`.
 pub(crate) fn new_login(population: Population, number: u64, key: u128, random: &mut StdRng) -> Login {
     let mut session_value = vec![0; SESSION_BYTES];
     random.fill(session_value.as_mut_slice());
@@ -373,7 +373,7 @@ pub(crate) async fn log_in(session: &mut impl Session, id: String, login: Login)
 
 /// Checks that the result is the requested account with its full payload. Returns its version.
 pub(crate) fn verify_account(found: Option<Found>, id: &str, payload_bytes: usize) -> Result<u64, Failure> {
-    let found = found.ok_or_else(|| missing_error(id))?;
+    let found = found.ok_or_else(|| missing_account_error(id))?;
     if found.id != id {
         return Err(wrong_account_error(&found.id, id));
     }
@@ -392,6 +392,6 @@ fn wrong_account_error(found: &str, id: &str) -> Failure {
     Failure::new(Class::WrongAnswer, what)
 }
 
-fn missing_error(id: &str) -> Failure {
+fn missing_account_error(id: &str) -> Failure {
     Failure::new(Class::Missing, format!("{id} does not exist"))
 }

@@ -177,7 +177,7 @@ impl Session for HoldfastSession {
             let request = self.sessions.slide(&self.parent, extension);
             client.slide_session(request, options).await.map(drop)
         } else {
-            let request = self.sessions.update(&self.parent, extension);
+            let request = self.sessions.update_session_request(&self.parent, extension);
             client.update_item(request, options).await.map(drop)
         };
         Ok(logins::none_if_session_ended(done).map_err(failure)?.is_some())

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use crate::timer::Timer;
 
-/// The times at which a run starts, is measured, and ends. Clones share their end.
+/// The start time, measurement start and end time of a run. The end time is shared between clones.
 #[derive(Debug, Clone)]
 pub(crate) struct RunWindow {
     /// Start of the first operation.
@@ -94,7 +94,7 @@ impl Schedule {
 
     /// The due times of the operations that should have started before the end but never did. Call
     /// this after the run.
-    pub(crate) fn never_begun(&self) -> impl Iterator<Item = Instant> + '_ {
+    pub(crate) fn unstarted_due_times(&self) -> impl Iterator<Item = Instant> + '_ {
         let first = self.next.load(Ordering::Relaxed);
         (first..)
             .map(|arrival| self.due_time(arrival))
@@ -163,7 +163,7 @@ mod tests {
         }
         // The other 50 operations never start.
         assert!(pace.next(span.end()).await.unwrap().is_none());
-        let left: Vec<Instant> = schedule.never_begun().collect();
+        let left: Vec<Instant> = schedule.unstarted_due_times().collect();
         assert_eq!((left.len(), left[0]), (50, late));
     }
 }

@@ -38,8 +38,8 @@ pub struct Profile {
     pub password_hash: String,
 }
 
-/// The owner of a realistic account. Creating one must be cheap, because each lookup needs the
-/// email.
+/// The fictional person who owns a realistic account. Generating a `Person` must be cheap, because
+/// each lookup does so to compute the email.
 pub(crate) struct Person {
     seed: u32,
     number: u64,

@@ -76,13 +76,14 @@ pub enum Stage {
 /// cache line, so that clients do not slow each other down.
 #[derive(Default)]
 #[repr(align(128))]
-struct Counters {
+struct ProgressCounters {
     done: AtomicU64,
     errors: AtomicU64,
 }
 
 /// Creates the accounts with these numbers unless they exist, as fast as the store's import allows.
-/// If the workload needs that, they also get [a first login](prepare_logins).
+/// If the workload needs accounts that have logged in before, it also [records a first
+/// login](prepare_logins) for each.
 pub async fn prepare<S: Store>(
     store: &S,
     options: &Options,
@@ -254,7 +255,7 @@ pub async fn run_traced<S: Store>(
         Load::Open { per_second } => Some(Arc::new(Schedule::new(span.clone(), per_second))),
     };
     let seconds = Arc::new(LatencyTimeline::new(span.clone()));
-    let counters: Arc<Vec<Counters>> = Arc::new((0..plan.clients).map(|_| Counters::default()).collect());
+    let counters: Arc<Vec<ProgressCounters>> = Arc::new((0..plan.clients).map(|_| ProgressCounters::default()).collect());
     let mut clients = JoinSet::new();
     for (client, (session, mut tally)) in sessions.into_iter().zip(tallies).enumerate() {
         let span = span.clone();
@@ -276,7 +277,7 @@ pub async fn run_traced<S: Store>(
         total.add(&task_result(result)??);
     }
     let mut never_begun = 0;
-    for due in schedule.iter().flat_map(|schedule| schedule.never_begun()) {
+    for due in schedule.iter().flat_map(|schedule| schedule.unstarted_due_times()) {
         total.record_never_started(due);
         never_begun += u64::from(due >= span.measured);
     }
@@ -301,7 +302,7 @@ async fn run_client<S: Session>(
     mut actor: Actor<S>,
     mut pace: Pacer,
     (span, mut tally): (RunWindow, ClientStats),
-    (counters, seconds): (&Counters, &LatencyTimeline),
+    (counters, seconds): (&ProgressCounters, &LatencyTimeline),
     trace: Option<Sender<Ended>>,
 ) -> Result<ClientStats, Failure> {
     let give_up = span.wait_past_end(END_GRACE_PERIOD);
@@ -348,7 +349,7 @@ async fn run_client<S: Session>(
 /// Reports progress until the end. Returns the CPU time of the measured part.
 async fn report_progress(
     span: &RunWindow,
-    counters: &[Counters],
+    counters: &[ProgressCounters],
     mut watch: impl FnMut(Progress),
     is_enough: impl Fn() -> bool,
 ) -> Duration {
@@ -395,7 +396,7 @@ fn build_measurement<S: Store>(
     never_begun: u64,
     cpu: Duration,
 ) -> Measurement {
-    let mut windows = total.windows().to_vec();
+    let mut windows = total.per_second_results().to_vec();
     for (second, window) in windows.iter_mut().enumerate() {
         window.p99_us = by_second.p99_us(second);
     }
@@ -423,7 +424,7 @@ fn build_measurement<S: Store>(
         minutes_p99_us: by_second.minutes_p99_us(),
         windows,
         all: total.overall_latency(),
-        operations: total.operations(),
+        operations: total.latencies_by_operation(),
         errors: total.errors().values().map(|errors| errors.count).sum(),
         errors_by_class: total.errors().clone(),
         conflicts: total.conflicts,

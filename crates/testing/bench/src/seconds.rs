@@ -13,12 +13,12 @@ use crate::pace::RunWindow;
 const SUB_BUCKET_BITS: u32 = 4;
 /// Latencies from 2^`LATENCY_BITS` microseconds (19 hours) are all counted in the last bucket.
 const LATENCY_BITS: u32 = 36;
-const BUCKETS: usize = ((LATENCY_BITS - SUB_BUCKET_BITS + 1) << SUB_BUCKET_BITS) as usize;
+const BUCKET_COUNT: usize = ((LATENCY_BITS - SUB_BUCKET_BITS + 1) << SUB_BUCKET_BITS) as usize;
 
 /// Latencies for each second of the measurement.
 pub(crate) struct LatencyTimeline {
     span: RunWindow,
-    counts: Vec<[AtomicU32; BUCKETS]>,
+    counts: Vec<[AtomicU32; BUCKET_COUNT]>,
 }
 
 impl LatencyTimeline {
@@ -27,7 +27,7 @@ impl LatencyTimeline {
         LatencyTimeline {
             span,
             counts: (0..seconds)
-                .map(|_| [const { AtomicU32::new(0) }; BUCKETS])
+                .map(|_| [const { AtomicU32::new(0) }; BUCKET_COUNT])
                 .collect(),
         }
     }
@@ -58,18 +58,18 @@ impl LatencyTimeline {
     }
 }
 
-fn p99_us(seconds: &[[AtomicU32; BUCKETS]]) -> u64 {
+fn p99_us(seconds: &[[AtomicU32; BUCKET_COUNT]]) -> u64 {
     let count = |bucket: usize| -> u64 {
         let each = seconds
             .iter()
             .map(|counts| u64::from(counts[bucket].load(Ordering::Relaxed)));
         each.sum()
     };
-    let all: u64 = (0..BUCKETS).map(count).sum();
+    let all: u64 = (0..BUCKET_COUNT).map(count).sum();
     // The 99th percentile is the lowest value that at least 99 % of the latencies do not exceed.
     let wanted = (all * 99).div_ceil(100);
     let mut seen = 0;
-    for bucket in 0..BUCKETS {
+    for bucket in 0..BUCKET_COUNT {
         seen += count(bucket);
         if wanted > 0 && seen >= wanted {
             return bucket_midpoint(bucket);
@@ -114,7 +114,7 @@ mod tests {
         let mut last = 0;
         for value in (1..5_000).chain((1..400).map(|step| step * step * 977)) {
             let bucket = bucket_index(value);
-            assert!(bucket < BUCKETS && (value < 5_000 || bucket >= last), "{value}");
+            assert!(bucket < BUCKET_COUNT && (value < 5_000 || bucket >= last), "{value}");
             last = last.max(bucket);
             let near = bucket_midpoint(bucket) as f64 / value as f64;
             assert!(
@@ -123,7 +123,7 @@ mod tests {
                 bucket_midpoint(bucket)
             );
         }
-        assert_eq!(bucket_index(u64::MAX), BUCKETS - 1);
+        assert_eq!(bucket_index(u64::MAX), BUCKET_COUNT - 1);
     }
 
     #[test]

@@ -13,11 +13,11 @@ use rand::{RngExt, SeedableRng};
 /// The fraction of session checks that use a dormant session: one that was created before the run,
 /// and whose rows are rarely in a cache.
 const DORMANT_CHECK_RATIO: f64 = 0.1;
-/// A session is used only during this fraction of its initial lifetime, so that none expires during
-/// a request.
+/// The benchmark uses a session only during this fraction of its initial lifetime, so that no
+/// session expires during a request.
 const USABLE_LIFETIME_RATIO: f64 = 0.75;
 
-/// The session that one request presents.
+/// The login session that was chosen for one request.
 pub(crate) struct PickedSession {
     /// The number of the session's account.
     pub(crate) account: u64,
@@ -78,7 +78,7 @@ impl SessionPool {
     }
 
     /// Picks the session to check: one from before the run (dormant), or one from a recent login.
-    pub(crate) fn pick_any(&self, random: &mut StdRng, now: Instant) -> PickedSession {
+    pub(crate) fn pick_session(&self, random: &mut StdRng, now: Instant) -> PickedSession {
         let is_dormant = random.random_bool(DORMANT_CHECK_RATIO);
         let recent = (!is_dormant).then(|| self.pick_recent(random, now)).flatten();
         recent.unwrap_or_else(|| {
@@ -110,7 +110,7 @@ impl SessionPool {
     }
 
     /// Records that a session was extended by a call that began at this time.
-    pub(crate) fn extend(&self, visit: &PickedSession, began: Instant) {
+    pub(crate) fn record_extension(&self, visit: &PickedSession, began: Instant) {
         let mut recent = self.lock();
         let at = visit.login.and_then(|login| login.checked_sub(recent.forgotten));
         if let Some(made) = at.and_then(|at| recent.made.get_mut(at)) {
@@ -157,14 +157,14 @@ mod tests {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
         let (visits, mut random) = (SessionPool::new(100 * second, 7), StdRng::seed_from_u64(1));
         assert!(visits.pick_recent(&mut random, start).is_none());
-        assert!(visits.pick_any(&mut random, start).account < 7);
+        assert!(visits.pick_session(&mut random, start).account < 7);
         visits.add(10, (1, 0), start);
         visits.add(11, (2, 0), start + 50 * second);
         let now = start + 80 * second;
         for _ in 0..20 {
             let visit = visits.pick_recent(&mut random, now).expect("one is young");
             assert_eq!((visit.account, visit.key.len()), (11, 64));
-            visits.extend(&visit, now);
+            visits.record_extension(&visit, now);
         }
         assert_eq!(
             [99, 101, 179, 181].map(|at| visits.live_count(start + at * second)),

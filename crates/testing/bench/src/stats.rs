@@ -92,8 +92,8 @@ impl ClientStats {
             window.slowest_us = window.slowest_us.max(latency_us);
         }
         match result {
-            Ok(_) if operation.writes() => self.writes.mark(at),
-            Ok(_) => self.reads.mark(at),
+            Ok(_) if operation.is_write() => self.writes.record_success(at),
+            Ok(_) => self.reads.record_success(at),
             Err(failure) => self.record_failure(failure),
         }
     }
@@ -160,7 +160,7 @@ impl ClientStats {
     }
 
     /// Latencies of the operations that occurred.
-    pub(crate) fn operations(&self) -> BTreeMap<String, Latency> {
+    pub(crate) fn latencies_by_operation(&self) -> BTreeMap<String, Latency> {
         Operation::ALL
             .iter()
             .zip(&self.latencies)
@@ -175,7 +175,7 @@ impl ClientStats {
     }
 
     /// Results for each second of the measurement. The last one may be shorter.
-    pub(crate) fn windows(&self) -> &[Window] {
+    pub(crate) fn per_second_results(&self) -> &[Window] {
         let seconds = (self.span.end() - self.span.measured).as_secs_f64().ceil() as usize;
         &self.windows[..seconds]
     }
@@ -235,7 +235,7 @@ struct SuccessBitmap {
 }
 
 impl SuccessBitmap {
-    fn mark(&mut self, at: Duration) {
+    fn record_success(&mut self, at: Duration) {
         let millis = at.as_millis() as usize;
         let word = millis / 64;
         if word >= self.words.len() {
@@ -299,7 +299,7 @@ mod tests {
         let all = tally.overall_latency();
         assert_eq!(all.count, 3);
         assert!((499_000..501_000).contains(&all.max_us), "{all:?}");
-        let done: Vec<u64> = tally.windows().iter().map(|window| window.done).collect();
+        let done: Vec<u64> = tally.per_second_results().iter().map(|window| window.done).collect();
         assert_eq!(
             done,
             [2, 0],
@@ -314,7 +314,7 @@ mod tests {
         tally.preallocate(&[Operation::Get]);
         tally.set_window(span.clone());
         assert_eq!((tally.overall_latency().count, tally.start_delays()), (0, None));
-        assert!(tally.operations().is_empty());
+        assert!(tally.latencies_by_operation().is_empty());
         let at = |ms| span.start + millis(ms);
         tally.record_operation(Operation::Get, at(1_000), at(1_010), &Ok(1));
         assert!(
@@ -339,14 +339,14 @@ mod tests {
         other.conflicts = 3;
         one.add(&other);
         assert_eq!(one.overall_latency().count, 4);
-        assert_eq!(one.operations()["get"].count, 2);
-        assert!((30_000..30_100).contains(&one.operations()["get"].max_us));
+        assert_eq!(one.latencies_by_operation()["get"].count, 2);
+        assert!((30_000..30_100).contains(&one.latencies_by_operation()["get"].max_us));
         let errors = &one.errors()[&Class::Unavailable];
         assert_eq!(
             (errors.count, errors.first.as_str(), one.conflicts),
             (2, "first", 3)
         );
-        let windows = one.windows();
+        let windows = one.per_second_results();
         assert_eq!((windows[0].done, windows[1].done, windows[1].errors), (1, 1, 2));
     }
 
@@ -355,7 +355,7 @@ mod tests {
         let whole = millis(1_000);
         let gap = |marks: &[u64]| {
             let mut moments = SuccessBitmap::default();
-            marks.iter().for_each(|at| moments.mark(millis(*at)));
+            marks.iter().for_each(|at| moments.record_success(millis(*at)));
             moments.longest_gap(whole)
         };
         assert_eq!(gap(&[]), None);

@@ -59,7 +59,7 @@ const DAILY_MIX: [(Operation, u32); 6] = [
     (Operation::SignUp, 2),
 ];
 
-fn pick_daily_operation(random: &mut StdRng) -> Operation {
+fn pick_from_daily_mix(random: &mut StdRng) -> Operation {
     let mut left = random.random_range(0..DAILY_MIX.iter().map(|(_, count)| count).sum::<u32>());
     let chosen = DAILY_MIX.into_iter().find(|(_, count)| {
         let is_chosen = left < *count;
@@ -145,7 +145,7 @@ impl Operation {
 
     /// Whether the operation changes data. The longest time without a success is measured
     /// separately for such operations and for reads.
-    pub(crate) fn writes(self) -> bool {
+    pub(crate) fn is_write(self) -> bool {
         matches!(
             self,
             Operation::Create
@@ -222,8 +222,8 @@ impl Workload {
             Workload::Login => &[Operation::Login],
             Workload::GatheredLogin => &[Operation::GatheredLogin],
             Workload::GatheredLoginRecord => &[Operation::GatheredLoginRecord],
-            // The operations that are rare in this mix are omitted, so their histograms are
-            // allocated on demand.
+            // The rare operations of this workload are not listed, so their histograms are not
+            // preallocated.
             Workload::Day => &[
                 Operation::Check,
                 Operation::Extend,
@@ -253,7 +253,7 @@ impl Workload {
             Workload::Login => Operation::Login,
             Workload::GatheredLogin => Operation::GatheredLogin,
             Workload::GatheredLoginRecord => Operation::GatheredLoginRecord,
-            Workload::Day => pick_daily_operation(random),
+            Workload::Day => pick_from_daily_mix(random),
         }
     }
 }
@@ -275,33 +275,33 @@ pub enum Distribution {
 
 /// Chooses accounts at random.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum KeyChooser {
+pub(crate) enum AccountChooser {
     Uniform { accounts: u64 },
     Zipf { ranks: Zipf<f64> },
     Skewed { accounts: u64 },
 }
 
-impl KeyChooser {
+impl AccountChooser {
     /// Chooses from the accounts `0..accounts`. There must be at least one.
     pub(crate) fn new(distribution: Distribution, accounts: u64) -> Self {
         match distribution {
-            Distribution::Uniform => KeyChooser::Uniform { accounts },
-            Distribution::Skewed => KeyChooser::Skewed { accounts },
-            Distribution::Zipf => KeyChooser::Zipf {
+            Distribution::Uniform => AccountChooser::Uniform { accounts },
+            Distribution::Skewed => AccountChooser::Skewed { accounts },
+            Distribution::Zipf => AccountChooser::Zipf {
                 ranks: Zipf::new(accounts as f64, 0.99)
                     .expect("there is at least one account, and the exponent is positive"),
             },
         }
     }
 
-    /// The number of the next account. Low numbers are the most popular, but their ids are
-    /// scattered.
+    /// Picks the number of the next account to request. Low numbers are the most popular, but their
+    /// account IDs are spread over the key space.
     pub(crate) fn next(&self, random: &mut StdRng) -> u64 {
         match self {
-            KeyChooser::Uniform { accounts } => random.random_range(0..*accounts),
-            KeyChooser::Skewed { accounts } => (*accounts as f64 * random.random::<f64>().powi(2)) as u64,
-            // Ranks start at 1.
-            KeyChooser::Zipf { ranks } => ranks.sample(random) as u64 - 1,
+            AccountChooser::Uniform { accounts } => random.random_range(0..*accounts),
+            AccountChooser::Skewed { accounts } => (*accounts as f64 * random.random::<f64>().powi(2)) as u64,
+            // Subtract 1, because Zipf ranks start at 1 and account numbers at 0.
+            AccountChooser::Zipf { ranks } => ranks.sample(random) as u64 - 1,
         }
     }
 }
@@ -313,7 +313,7 @@ mod tests {
     use super::*;
 
     fn draw_counts(distribution: Distribution, accounts: u64, draws: usize) -> Vec<u64> {
-        let keys = KeyChooser::new(distribution, accounts);
+        let keys = AccountChooser::new(distribution, accounts);
         let mut random = StdRng::seed_from_u64(1);
         let mut counts = vec![0; accounts as usize];
         for _ in 0..draws {

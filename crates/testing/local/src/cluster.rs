@@ -20,7 +20,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout of one `holdfast` command. It is short, because a wait can be interrupted only
 /// between commands.
-const ATTEMPT_TIMEOUT: &str = "3s";
+const COMMAND_TIMEOUT: &str = "3s";
 
 /// Time limit for the last node to join the others, or to stop because they reject it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,7 +93,7 @@ impl LocalCluster {
         for node in self.nodes() {
             let path = node.config();
             if !path.exists() {
-                fs::write(&path, configuration::render(node.id, base_port, cluster_id))
+                fs::write(&path, configuration::render_node_config(node.id, base_port, cluster_id))
                     .map_err(|why| LocalError::io(format!("cannot write {}", path.display()), why))?;
             }
         }
@@ -181,11 +181,11 @@ impl LocalCluster {
                 home: self.home.clone(),
             });
         }
-        // The cluster responds with two of three nodes, so also wait until the status shows no
-        // alarm, which means that the third has joined. A timeout is no error: the user sees the
-        // alarm.
+        // The cluster already responds with two of its three nodes. So also wait until the status
+        // shows no alarm, which means that the third node has joined. A timeout is not an error,
+        // because the user sees the alarm.
         self.wait_while_nodes_run(JOIN_TIMEOUT, interrupted, || {
-            self.run(binary, &["cluster", "status", "--timeout", ATTEMPT_TIMEOUT])
+            self.run(binary, &["cluster", "status", "--timeout", COMMAND_TIMEOUT])
                 .is_ok_and(|status| !String::from_utf8_lossy(&status.stdout).contains("ALARM"))
         })?;
         Ok(())
@@ -214,7 +214,7 @@ impl LocalCluster {
     }
 
     fn read_first_account(&self, binary: &Path) -> Result<(), String> {
-        let read = ["account", "get", FIRST_ACCOUNT, "--timeout", ATTEMPT_TIMEOUT];
+        let read = ["account", "get", FIRST_ACCOUNT, "--timeout", COMMAND_TIMEOUT];
         if self.run(binary, &read)?.status.success() {
             return Ok(());
         }
@@ -228,7 +228,7 @@ impl LocalCluster {
             "--email",
             "ada@example.com",
             "--timeout",
-            ATTEMPT_TIMEOUT,
+            COMMAND_TIMEOUT,
         ];
         let created = self.run(binary, &create)?;
         if created.status.success() {
@@ -238,7 +238,8 @@ impl LocalCluster {
         }
     }
 
-    /// Runs a `holdfast` command, and returns it with its output, as a terminal shows them.
+    /// Runs a `holdfast` command. Returns the command line followed by its output, as a terminal
+    /// shows them.
     pub fn transcript(&self, binary: &Path, arguments: &[&str]) -> Result<String, String> {
         let output = self.run(binary, arguments)?;
         if !output.status.success() {
@@ -307,7 +308,7 @@ mod tests {
             LocalCluster::new(directory.path()).unwrap(),
             directory.path().join("root.key"),
         );
-        let earlier = configuration::render(1, 8100, "id");
+        let earlier = configuration::render_node_config(1, 8100, "id");
         fs::write(cluster.nodes()[0].config(), &earlier).unwrap();
         cluster.lay_out(8100, "id").unwrap();
         let first = fs::read_to_string(&key).unwrap();

@@ -8,7 +8,7 @@ use crate::layout::{Endpoint, Layout};
 const HEADER_LINE: &str = "# One of three nodes on this machine, without certificates.";
 
 /// The configuration file of a node. Its paths are relative to the cluster's directory.
-pub(crate) fn render(node: u64, base_port: u16, cluster_id: &str) -> String {
+pub(crate) fn render_node_config(node: u64, base_port: u16, cluster_id: &str) -> String {
     let data_dir = format!("node{node}");
     let sections = Layout::new(base_port, cluster_id).configuration(node, Path::new(&data_dir), true);
     format!(
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn addresses_are_read_back_from_the_configuration() {
-        let text = render(2, 7100, "id");
+        let text = render_node_config(2, 7100, "id");
         assert!(is_generated(&text));
         let found = Endpoint::ALL.map(|endpoint| find_address(&text, endpoint).unwrap());
         let expected = ["7102", "7202", "7302", "7402"].map(|port| format!("127.0.0.1:{port}"));

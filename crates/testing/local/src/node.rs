@@ -145,7 +145,8 @@ impl LocalNode {
         }
     }
 
-    /// The error for a node that has ended unexpectedly, with the end of its log.
+    /// Builds the error for a node that has exited unexpectedly. It includes the last lines of the
+    /// node's log.
     pub fn ended(&self) -> LocalError {
         LocalError::NodeEnded {
             node: self.id,

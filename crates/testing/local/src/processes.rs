@@ -37,7 +37,7 @@ impl Processes {
     /// The process id of a node.
     pub fn pid(&self, node: u64) -> Result<u32, LocalError> {
         let child = self.children.get(&node);
-        child.map(Child::id).ok_or_else(|| not_running(node))
+        child.map(Child::id).ok_or_else(|| not_running_error(node))
     }
 
     /// Sends a signal, such as `TERM`, to a node.
@@ -69,7 +69,7 @@ impl Processes {
     /// Sends SIGKILL to a node, and waits until it has ended.
     pub fn kill(&mut self, node: u64) -> Result<(), LocalError> {
         let child = self.children.remove(&node);
-        let mut child = child.ok_or_else(|| not_running(node))?;
+        let mut child = child.ok_or_else(|| not_running_error(node))?;
         let killed = child.kill().and_then(|()| child.wait().map(drop));
         killed.map_err(|why| LocalError::io(format!("cannot kill node {node}"), why))
     }
@@ -91,7 +91,7 @@ impl Drop for Processes {
     }
 }
 
-fn not_running(node: u64) -> LocalError {
+fn not_running_error(node: u64) -> LocalError {
     LocalError::io(format!("node {node} is not running"), ErrorKind::NotFound.into())
 }
 

@@ -72,7 +72,7 @@ pub fn reached(name: &'static str) {
 #[inline(always)]
 pub async fn crash_point(name: &'static str) {
     #[cfg(madsim)]
-    if simulated::cuts_power_at(name) {
+    if simulated::run_crash_hook(name) {
         std::future::pending::<()>().await;
     }
     #[cfg(not(madsim))]
@@ -83,7 +83,7 @@ pub async fn crash_point(name: &'static str) {
 #[inline(always)]
 pub fn unlucky(name: &'static str) -> bool {
     #[cfg(madsim)]
-    return simulated::is_unlucky(name);
+    return simulated::should_inject_fault(name);
     #[cfg(not(madsim))]
     {
         let _ = name;

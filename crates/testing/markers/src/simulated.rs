@@ -8,14 +8,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// returns `true`.
 pub type CrashHook = Box<dyn FnMut(&'static str) -> bool + Send>;
 
-/// Decides whether [`unlucky!`](crate::unlucky!) is true for this name, this time.
+/// A callback that decides whether the fault injection point [`unlucky!`](crate::unlucky!) with
+/// this name returns `true` this time.
 pub type FaultInjectionHook = Box<dyn FnMut(&'static str) -> bool + Send>;
 
 static REACHED_COUNTS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 static CRASH_HOOK: Mutex<Option<CrashHook>> = Mutex::new(None);
-static LUCK_HOOK: Mutex<Option<FaultInjectionHook>> = Mutex::new(None);
+static FAULT_INJECTION_HOOK: Mutex<Option<FaultInjectionHook>> = Mutex::new(None);
 #[cfg(feature = "planted")]
-static PLANTED: Mutex<Option<String>> = Mutex::new(None);
+static PLANTED_BUG: Mutex<Option<String>> = Mutex::new(None);
 
 /// Sets the hook that decides whether a node loses power at a crash point.
 pub fn set_crash_hook(hook: CrashHook) {
@@ -25,7 +26,7 @@ pub fn set_crash_hook(hook: CrashHook) {
 /// Sets the hook that decides when [`unlucky!`](crate::unlucky!) is true. Without a hook,
 /// `unlucky!` is always `false`.
 pub fn set_fault_injection_hook(hook: FaultInjectionHook) {
-    *lock(&LUCK_HOOK) = Some(hook);
+    *lock(&FAULT_INJECTION_HOOK) = Some(hook);
 }
 
 /// How often each branch marker and crash point has been reached so far, and how often each
@@ -37,19 +38,19 @@ pub fn counts() -> BTreeMap<&'static str, u64> {
 /// Enables the deliberate bug with this name for the rest of this process.
 #[cfg(feature = "planted")]
 pub fn plant(name: &str) {
-    *lock(&PLANTED) = Some(name.to_owned());
+    *lock(&PLANTED_BUG) = Some(name.to_owned());
 }
 
 #[cfg(feature = "planted")]
 pub(crate) fn is_planted(name: &str) -> bool {
-    lock(&PLANTED).as_deref() == Some(name)
+    lock(&PLANTED_BUG).as_deref() == Some(name)
 }
 
 pub(crate) fn count_reached(name: &'static str) {
     *lock(&REACHED_COUNTS).entry(name).or_default() += 1;
 }
 
-pub(crate) fn cuts_power_at(name: &'static str) -> bool {
+pub(crate) fn run_crash_hook(name: &'static str) -> bool {
     count_reached(name);
     // The hook is taken out of the mutex while it runs, because the hook itself may reach another
     // crash point.
@@ -61,8 +62,8 @@ pub(crate) fn cuts_power_at(name: &'static str) -> bool {
     cut
 }
 
-pub(crate) fn is_unlucky(name: &'static str) -> bool {
-    let unlucky = lock(&LUCK_HOOK).as_mut().is_some_and(|hook| hook(name));
+pub(crate) fn should_inject_fault(name: &'static str) -> bool {
+    let unlucky = lock(&FAULT_INJECTION_HOOK).as_mut().is_some_and(|hook| hook(name));
     if unlucky {
         count_reached(name);
     }

@@ -9,15 +9,15 @@ const fn real_or_simulated<T: Copy>(real: T, simulated: T) -> T {
     if cfg!(madsim) { simulated } else { real }
 }
 
-/// Maximum number of items in one step of a scan or of expiry. It is small, because other writes
-/// wait for the step.
+/// Maximum number of items that a background scan or expiry handles in one step. It is small,
+/// because other writes wait for the step.
 pub const STEP_ITEMS_MAX: usize = real_or_simulated(128, 2);
 
 /// Maximum number of rows that one step of a realm's purge reads.
 pub const PURGE_ROWS_MAX: usize = real_or_simulated(512, 8);
 
-/// Maximum number of rows that one step reads while deleting free text about erased people from the
-/// change log and the audit log.
+/// Maximum number of rows read in one step of redaction, which deletes free text about erased
+/// people from the change log and the audit log.
 pub const REDACTION_ROWS_MAX: usize = real_or_simulated(512, 64);
 
 /// Maximum number of rows that one step of the re-encryption scan reads.
@@ -26,24 +26,24 @@ pub const VISIT_ROWS_MAX: usize = real_or_simulated(4_096, 32);
 /// Maximum number of rows that one step of the re-encryption scan writes.
 pub const VISIT_WRITES_MAX: usize = real_or_simulated(128, 4);
 
-/// Maximum number of hash slots in which the cache of hot rows tracks writes. Each takes 8 bytes.
-/// The simulation has few, so that keys collide.
+/// Maximum number of hash slots that the cache of hot rows uses to track writes. Each slot takes 8
+/// bytes. The simulation has few slots, so that keys collide.
 pub const HOT_ROW_MARKS_MAX: usize = real_or_simulated(1 << 24, 1 << 8);
 
-/// The size above which a node's stored data counts as large. Sending less as a snapshot takes only
-/// seconds.
+/// The size above which a node's stored data counts as large. A snapshot of smaller data takes only
+/// seconds to send.
 pub const LARGE_STATE_BYTES: u64 = real_or_simulated(1 << 30, 0);
 
-/// Maximum number of entries in a file of the erasure ledger. It also roughly limits how many
-/// entries are verified each time the ledger is copied.
+/// Maximum number of entries in one file of the erasure ledger (the record of erasures). This also
+/// roughly limits how many entries are verified each time the ledger is copied.
 pub const LEDGER_FILE_ENTRIES: u64 = real_or_simulated(50_000, 2);
 
 /// The number of accounts that one step of a background job writes, as `(base, [min, max])`. `base`
 /// is scaled by the number of concurrent steps that the CPU budget allows, then clamped.
 pub const STEP_ACCOUNTS: (f64, [usize; 2]) = real_or_simulated((96.0, [16, 256]), (6.0, [2, 256]));
 
-/// While other log entries are in progress, a new entry is proposed only once it has this many
-/// requests. An entry's fixed cost on all members is about that of ten requests.
+/// The minimum number of requests in a new log entry while earlier entries are still in progress.
+/// Small entries are wasteful: an entry's fixed cost on all members is about that of ten requests.
 pub const PIPELINED_ENTRY_REQUESTS_MIN: usize = real_or_simulated(32, 1);
 
 /// Maximum number of items that an import commits as one batch (a job).
@@ -58,7 +58,7 @@ pub const CLOCK_JUMP_IGNORED_FOR: Duration = Duration::from_secs(real_or_simulat
 /// How long NTP gets to correct the clocks after a start, in milliseconds.
 pub const TIME_SERVER_WAIT_MS: u64 = real_or_simulated(900_000, 60_000);
 
-/// The progress of the scan of the archived log is saved after this many files.
+/// A scan of the archived log saves its progress each time it has read this many files.
 pub const EXAMINED_FILES: usize = real_or_simulated(1_000, 2);
 
 /// When a session's idle timeout is renewed, the account's last-use time (for retention rules) is

@@ -131,7 +131,7 @@ impl Proxy {
     /// Closes all connections, including stalled ones.
     pub async fn cut(&self) {
         for task in self.abort_connections() {
-            // Ignore how the connection's task has ended.
+            // Ignore the task's result: the connection only has to be closed.
             drop(task.await);
         }
     }

@@ -36,7 +36,8 @@ pub(crate) async fn check_restore(applied: u64) -> Result<(), String> {
     if let Some(problem) = backups.iter().find_map(|backup| backup.problem.clone()) {
         return Err(problem);
     }
-    // There may be no full backup, because every attempt to make one may have been interrupted.
+    // Having no full backup is not a violation, because faults may have interrupted every backup
+    // attempt.
     let Some(manifest) = backups.pop().and_then(|backup| backup.manifest) else {
         return Ok(());
     };

@@ -25,7 +25,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::config::{Configuration, Disk, Fault, IdentityPart, Regions};
 use crate::fail_stop::FailStopJudge;
 use crate::faults::{ArmedFaults, Links, NetworkSlowdowns};
-use crate::suspects::SuspectJudge;
+use crate::suspects::DivergenceJudge;
 use crate::{privacy, trace};
 
 mod clock;
@@ -66,13 +66,14 @@ pub struct Cluster {
     /// See [`Configuration::upgrade_final_after_s`].
     upgrade_final_after_s: Option<u64>,
     has_root_key: bool,
-    /// The number of voters that the cluster maintains automatically. 0: it does not change the
-    /// voters.
+    /// The number of voters that the cluster maintains automatically. `0` means that the cluster
+    /// never changes its voters by itself.
     voters_kept: u64,
     /// Whether a node with an empty disk may rejoin the cluster automatically.
     rebuilds_empty: bool,
     regions: Option<Regions>,
-    /// The settings of a long life (a run through several restored clusters). `None` in other runs.
+    /// The extra settings of a run in which the cluster is repeatedly lost and restored. `None` in
+    /// other runs.
     succession: Option<LifeSettings>,
     /// The id of the first node of each cluster that a restore or a recovery has created.
     restored_nodes: Mutex<Vec<NodeId>>,
@@ -85,7 +86,7 @@ pub struct Cluster {
     slowdowns: NetworkSlowdowns,
     armed: ArmedFaults,
     fail_stop: Arc<FailStopJudge>,
-    suspects: SuspectJudge,
+    suspects: DivergenceJudge,
     /// Called for every crash point that a node passes.
     crash_hook: OnceLock<CrashPointHook>,
     change: Mutex<MembershipChanges>,
@@ -128,7 +129,7 @@ impl Cluster {
             slowdowns: NetworkSlowdowns::without_faults(&configuration.network),
             armed: ArmedFaults::default(),
             fail_stop: Arc::default(),
-            suspects: SuspectJudge::default(),
+            suspects: DivergenceJudge::default(),
             crash_hook: OnceLock::new(),
             change: Mutex::default(),
             ended,
@@ -147,10 +148,10 @@ impl Cluster {
     /// `config.node.id`.
     pub fn add_machine(&self, config: Config) {
         let disk = self.new_disk(config.node.id, 0);
-        self.add_machine_with(config, disk);
+        self.add_machine_with_disk(config, disk);
     }
 
-    fn add_machine_with(&self, mut config: Config, disk: FaultyDisk) {
+    fn add_machine_with_disk(&self, mut config: Config, disk: FaultyDisk) {
         let id = config.node.id;
         if let Some(after_s) = self.upgrade_final_after_s {
             config.automation.finalize_upgrade_after_s = after_s;
@@ -162,7 +163,7 @@ impl Cluster {
         }
         config.automation.rebuild_empty = self.rebuilds_empty;
         self.configure_zone(&mut config);
-        self.configure_for_life(&mut config);
+        self.configure_for_restore_run(&mut config);
         let inside = Arc::new(ProcessContext {
             id,
             disks: Mutex::new(vec![disk]),
@@ -182,7 +183,7 @@ impl Cluster {
                 misnamed: None,
             }),
         });
-        inside.watch_disk();
+        inside.install_disk_callbacks();
         let process = Arc::clone(&inside);
         let host = self
             .handle
@@ -195,7 +196,8 @@ impl Cluster {
         lock(&self.machines).insert(id, Arc::new(Machine { id, host, inside }));
     }
 
-    /// An empty disk for a machine that has lost `lost` disks before.
+    /// Creates an empty disk for a machine. `lost` is the number of disks that the machine has lost
+    /// before.
     pub(crate) fn new_disk(&self, id: NodeId, lost: u64) -> FaultyDisk {
         let seed = self.seed.wrapping_mul(31).wrapping_add(id);
         let disk = FaultyDisk::new(seed.wrapping_add(lost << 32));
@@ -215,7 +217,7 @@ impl Cluster {
         let machine = self.machine(id);
         self.fail_stop.record_exit(id, self.incarnation(id), disk.last());
         lock(&machine.inside.disks).push(disk);
-        machine.inside.watch_disk();
+        machine.inside.install_disk_callbacks();
     }
 
     /// All disks that a node has had, the current one last.
@@ -223,8 +225,8 @@ impl Cluster {
         lock(&self.machine(id).inside.disks).clone()
     }
 
-    /// A machine of another cluster, and the configuration of a node on that machine, which wrongly
-    /// lists two members of this cluster as initial members.
+    /// Adds a machine that belongs to another cluster. Returns it with a node configuration that
+    /// wrongly lists two members of this cluster as initial members.
     pub(crate) fn add_foreign_machine(&self) -> (MachineHandle, Config) {
         let host = self.add_client_machine("stranger");
         let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 1, lock(&self.outsiders).len() as u8));
@@ -247,19 +249,19 @@ impl Cluster {
     }
 
     /// Ends all processes on a machine that is not a node.
-    pub(crate) fn switch_off_non_node(&self, outsider: &MachineHandle) {
+    pub(crate) fn switch_off_outside_machine(&self, outsider: &MachineHandle) {
         self.handle.kill(outsider.id());
     }
 
     /// Adds a machine for a node that will join later, under the next unused id. Returns the id.
     pub fn add_machine_for_joining(&self) -> NodeId {
-        let id = self.next_id();
+        let id = self.next_unused_node_id();
         self.add_machine(node_config(id, Vec::new()));
         id
     }
 
-    fn next_id(&self) -> NodeId {
-        self.ids().last().map_or(1, |last| last + 1)
+    fn next_unused_node_id(&self) -> NodeId {
+        self.all_node_ids().last().map_or(1, |last| last + 1)
     }
 
     /// Adds a machine that is not a node, for example one for clients.
@@ -286,7 +288,7 @@ impl Cluster {
     }
 
     /// The latency and message loss that apply to all network links.
-    pub(crate) fn slowdowns(&self) -> &NetworkSlowdowns {
+    pub(crate) fn network_slowdowns(&self) -> &NetworkSlowdowns {
         &self.slowdowns
     }
 
@@ -296,12 +298,12 @@ impl Cluster {
     }
 
     /// The checker which verifies that a node stops after its disk has failed.
-    pub(crate) fn fail_stop(&self) -> &Arc<FailStopJudge> {
+    pub(crate) fn fail_stop_judge(&self) -> &Arc<FailStopJudge> {
         &self.fail_stop
     }
 
     /// The checker for nodes whose state differs from that of other replicas.
-    pub(crate) fn suspects(&self) -> &SuspectJudge {
+    pub(crate) fn divergence_judge(&self) -> &DivergenceJudge {
         &self.suspects
     }
 
@@ -319,9 +321,9 @@ impl Cluster {
         }
     }
 
-    /// The ids of all machines, including those whose nodes were removed. A machine is identified
-    /// by the first id that its node had.
-    pub fn ids(&self) -> Vec<NodeId> {
+    /// The IDs of all nodes, including removed ones. A node that has rejoined under a new ID is
+    /// listed under its first ID, which identifies its machine.
+    pub fn all_node_ids(&self) -> Vec<NodeId> {
         lock(&self.machines).keys().copied().collect()
     }
 
@@ -330,8 +332,8 @@ impl Cluster {
         self.machine(id).inside.state().running.clone()
     }
 
-    /// How often a node was started. The number identifies the node's current process, which may
-    /// have lost the in-memory state of earlier processes.
+    /// How often the node has been started. This number identifies the node's current process,
+    /// which may have lost the in-memory state of earlier processes.
     pub fn incarnation(&self, id: NodeId) -> u64 {
         self.machine(id).inside.state().incarnation
     }
@@ -371,28 +373,28 @@ impl Cluster {
 
     /// The configuration of an operator's client that knows all nodes of this cluster.
     pub fn client_config(&self) -> ClientConfig {
-        client_config(&self.ids())
+        client_config(&self.all_node_ids())
     }
 
     /// A client for operators. It knows all nodes except those that are switched off permanently.
     /// The initial members alone would not do, because all of them may have been replaced. The
     /// client batches its account calls.
     pub(crate) fn operators_client(&self) -> Client {
-        let ids = self.ids();
-        let there = self.unretired_ids();
+        let ids = self.all_node_ids();
+        let there = self.active_node_ids();
         let config = client_config(if there.is_empty() { &ids } else { &there });
         Client::connect(config)
             .expect("the simulated addresses are well formed")
             .gathering()
     }
 
-    /// Waits until the node tries to write while its engine accepts no writes.
+    /// Waits until the node attempts a write while its storage engine is stalled.
     pub(crate) async fn wait_blocked_write(&self, id: NodeId) {
         self.machine(id).inside.write_blocked.notified().await;
     }
 
-    /// Gives the node a wrong identity in its configuration from its next start on, or the right
-    /// one again if `what` is `None`.
+    /// Makes the node use a wrong cluster ID or node ID, as `what` selects, from its next start on.
+    /// `None` restores the correct IDs.
     pub(crate) fn set_wrong_identity(&self, id: NodeId, what: Option<IdentityPart>) {
         self.machine(id).inside.state().misnamed = what;
     }

@@ -40,7 +40,7 @@ pub fn main() -> ExitCode {
         Action::Planted => run_planted_bugs(&options),
         Action::Pairs => run_determinism_check(&options),
         Action::Regressions => run_regressions(&options),
-        Action::Ledger => show_ledger(&options),
+        Action::Ledger => show_campaign_totals(&options),
         Action::Help => {
             print!("{}", Options::command().render_long_help());
             Ok(true)
@@ -235,14 +235,14 @@ fn run_swarm(options: &Options) -> Result<bool, ErrorMessage> {
         ..defaults
     };
     let swarm = swarm::run_and_save(&plan, |so_far| match &ledger {
-        Some((path, ledger)) => ledger.with_session(so_far).save(path),
+        Some((path, ledger)) => ledger.with_batch_results(so_far).save(path),
         None => Ok(()),
     })?;
     println!("\nseeds {} to {}", plan.first, swarm.next - 1);
     print!("{}", swarm.totals);
     let mut all: Totals = swarm.totals.clone();
     if let Some((path, ledger)) = &ledger {
-        let ledger = ledger.with_session(&swarm);
+        let ledger = ledger.with_batch_results(&swarm);
         ledger.save(path)?;
         all = ledger.totals();
         println!("\ntotals of the ledger, {} sessions:", ledger.sittings.len());
@@ -255,14 +255,14 @@ fn run_swarm(options: &Options) -> Result<bool, ErrorMessage> {
     for run in &swarm.failures {
         swarm::print_failure(run);
     }
-    // The rate of operations is measured in the safety phase (clients work under faults). Long-life
-    // runs have no such phase, so their rate is not checked.
+    // Do not check the operation rate of runs that restore lost clusters (`--lives`). The rate is
+    // measured in the phase in which clients work under faults, and those runs have no such phase.
     let too_few = !options.lives && swarm.totals.operations_per_second() < OPERATION_RATE_MIN;
     let busy = !(too_few && swarm.totals.runs >= RATE_CHECK_RUNS_MIN);
     if !busy {
         println!("FAILED: clients began fewer than {OPERATION_RATE_MIN} operations per simulated second");
     }
-    let decided = swarm.totals.undecided_share() <= UNDECIDED_FRACTION_MAX;
+    let decided = swarm.totals.undecided_check_fraction() <= UNDECIDED_FRACTION_MAX;
     if !decided {
         println!(
             "FAILED: the judges left more than {} % of their questions undecided",
@@ -298,7 +298,7 @@ fn run_determinism_check(options: &Options) -> Result<bool, ErrorMessage> {
     let first = options.first.unwrap_or(1);
     let count = options.count.unwrap_or(2);
     let seeds: Vec<u64> = (first..first.saturating_add(count)).collect();
-    parallel_map(&seeds, |seed| pairs::check(*seed))?;
+    parallel_map(&seeds, |seed| pairs::check_determinism(*seed))?;
     println!("{count} seeds, each run twice, with identical output");
     Ok(true)
 }
@@ -309,7 +309,7 @@ fn run_regressions(options: &Options) -> Result<bool, ErrorMessage> {
         reports: options.reports.as_deref(),
         ..RunOptions::default()
     };
-    let passed = parallel_map(&regressions::all()?, |path| {
+    let passed = parallel_map(&regressions::stored_run_paths()?, |path| {
         let summary = child::run(&RunSource::Stored(path), &how)?;
         println!("{}: {summary}", regressions::name_of(path).unwrap_or_default());
         if !summary.violations.is_empty() {
@@ -341,7 +341,7 @@ fn parallel_map<I: Sync, T: Send>(
     })
 }
 
-fn show_ledger(options: &Options) -> Result<bool, ErrorMessage> {
+fn show_campaign_totals(options: &Options) -> Result<bool, ErrorMessage> {
     let path = options
         .words
         .first()

@@ -24,24 +24,25 @@ pub type Node = u64;
 pub struct Configuration {
     /// The seed for the simulator (scheduling, latencies) and for the disks.
     pub seed: u64,
-    /// The origin of the configuration: `swarm`, or the name of a scenario.
+    /// Where the configuration came from: `swarm` if it was generated at random, or else the name
+    /// of a stored scenario.
     pub scenario: String,
     /// The number of initial members, which bootstrap the cluster: 3 to 5.
     pub nodes: u64,
     /// How long faults and clients are active, in simulated milliseconds.
     pub safety_ms: u64,
-    /// The network without faults.
+    /// The network's latency and loss while no fault is active.
     pub network: Network,
-    /// The disks without faults.
+    /// The disks' latencies while no fault is active.
     pub disk: Disk,
     /// The realm's rules that affect what clients see.
     pub realm: RealmRules,
-    /// An earlier release created the cluster, and the upgrade from it becomes final once all nodes
-    /// have run for this long without a restart, in seconds. 0: it stays unfinished. `None`: this
-    /// release created the cluster.
+    /// If set, the run simulates a cluster that an earlier release created. The upgrade becomes
+    /// final once all nodes have run for this many seconds without a restart, or never if the value
+    /// is `0`. `None` means that this release created the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_final_after_s: Option<u64>,
-    /// Whether the upgrade starts from the last release. Otherwise it starts from 0.1.0.
+    /// Whether the simulated upgrade starts from the previous release instead of release 0.1.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upgrades_from_last: bool,
     /// Whether the nodes have a root key, and so encrypt secrets.
@@ -137,7 +138,8 @@ pub struct RealmRules {
     pub deletion_grace_ms: u64,
     /// The maximum age of a request id, in milliseconds.
     pub request_window_ms: u64,
-    /// The number of failed logins in a row after which an account is restricted; 0: none.
+    /// The number of failed logins in a row after which an account is restricted. `0` means no
+    /// limit.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub login_failures_max: u32,
     /// Whether the realm has search indexes.
@@ -157,7 +159,7 @@ pub struct Workload {
     pub hot_accounts: u32,
     /// The number of accounts that are rarely used.
     pub tail_accounts: u32,
-    /// The fraction of operations on hot accounts.
+    /// The fraction of operations that go to the `hot_accounts`.
     pub hot_share: f64,
     /// The number of identifiers that all clients compete for.
     pub identifiers: u32,
@@ -180,8 +182,8 @@ pub struct Workload {
     /// Whether additional clients use credentials, codes and restrictions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub logins: bool,
-    /// Whether additional clients use session collections, whose sessions the server ends. Needs
-    /// `logins`, or a long life.
+    /// Whether additional clients use session collections, in which the server can end sessions.
+    /// This takes effect only with `logins`, or if [`Configuration::life`] is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sessions: bool,
     /// Whether additional clients use items, and other realms.
@@ -231,7 +233,7 @@ pub enum Action {
     Lookup,
     /// Read that may be stale, within a bound.
     GetStale,
-    /// Read from another node with the token of the last answer.
+    /// Read from another node, using the consistency token of the last response.
     GetWithToken,
     /// Read the list of accounts page by page, while others write.
     List,

@@ -18,10 +18,10 @@ pub fn draw(seed: u64) -> Configuration {
     }
 }
 
-/// Generates the configuration of an ordinary run, never that of a long life (a run with restores).
+/// Generates the configuration of an ordinary run, whose cluster is never lost and restored.
 pub fn draw_ordinary_run(seed: u64) -> Configuration {
-    // The simulator and the disks also draw from the seed. A different number is used here, so that
-    // their random choices do not repeat these.
+    // XOR the seed with a constant. The simulator and the disks use the same seed, and would
+    // otherwise get the same random numbers as this function.
     let mut choices = SplitMix64::new(seed ^ 0x686f_6c64_6661_7374);
     let nodes = [3, 3, 3, 4, 5, 5][choices.below(6) as usize];
     let safety_ms = 15_000 + choices.below(30_000);
@@ -29,7 +29,8 @@ pub fn draw_ordinary_run(seed: u64) -> Configuration {
     let disk = Disk {
         sync_min_us: 50 + choices.below(3_000),
         sync_jitter_us: 1 + choices.below(8_000),
-        // Derived from the seed directly, so that it does not shift the other random choices.
+        // Derive this value from the seed directly, so that it consumes no random number and leaves
+        // the other random choices unchanged.
         cold_percent: [50, 0, 20][(seed % 3) as usize],
     };
     let (mut workload, mut realm) = workload::draw(&mut choices);

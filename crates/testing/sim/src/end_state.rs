@@ -15,7 +15,7 @@ use holdfast_types::{
 
 use crate::history::{
     AccountView, Change, ChangeKind, ClaimView, EndState, SUPPORT_RESTRICTION_CODE, State,
-    has_dedicated_judge,
+    has_workload_specific_checker,
 };
 
 /// The realm that all runs use.
@@ -28,7 +28,7 @@ const SHARD: ShardId = ShardId(0);
 ///
 /// # Errors
 /// If something stored cannot be read.
-pub fn read(
+pub fn read_end_state(
     node: u64,
     view: &dyn View,
     applied: u64,
@@ -45,11 +45,11 @@ pub fn read(
         accounts: schema::account::accounts_after(view, &realm, None)
             .map(|account| Ok(account_view(account?.value)))
             .collect::<Result<_, EngineError>>()?,
-        claims: read_claims(view, &realm, identifiers)?,
+        claims: read_identifier_claims(view, &realm, identifiers)?,
         changes: schema::change::changes_from(view, SHARD, 0, 0)
             .filter(|row| {
                 !row.as_ref()
-                    .is_ok_and(|row| has_dedicated_judge(row.event.value.account.as_str()))
+                    .is_ok_and(|row| has_workload_specific_checker(row.event.value.account.as_str()))
             })
             .map(|row| {
                 let row = row?;
@@ -69,10 +69,10 @@ pub fn read(
             .map(|family| Ok((family.name().to_owned(), family_checksum(view, family)?)))
             .collect::<Result<_, EngineError>>()?,
     };
-    // The accounts of the login, item and privacy workloads do not occur in the history's
-    // operations, so they are dropped here. They are still compared between the replicas.
-    end.accounts.retain(|row| !has_dedicated_judge(&row.account));
-    end.claims.retain(|claim| !has_dedicated_judge(&claim.owner));
+    // Drop the accounts of the login, item and privacy workloads, because they do not occur in the
+    // history's operations. The comparison between replicas still covers them.
+    end.accounts.retain(|row| !has_workload_specific_checker(&row.account));
+    end.claims.retain(|claim| !has_workload_specific_checker(&claim.owner));
     Ok(end)
 }
 
@@ -88,7 +88,7 @@ fn family_checksum(view: &dyn View, family: Family) -> Result<(u64, u64), Engine
     Ok((count, hasher.finish()))
 }
 
-fn read_claims(
+fn read_identifier_claims(
     view: &dyn View,
     realm: &Realm,
     identifiers: &BTreeSet<String>,
@@ -168,7 +168,8 @@ fn account_view(account: Account) -> AccountView {
 fn change_kind(kind: StoredKind) -> ChangeKind {
     match kind {
         StoredKind::Created => ChangeKind::Created,
-        // The accounts that the general judges check never have items.
+        // `ItemsChanged` needs no kind of its own, because the accounts that are checked against
+        // the history never have items.
         StoredKind::Updated | StoredKind::ItemsChanged => ChangeKind::Updated,
         StoredKind::IdentifiersChanged => ChangeKind::IdentifiersChanged,
         StoredKind::DeletionRequested => ChangeKind::DeletionRequested,

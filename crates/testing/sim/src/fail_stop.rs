@@ -23,16 +23,18 @@ use crate::config::Node;
 use crate::judges::Violation;
 use crate::trace;
 
-/// Messages that were already being sent when the disk failed may still reach the network within
-/// this time.
+/// How long after a disk failure a node's messages are still tolerated, because they may already
+/// have been on their way out.
 const SEND_WINDOW_AFTER_FAILURE: Duration = Duration::from_millis(1);
-/// A process must end within this time after the error of its disk. Pauses do not count.
+/// The time within which a process must exit after a disk error. Time in which the process is
+/// paused does not count.
 const EXIT_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(2);
 /// The maximum number of violations that are kept.
 const VIOLATIONS_MAX: usize = 5;
-/// The services in which every answer is an acknowledgement, a vote or a result. A node with a
-/// failed disk must not give such answers. It may still tell operators and peers about itself.
-const FORBIDDEN_SERVICES: [&str; 6] = [
+/// The gRPC services that a node must not answer after its disk has failed, because each of their
+/// responses is an acknowledgement, a vote or a result. The node may still report its own status to
+/// operators and peers.
+const SERVICES_FORBIDDEN_AFTER_FAILURE: [&str; 6] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ItemService/",
     "/holdfast.v1.LifecycleService/",
@@ -40,14 +42,15 @@ const FORBIDDEN_SERVICES: [&str; 6] = [
     "/holdfast.internal.v1.ForwardService/Forward",
     "/holdfast.internal.v1.PeerService/",
 ];
-/// Crash points that a node passes just before it announces a synced log entry, a vote or a result.
+/// The crash points that a node passes just before it acknowledges a synced log entry, sends a vote
+/// or returns a result.
 const ACK_CRASH_POINTS: [&str; 3] = [
     "log.synced-not-acknowledged",
     "vote.synced-not-sent",
     "apply.written-not-answered",
 ];
 
-/// The fail-stop judge, which tracks the nodes whose disk has failed.
+/// Checks that a node stops answering and exits after its disk has failed.
 #[derive(Default)]
 pub struct FailStopJudge(Mutex<FailStopJudgeState>);
 
@@ -100,7 +103,8 @@ impl FailStopJudge {
         );
     }
 
-    /// Records that the process has ended by itself. Its last write is `written`.
+    /// Records that the process has exited by itself. `written` is the sequence number of its last
+    /// write.
     pub fn record_exit(&self, node: Node, incarnation: u64, written: Seq) {
         self.lock()
             .ended
@@ -131,7 +135,7 @@ impl FailStopJudge {
             return;
         }
         let path = overheard.path.path();
-        if !FORBIDDEN_SERVICES.iter().any(|binding| path.starts_with(binding)) {
+        if !SERVICES_FORBIDDEN_AFTER_FAILURE.iter().any(|binding| path.starts_with(binding)) {
             return;
         }
         if let Some(node) = cluster.node_on_machine(overheard.from) {
@@ -163,8 +167,9 @@ impl FailStopJudge {
         inner.report_violation(message);
     }
 
-    /// Checks that all processes whose disk failed end, and write nothing after that.
-    pub fn check_processes(&self, cluster: &Cluster) {
+    /// Checks that each process whose disk has failed exits in time, and writes nothing after its
+    /// exit.
+    pub fn check_failed_processes_exit(&self, cluster: &Cluster) {
         let mut inner = self.lock();
         let mut wrong = Vec::new();
         inner.failed.retain(|node, failed| {

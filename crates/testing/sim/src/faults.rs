@@ -38,11 +38,11 @@ pub use draw::{draw, draw_bootstrap_crash, draw_multi_step_fault, draw_regions, 
 pub(crate) use network::{Links, NetworkSlowdowns};
 pub(crate) use operators::add_voter;
 
-/// How long the fault during the bootstrap lasts. An initial member that reaches the drawn crash
-/// point in this time loses its power, and gets it back when the fault ends.
+/// How long the power cut fault during the bootstrap lasts. An initial member that reaches the
+/// chosen crash point in this time loses its power, and gets it back when the fault ends.
 const BOOTSTRAP_FAULT_DURATION: Duration = Duration::from_millis(1_500);
 
-/// What a running fault can access.
+/// The cluster and the shared results that a fault uses while it is injected.
 struct FaultContext {
     cluster: Arc<Cluster>,
     seed: u64,
@@ -54,7 +54,7 @@ struct FaultContext {
 pub struct FaultResults {
     /// The number of faults of each kind.
     pub counts: BTreeMap<String, u64>,
-    /// The violations that multi-step faults (stories) have detected.
+    /// The violations that multi-step faults have detected.
     pub violations: Vec<Violation>,
 }
 
@@ -91,7 +91,7 @@ pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> FaultR
             let run = Arc::clone(&run);
             madsim::task::spawn(async move {
                 sleep(Duration::from_millis(scheduled.at_ms)).await;
-                run.run_scheduled(number as u64, &scheduled).await;
+                run.run_scheduled_fault(number as u64, &scheduled).await;
             })
         })
         .collect();
@@ -107,15 +107,15 @@ pub async fn run(cluster: Arc<Cluster>, configuration: &Configuration) -> FaultR
 /// except those that [`AllowedLaggingMembers`] allows to stay behind.
 pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> AllowedLaggingMembers {
     trace::event("heal", &format!("ending={:?}", configuration.ending));
-    crash_points::disarm(cluster);
+    crash_points::clear_armed_faults(cluster);
     cluster.links().uncut_all();
-    cluster.slowdowns().reset();
-    for id in cluster.ids() {
-        disk::heal(cluster, id);
-        clock::heal(cluster, id);
+    cluster.network_slowdowns().reset();
+    for id in cluster.all_node_ids() {
+        disk::clear_disk_faults(cluster, id);
+        clock::reset_clock(cluster, id);
         cluster.clear_process_faults(id);
     }
-    operators::heal(cluster).await;
+    operators::finish_pending_changes(cluster).await;
     if configuration.realm.search
         && let Err(why) = workload::prepare(cluster, configuration).await
     {
@@ -142,9 +142,8 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Allo
                 cluster
                     .links()
                     .cut(cluster.machine_id(one), cluster.machine_id(other));
-                // If one end of the cut link is the leader, the other end may be unable to follow
-                // it. No third node has a reason to start an election, so either end may stay
-                // behind.
+                // Either end of the cut link may lag. If one end is the leader, the other end may
+                // be unable to follow it, and no third node has a reason to start an election.
                 vec![BTreeSet::from([one]), BTreeSet::from([other])]
             }
             _ => Vec::new(),
@@ -157,16 +156,16 @@ pub async fn heal(cluster: &Arc<Cluster>, configuration: &Configuration) -> Allo
 /// stays in effect.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct AllowedLaggingMembers {
-    /// Sets of members. The members in one of these sets may stay behind until everything is
-    /// repaired, and all others must converge. If there are no sets, all members must converge.
+    /// Alternative sets of members that may lag. All members outside one of these sets must
+    /// converge. If the list is empty, all members must converge.
     pub behind: Vec<BTreeSet<NodeId>>,
 }
 
-/// Also undoes the fault that [`heal`] left in effect, so that all members can answer the final
+/// Undoes the one fault that [`heal`] left in effect, so that all members can answer the final
 /// reads.
-pub fn heal_fully(cluster: &Arc<Cluster>) {
+pub fn heal_permanent_fault(cluster: &Arc<Cluster>) {
     cluster.links().uncut_all();
-    for id in cluster.ids() {
+    for id in cluster.all_node_ids() {
         cluster.clear_process_faults(id);
     }
 }
@@ -176,12 +175,12 @@ impl FaultContext {
         self.happened.lock()
     }
 
-    fn report(&self, judge: &str, message: String) {
+    fn report_violation(&self, judge: &str, message: String) {
         trace::event("violation", &message);
         self.results().violations.push(Violation::new(judge, message));
     }
 
-    async fn run_scheduled(&self, number: u64, scheduled: &ScheduledFault) {
+    async fn run_scheduled_fault(&self, number: u64, scheduled: &ScheduledFault) {
         let duration = Duration::from_millis(scheduled.for_ms);
         let kind = scheduled.fault.kind();
         trace::event(
@@ -260,7 +259,7 @@ impl FaultContext {
             Fault::DiskFailsAt { point, passes, how } => {
                 crash_points::fail_disk_at(self, point, *passes, *how, duration).await
             }
-            Fault::Wipe { target, told } => disk::wipe(self, *target, *told, duration).await,
+            Fault::Wipe { target, told } => disk::wipe_disk(self, *target, *told, duration).await,
             Fault::ClockOffset { target, offset_ms } => {
                 clock::offset_clock(self, *target, *offset_ms, duration).await
             }
@@ -290,7 +289,7 @@ impl FaultContext {
             Fault::LoseZone { target } => regions::lose_zone(self, *target, duration).await,
             Fault::LoseRegion { region } => regions::lose_region(self, *region, duration).await,
             Fault::IsolateRegion { region } => regions::isolate_region(self, *region, duration).await,
-            Fault::Failover => regions::failover(self, duration).await,
+            Fault::Failover => regions::kill_leader_and_check_failover(self, duration).await,
             Fault::EmptyDisk { target, told, times } => {
                 regions::wipe_disk_and_rejoin(self, *target, *told, *times).await
             }
@@ -298,13 +297,14 @@ impl FaultContext {
         }
     }
 
-    /// The node that a fault affects now, or `None` if it does not exist or has left permanently.
+    /// The node that `target` currently refers to. `None` if there is no such node, or if it has
+    /// left the cluster permanently.
     fn resolve_target(&self, target: Target) -> Option<NodeId> {
         let leader = self.cluster.leader();
         let found = match target {
-            Target::Node(id) => self.cluster.ids().contains(&id).then_some(id),
+            Target::Node(id) => self.cluster.all_node_ids().contains(&id).then_some(id),
             Target::Leader => leader,
-            Target::Replica => self.cluster.replicas().first().copied(),
+            Target::Replica => self.cluster.read_replica_ids().first().copied(),
             Target::Follower => {
                 let running = |id: &NodeId| Some(*id) != leader && self.cluster.node(*id).is_some();
                 self.cluster.voters().into_iter().find(running)

@@ -40,7 +40,7 @@ pub use self::items::{
 pub use self::lifecycle::{LifecycleChange, SUPPORT_RESTRICTION_CODE};
 pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEndTimes};
 pub use self::outcome::{
-    AccountView, ImportAction, Outcome, Output, RESTRICTING_SUFFIX, Reason, State, fingerprint_restricts,
+    AccountView, ImportAction, Outcome, Output, RESTRICTING_SUFFIX, Reason, State, is_restricting_fingerprint,
 };
 pub use self::sessions::{DeviceFact, EndScope, SessionEvent, SessionFact, SessionOrStamp};
 
@@ -49,9 +49,10 @@ pub use self::sessions::{DeviceFact, EndScope, SessionEvent, SessionFact, Sessio
 pub struct History {
     /// The operations. Their ids are unique.
     pub operations: Vec<Operation>,
-    /// What consumers received of the changes of all accounts, in the order of arrival.
+    /// The change-feed messages that consumers received, in the order of arrival.
     pub feed: Vec<FeedMessage>,
-    /// What was acknowledged about credentials, codes and restrictions, in the order of arrival.
+    /// The successful calls about credentials, verification codes and restrictions, in the order of
+    /// their responses.
     pub logins: Vec<LoginEvent>,
     /// The calls about items, in the order in which they ended.
     pub items: Vec<ItemEvent>,
@@ -59,12 +60,13 @@ pub struct History {
     pub sessions: Vec<SessionEvent>,
 }
 
-/// The id prefix of the accounts whose erasure is judged.
+/// The ID prefix of the privacy workload's accounts, whose erasure is checked.
 pub const PERSON_ID_PREFIX: &str = "person.";
 
-/// Whether an account belongs to the login, item or privacy workload. Only that workload's judge
-/// checks it. The id `-` stands for the realm, or for an account that the request does not name.
-pub fn has_dedicated_judge(account: &str) -> bool {
+/// Whether an account belongs to the login, item or privacy workload. Such an account is checked
+/// only by that workload's own checker. The ID `-` stands for the realm, or for an account that the
+/// request does not name.
+pub fn has_workload_specific_checker(account: &str) -> bool {
     [LOGIN_ACCOUNT_PREFIX, ITEM_ACCOUNT_PREFIX, PERSON_ID_PREFIX, "-"]
         .iter()
         .any(|start| account.starts_with(start))
@@ -81,10 +83,10 @@ impl History {
         Ok(lines)
     }
 
-    /// Returns a copy of the history that allows for requests being delivered twice. If the server
-    /// refused one delivery, the other may still have been executed. So a refusal becomes an
-    /// unknown outcome, unless the service stored it for retries.
-    pub fn allow_duplicates(mut self) -> Self {
+    /// Adjusts the history for a network that may deliver a request twice. If the server refused
+    /// one delivery, the other may still have been executed. So each refusal of a write becomes an
+    /// unknown outcome, unless the service stored it for retries or it is an etag mismatch.
+    pub fn allow_duplicate_delivery(mut self) -> Self {
         for operation in &mut self.operations {
             if let Outcome::DefinitelyNot(reason) = &operation.outcome
                 && operation.input.changed_account().is_some()
@@ -129,8 +131,8 @@ impl History {
 pub struct Operation {
     /// The operation's id. It is unique within the run, and starts at 1.
     pub id: u64,
-    /// The client that called. Its calls may overlap. The number helps people who read a history;
-    /// no judge uses it.
+    /// The number of the client that made the call. A client's calls may overlap. The number is
+    /// only for people who read a history, and no check uses it.
     pub client: u32,
     /// When the call began, in simulated nanoseconds since the run began.
     pub invoked: u64,
@@ -167,7 +169,7 @@ mod tests {
                 operations: vec![operation],
                 ..History::default()
             };
-            history.allow_duplicates().operations.remove(0).outcome
+            history.allow_duplicate_delivery().operations.remove(0).outcome
         };
         assert_eq!(outcome(Reason::Other("NO_LEADER".into())), Outcome::Unknown);
         assert_eq!(outcome(Reason::RequestIdExpired), Outcome::Unknown);

@@ -13,7 +13,7 @@ use holdfast_types::Family;
 ///
 /// # Errors
 /// If something stored cannot be read.
-pub(crate) fn check(view: &dyn View) -> Result<Vec<String>, EngineError> {
+pub(crate) fn find_index_inconsistencies(view: &dyn View) -> Result<Vec<String>, EngineError> {
     let mut problems = Vec::new();
     let mut expected = BTreeSet::new();
     for realm in schema::realm::all(view) {

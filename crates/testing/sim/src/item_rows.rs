@@ -24,7 +24,7 @@ use crate::privacy::keys::read_keyring;
 ///
 /// # Errors
 /// If something stored cannot be read.
-pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<String>, EngineError> {
+pub(crate) fn find_item_inconsistencies(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<String>, EngineError> {
     let (mut problems, mut realms) = (Vec::new(), BTreeSet::new());
     let ring = read_keyring(&**view)?;
     for realm in schema::realm::all(&**view) {
@@ -44,9 +44,9 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
             problems.extend(check_item_inventory(&**view, &ring, &rows, &account)?);
         }
         problems.extend(check_item_inventory(&**view, &ring, &rows, &Account::of_realm())?);
-        problems.extend(check_expiries(&ring, &rows)?);
-        problems.extend(check_sessions(&ring, &rows)?);
-        problems.extend(check_claims(&ring, &rows, log_clock)?);
+        problems.extend(check_expiry_index(&ring, &rows)?);
+        problems.extend(check_session_indexes(&ring, &rows)?);
+        problems.extend(check_unique_key_claims(&ring, &rows, log_clock)?);
         let mut callers: BTreeMap<String, Usage> = BTreeMap::new();
         for row in item::scan(&**view, &ring, realm, Scope::Realm, None) {
             let Some((key, item)) = row?.item else { continue };
@@ -64,8 +64,8 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
             usage::of_realm(&**view, realm.number)?,
             usage::of_callers(&**view, realm.number)?,
         );
-        // After an upgrade, the realm's usage counter may not exist yet. That is allowed only if
-        // the realm has no collections, because such runs have no items.
+        // After an upgrade, the realm's usage counter may not exist yet. Tolerate that only in a
+        // realm without collections, which has no items to count.
         let is_known = counted.0.is_some() || !realm.config.collections.is_empty();
         let scanned = (Some(scanned), callers);
         if is_known && counted != scanned {
@@ -99,8 +99,9 @@ fn check_item_inventory(
     let counted: BTreeMap<_, _> = tallies
         .map(|(name, tally)| (name.clone(), [tally.items, tally.deleted, tally.claimed]))
         .collect();
-    // The account's stored item counts include ended sessions until the next write. An outdated
-    // session stamp on a count marks them as ended, so each count of sessions needs a stamp.
+    // A collection's stored item count must have a session stamp exactly if it counts sessions. The
+    // count includes ended sessions until the next write, and only an outdated stamp marks them as
+    // ended.
     let is_stamped_wrongly = |(name, tally): (&String, &CollectionCounts)| {
         tally.items > 0 && tally.stamp.is_some() != rows.realm().config.has_sessions_in(name)
     };
@@ -123,7 +124,7 @@ fn check_item_inventory(
 
 /// Checks that the expiry index has an entry for each of the realm's own items that expires, and no
 /// others.
-fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, EngineError> {
+fn check_expiry_index(ring: &Keyring, rows: &RowView) -> Result<Option<String>, EngineError> {
     let (view, realm, owner) = (rows.stored(), rows.realm(), AccountId::realm());
     let index = item::inventory(view, realm, &owner)?.unwrap_or_default().expiries;
     let mut expiring = BTreeSet::new();
@@ -148,9 +149,9 @@ fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, Engi
     }))
 }
 
-/// Checks that the stored deadlines match the sessions exactly, and that each account's list of
-/// sessions to evict names only existing ones.
-fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineError> {
+/// Checks that the index of session deadlines matches the stored sessions exactly, and that each
+/// account's eviction list names only existing sessions.
+fn check_session_indexes(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
     let all =
         schema::session::session_deadlines_due_at(view, Millis(u64::MAX), None, usize::MAX)?.into_iter();
@@ -187,7 +188,7 @@ fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineE
 
 /// Checks that each item with a unique key has a claim (a row that reserves that key), and that
 /// each such claim has an item.
-fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec<String>, EngineError> {
+fn check_unique_key_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
     let (mut problems, mut explained) = (Vec::new(), BTreeSet::new());
     for row in item::scan(view, ring, realm, Scope::Realm, None) {
@@ -243,8 +244,8 @@ fn check_orphan_rows(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTre
         if !matches!(kind.owner(), Owner::Account | Owner::Realm) || EXPIRING_KINDS.contains(kind) {
             continue;
         }
-        // The offset of the realm's number in a key depends on the family. The number follows
-        // either a prefix, or the placement and slot fields.
+        // The offset of the realm's number in a key depends on the column family. The number
+        // follows either a prefix, or the key's placement and slot fields.
         let at = if matches!(
             kind.family(),
             Family::Meta | Family::Search | Family::Audit | Family::Due

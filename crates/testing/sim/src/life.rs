@@ -53,7 +53,7 @@ use crate::config::{Chapter, Configuration, Fault, Life, ScheduledFault, Target}
 use crate::judges::Violation;
 use crate::judges::person::Person;
 use crate::monitor::Monitor;
-use crate::one_run::{RECOVERY_TIMEOUT, converge};
+use crate::one_run::{RECOVERY_TIMEOUT, wait_for_convergence};
 use crate::workload::Recorder;
 use crate::workload::dice::Dice;
 use crate::workload::sessions::KnownSessions;
@@ -64,8 +64,8 @@ use crate::{faults, trace};
 const RNG_STREAM: u64 = 500;
 /// The pause between two polls of the cluster, and before a retry.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// How long clients send requests in a step of the run (a chapter) that waits for no other event.
-const CLIENT_WORK_DURATION: Duration = Duration::from_secs(3);
+/// How long the clients send requests in a test step that has no other end condition.
+const DEFAULT_WORKLOAD_DURATION: Duration = Duration::from_secs(3);
 
 /// A result, or the violation that ends the run.
 type JudgeResult<T = ()> = Result<T, Violation>;
@@ -82,8 +82,8 @@ pub(crate) struct LifeResults {
     pub(crate) violation: Option<Violation>,
 }
 
-/// The state that all parts of a long life (a run with restores) share. These parts run in one
-/// task, on a machine that no fault affects.
+/// The state of a run in which the cluster is repeatedly lost and restored. All parts of the run
+/// share it. They run in one task, on a machine that no fault affects.
 struct LifeContext<'w> {
     cluster: &'w Arc<Cluster>,
     configuration: &'w Configuration,
@@ -93,7 +93,8 @@ struct LifeContext<'w> {
     people: RefCell<Vec<Person>>,
     /// The points in time that can be restored, oldest first.
     checkpoints: RefCell<Vec<Checkpoint>>,
-    /// The clusters and accounts for which the disks were already searched for leftover data.
+    /// The pairs of cluster and purged account for which the disks were already searched for
+    /// leftover data.
     searched: RefCell<BTreeSet<(uuid::Uuid, String)>>,
     /// Records only the events about sessions.
     recorder: Recorder,
@@ -104,8 +105,8 @@ struct LifeContext<'w> {
     results: RefCell<LifeResults>,
 }
 
-/// Runs a long life (a run through several restored clusters) on a cluster whose nodes have just
-/// started.
+/// Runs the steps of `life`, in which the cluster is repeatedly lost and restored. The cluster's
+/// nodes must have just started.
 pub(crate) async fn run(
     cluster: &Arc<Cluster>,
     configuration: &Configuration,
@@ -147,7 +148,7 @@ pub(crate) async fn run(
 
 impl LifeContext<'_> {
     async fn run_chapters(&self, life: &Life) -> JudgeResult {
-        self.run_clients_for(CLIENT_WORK_DURATION).await?;
+        self.run_clients_for(DEFAULT_WORKLOAD_DURATION).await?;
         for chapter in &life.chapters {
             self.create_unused_login_code().await?;
             self.await_member_convergence().await?;
@@ -157,7 +158,7 @@ impl LifeContext<'_> {
         }
         self.await_member_convergence().await?;
         self.await_purges().await?;
-        self.judge_all_people().await?;
+        self.check_all_people().await?;
         self.reread_sessions().await?;
         self.request_erasure_compaction().await?;
         self.await_erasures("clean", |status| status.clean_number).await?;
@@ -169,16 +170,16 @@ impl LifeContext<'_> {
         match chapter {
             Chapter::Fault { fault, for_ms } => {
                 self.request_erasure_compaction().await?;
-                self.run_clients_during(self.inject(fault.clone(), *for_ms)).await
+                self.run_clients_during(self.inject_fault(fault.clone(), *for_ms)).await
             }
             Chapter::EmptyFirstNode => {
-                let target = Target::Node(self.cluster.unretired_ids()[0]);
+                let target = Target::Node(self.cluster.active_node_ids()[0]);
                 let fault = Fault::EmptyDisk {
                     target,
                     told: false,
                     times: 1,
                 };
-                self.run_clients_during(self.inject(fault, 0)).await
+                self.run_clients_during(self.inject_fault(fault, 0)).await
             }
             Chapter::Outage { leader_stays } => {
                 self.run_clients_during(self.run_quorum_outage(*leader_stays))
@@ -193,14 +194,14 @@ impl LifeContext<'_> {
                 for_ms,
                 restarts,
             } => Box::pin(self.skew_all_clocks(*by_ms, *for_ms, *restarts)).await,
-            Chapter::Sliding => Box::pin(self.run_sliding_chapter()).await,
-            Chapter::Restore { back } => self.restore(*back).await,
+            Chapter::Sliding => Box::pin(self.run_sliding_expiry_step()).await,
+            Chapter::Restore { back } => self.restore_earlier_checkpoint(*back).await,
             Chapter::Mirror { fault, for_ms } => self.mirror_during_fault(fault, *for_ms).await,
             Chapter::Repair { fault, for_ms } => Box::pin(self.repair_during_fault(fault, *for_ms)).await,
             Chapter::Fence => Box::pin(self.replace_serving_cluster()).await,
             Chapter::Stop => Box::pin(self.replace_stopped_cluster()).await,
             Chapter::Spare => self.restore_excluding_purge().await,
-            Chapter::Recover => self.recover().await,
+            Chapter::Recover => self.recover_from_survivor().await,
         }
     }
 
@@ -227,7 +228,7 @@ impl LifeContext<'_> {
     }
 
     /// Injects a fault, and undoes it after `for_ms`.
-    async fn inject(&self, fault: Fault, for_ms: u64) -> JudgeResult {
+    async fn inject_fault(&self, fault: Fault, for_ms: u64) -> JudgeResult {
         let only_this = Configuration {
             faults: vec![ScheduledFault {
                 at_ms: 0,
@@ -252,12 +253,12 @@ impl LifeContext<'_> {
 
     /// Waits until all members have the same state, and are ready.
     async fn await_member_convergence(&self) -> JudgeResult {
-        let converged = converge(self.cluster, &[BTreeSet::new()]).await;
+        let converged = wait_for_convergence(self.cluster, &[BTreeSet::new()]).await;
         converged.map_err(|why| Violation::new("one history", why))?;
         let all_ready = async || {
             Ok(self
                 .cluster
-                .unretired_ids()
+                .active_node_ids()
                 .into_iter()
                 .all(|id| self.is_ready(id)))
         };
@@ -273,7 +274,7 @@ impl LifeContext<'_> {
     fn highest_applied_index(&self) -> u64 {
         let all = self
             .cluster
-            .unretired_ids()
+            .active_node_ids()
             .into_iter()
             .map(|id| self.applied_index(id));
         all.max().unwrap_or(0)

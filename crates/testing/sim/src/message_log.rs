@@ -13,18 +13,18 @@ use crate::fail_stop::FailStopJudge;
 use crate::trace;
 
 /// The number of messages that are kept. Most runs send fewer.
-const MESSAGES_MAX: usize = 200_000;
+const KEPT_MESSAGES_MAX: usize = 200_000;
 
 static LATEST_MESSAGES: Mutex<VecDeque<(u64, network::SentMessage)>> = Mutex::new(VecDeque::new());
 
 /// Starts recording and checking the messages on the network.
-pub(crate) fn listen(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStopJudge>) {
+pub(crate) fn start_recording(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStopJudge>) {
     let (cluster, fail_stop) = (Arc::clone(cluster), Arc::clone(fail_stop));
     network::set_listener(move |overheard| {
         fail_stop.check_message(&cluster, &overheard);
-        cluster.suspects().check_message(&cluster, &overheard);
+        cluster.divergence_judge().check_message(&cluster, &overheard);
         let mut latest = LATEST_MESSAGES.lock();
-        if latest.len() == MESSAGES_MAX {
+        if latest.len() == KEPT_MESSAGES_MAX {
             latest.pop_front();
         }
         latest.push_back((trace::now(), overheard));

@@ -40,8 +40,8 @@ const CHECKED_CRASH_POINTS: [&str; 7] = [
     "snapshot.flushed",
     "vote.synced-not-sent",
 ];
-/// How many log entries are compared at most: entries that a node has not applied yet, and entries
-/// that a new leader must have.
+/// The maximum number of log entries in one comparison. It applies to a node's unapplied entries,
+/// and to the committed entries that a new leader must have.
 const COMPARED_ENTRIES_MAX: u64 = 64;
 /// The maximum number of violations of one kind that are kept.
 const VIOLATIONS_MAX: usize = 5;
@@ -49,9 +49,9 @@ const VIOLATIONS_MAX: usize = 5;
 /// hundred runs had at most 1,100.
 const TASKS_MAX: usize = 3_000;
 
-/// The maximum number of requests on one node that wait for its log writer, and of reads that wait
-/// for their barrier. The clients and peers of a node send fewer at once, so a longer queue means
-/// that requests pile up.
+/// The maximum length of a node's queue of log writes, and of its queue of reads that wait for
+/// their read barrier. A node's clients and peers send fewer requests at once, so a longer queue
+/// means that requests pile up.
 const QUEUE_LENGTH_MAX: u64 = 500;
 
 /// The monitor's state.
@@ -60,24 +60,25 @@ struct MonitorState {
     violations: Vec<Violation>,
     /// The leader of each term.
     leaders: BTreeMap<u64, Node>,
-    /// The votes stored on the nodes' disks: (node, number of disks that the node has had, term) →
-    /// candidate.
+    /// The votes stored on the nodes' disks. Maps (node, number of disks that the node has had,
+    /// term) to the candidate.
     votes: BTreeMap<(Node, usize, u64), Node>,
     /// Leaders elected by a quorum according to the nodes' disks: term → leader.
     elected: BTreeMap<u64, Node>,
     /// Applied entries: index → term and checksum.
     entries: BTreeMap<u64, EntryId>,
-    /// Entries seen before they were applied: (index, term) → checksum.
+    /// The checksums of log entries that were seen before they were applied, by index and term.
     tails: BTreeMap<(u64, u64), u32>,
     /// The highest index that any node has applied.
     commit: u64,
-    /// The highest index applied by a node in each term. The entry was committed in that term or an
-    /// earlier one.
+    /// For each term, the highest index that a node applied during it. That entry was committed in
+    /// the same term or an earlier one.
     applied: BTreeMap<u64, u64>,
-    /// Digests of the state: applied index → digest, and the first node that had it.
+    /// For each applied index, the digest of the state and the first node that reported it.
     digests: BTreeMap<u64, ([u8; 16], Node)>,
     nodes: BTreeMap<Node, NodeState>,
-    /// The number of terms with a leader in the clusters before this one.
+    /// The number of terms that had a leader in the earlier clusters of this run, which restores
+    /// have replaced.
     earlier_elections: u64,
     checks: u64,
     most_tasks: usize,
@@ -177,9 +178,9 @@ impl MonitorState {
                 format!("{tasks} tasks are alive; no run needs more than {TASKS_MAX}"),
             );
         }
-        cluster.fail_stop().check_processes(cluster);
-        cluster.suspects().check_nodes(cluster);
-        for id in cluster.ids() {
+        cluster.fail_stop_judge().check_failed_processes_exit(cluster);
+        cluster.divergence_judge().check_nodes(cluster);
+        for id in cluster.all_node_ids() {
             self.check_node(cluster, id);
         }
     }
@@ -201,23 +202,23 @@ impl MonitorState {
         if status.fatal.is_some() || status.role == Role::Stopped {
             return;
         }
-        self.check_queues(id, &status);
-        self.check_no_replica_votes(cluster, id, &status);
+        self.check_queue_lengths(id, &status);
+        self.check_replicas_are_not_voters(cluster, id, &status);
         let (applied, state) = node.group().applied();
         let seen_applied = self.nodes.get(&id).map_or(0, |seen| seen.applied);
         let durable = cluster.disk(id).durable();
         let promised = node.group().durable_vote_term();
         self.check_term_and_index_monotonic(id, incarnation, &status, promised, applied);
         self.check_log_purge(id, &*durable);
-        // The term in Raft's status may lag slightly behind the applied entries, so the term of the
-        // node's vote counts, too.
+        // Use the term of the node's vote if it is higher, because the term in Raft's status may
+        // lag slightly behind the applied entries.
         let term = status.term.max(node.group().voted_term());
         let most = self.applied.entry(term).or_default();
         *most = applied.max(*most);
         let written = cluster.disk(id).written();
         self.check_leader(id, &status, &*written);
         self.check_vote(id, disks, &*durable);
-        if !cluster.suspects().is_damaged(id) {
+        if !cluster.divergence_judge().is_damaged(id) {
             self.check_digest(id, applied, state.digest);
         }
         // The last few entries that had already been applied are compared again, to find one that
@@ -237,10 +238,10 @@ impl MonitorState {
         self.check_durable_on_quorum(cluster, id, &status, applied);
     }
 
-    /// A read replica is never among the voters.
-    fn check_no_replica_votes(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus) {
+    /// Checks that no read replica is a voter.
+    fn check_replicas_are_not_voters(&mut self, cluster: &Cluster, id: Node, status: &GroupStatus) {
         let mut voters = status.voter_sets.iter().flatten();
-        if let Some(replica) = voters.find(|voter| cluster.is_replica(**voter)) {
+        if let Some(replica) = voters.find(|voter| cluster.is_read_replica(**voter)) {
             self.report_violation(
                 "vote",
                 format!("node {id} counts the read replica {replica} as a voter"),
@@ -250,7 +251,7 @@ impl MonitorState {
 
     /// The queues of a node must stay short: admission control limits the number of requests that
     /// can enter them.
-    fn check_queues(&mut self, id: Node, status: &GroupStatus) {
+    fn check_queue_lengths(&mut self, id: Node, status: &GroupStatus) {
         for (queue, length) in [
             ("requests wait for the log writer", status.log_requests),
             ("reads wait for their barrier", status.readers),
@@ -308,8 +309,8 @@ impl MonitorState {
         }
     }
 
-    /// The durable state must include every entry that is durably purged from the log, or a power
-    /// cut would lose it.
+    /// Checks that the durable state includes every entry that is durably purged from the log.
+    /// Otherwise a power cut would lose the entry.
     fn check_log_purge(&mut self, id: Node, durable: &dyn View) {
         let (purged, applied) = (durably_purged_index(durable), durably_applied_index(durable));
         if purged > applied && !stored::is_installing_snapshot(durable) {
@@ -355,7 +356,7 @@ impl MonitorState {
         }
     }
 
-    /// Nodes that have applied the same index have the same state.
+    /// Checks that nodes which have applied the same index have the same state digest.
     fn check_digest(&mut self, id: Node, applied: u64, digest: [u8; 16]) {
         match self.digests.get(&applied) {
             Some((first, other)) if *first != digest => {
@@ -390,7 +391,8 @@ impl MonitorState {
         }
     }
 
-    /// Entries with the same index and term are identical, whether applied or not.
+    /// Checks that log entries with the same index and term are identical on all nodes, even before
+    /// they are applied.
     fn check_unapplied_entries(&mut self, id: Node, from: u64, to: u64, disk: &dyn View) {
         for (index, entry) in read_log_entries(disk, from, to) {
             let known = self.tails.entry((index, entry.term)).or_insert(entry.checksum);
@@ -416,8 +418,8 @@ impl MonitorState {
             return;
         }
         self.commit = applied;
-        // The current membership's log entry and all later entries need a majority of its voters.
-        // Older entries are not checked, because it is no longer known which majority they needed.
+        // Check only entries from the current membership's log entry on, which need a majority of
+        // its voters. For older entries, it is no longer known which majority they needed.
         let since = status
             .membership_id
             .split_once('-')
@@ -426,7 +428,7 @@ impl MonitorState {
             return;
         }
         let leader_agrees = || {
-            cluster.ids().into_iter().any(|other| {
+            cluster.all_node_ids().into_iter().any(|other| {
                 let leader = cluster.node(other).map(|node| node.group().status());
                 leader.is_some_and(|leader| {
                     leader.role == Role::Leader

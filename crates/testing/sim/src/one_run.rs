@@ -28,7 +28,7 @@ use madsim::runtime::{Handle, Runtime};
 use tokio::time::sleep;
 use tracing::Level;
 
-pub(crate) use self::at_rest::converge;
+pub(crate) use self::at_rest::wait_for_convergence;
 use self::at_rest::{
     check_same_membership, extra_tasks, read_end_states, task_counts, wait_for_due_cleanups,
 };
@@ -47,8 +47,8 @@ use crate::{backups, faults, life, message_log, trace};
 
 /// How long the cluster may take to recover once no fault prevents it.
 pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait until no request is in progress any more, so that the cluster is at rest when
-/// its tasks are counted.
+/// How long to wait for all requests in progress to finish, so that the cluster is idle when its
+/// tasks are counted.
 const DRAIN_DURATION: Duration = Duration::from_secs(20);
 /// The maximum memory of a run in MiB: the whole cluster, all its disks, and the history. The peak
 /// over several hundred runs was 240 MiB. Exceeding the limit means that something grows without
@@ -58,11 +58,11 @@ const MEMORY_MAX_MIB: u64 = 400;
 /// tasks are normal, such as streams to former members. More than this is a leak.
 const EXTRA_TASKS_MAX: usize = 40;
 
-/// The name of the `unlucky!` injection point that makes a new cluster bootstrap as if release
-/// 0.1.0 had created it.
-const BOOTSTRAP_AT_LEVEL_1: &str = "bootstrap.at-level-1";
-/// The name of the `unlucky!` injection point that makes a new cluster bootstrap as if the last
-/// release had created it.
+/// The name of the fault injection point (`unlucky!`) that makes a new cluster bootstrap as if
+/// release 0.1.0 had created it.
+const BOOTSTRAP_AS_FIRST_RELEASE: &str = "bootstrap.at-level-1";
+/// The name of the fault injection point (`unlucky!`) that makes a new cluster bootstrap as if the
+/// previous release had created it.
 const BOOTSTRAP_AS_LAST_RELEASE: &str = "bootstrap.at-last-release";
 
 /// Runs a configuration in this process, prints its trace and its summary, and writes a report if
@@ -122,7 +122,7 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 
 /// Production code uses `unlucky!` where an unlikely but allowed event can happen. In runs with an
 /// odd seed, this makes one in four of them happen. In the others, none does.
-/// [`BOOTSTRAP_AT_LEVEL_1`] and [`BOOTSTRAP_AS_LAST_RELEASE`] are not random: the run's
+/// [`BOOTSTRAP_AS_FIRST_RELEASE`] and [`BOOTSTRAP_AS_LAST_RELEASE`] are not random: the run's
 /// configuration sets them.
 fn install_unlikely_event_hook(configuration: &Configuration) {
     let is_level_1 = configuration.starts_at_feature_level_1();
@@ -131,9 +131,9 @@ fn install_unlikely_event_hook(configuration: &Configuration) {
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_fault_injection_hook(Box::new(move |name| match name {
-        BOOTSTRAP_AT_LEVEL_1 => is_level_1,
+        BOOTSTRAP_AS_FIRST_RELEASE => is_level_1,
         BOOTSTRAP_AS_LAST_RELEASE => is_upgraded,
-        // Never interrupt backups in a long life (a run with restores). Such a run waits for each
+        // Never interrupt backups in a run that restores clusters. Such a run waits for each
         // cluster's first backup, and a retry would come only a minute later.
         "backup.interrupted" if is_life => false,
         _ => has_bad_luck && choices.below(4) == 0,
@@ -163,13 +163,13 @@ async fn simulate(configuration: Configuration, recorder: Recorder) -> Summary {
     let cluster = Cluster::start(&handle, &configuration);
     let monitor = Monitor::start(Arc::clone(&cluster));
     faults::install_crash_hook(&cluster);
-    message_log::listen(&cluster, cluster.fail_stop());
+    message_log::start_recording(&cluster, cluster.fail_stop_judge());
     if let Some(chapters) = &configuration.life {
         let lived = Box::pin(life::run(&cluster, &configuration, chapters, &monitor)).await;
         let verdict = Verdict {
             violations: [
                 Vec::from_iter(lived.violation),
-                cluster.suspects().violations(&cluster),
+                cluster.divergence_judge().violations(&cluster),
             ]
             .concat(),
             checked: lived.checked,
@@ -231,11 +231,11 @@ async fn run_phases(
             .into_iter()
             .map(|what| violation("clients", what)),
     );
-    let mut verdict = judge_history(&history, &ends, &configuration);
+    let mut verdict = check_history(&history, &ends, &configuration);
     verdict.violations.extend(wrong);
     verdict.violations.extend(people.violations());
-    verdict.violations.extend(cluster.fail_stop().violations());
-    verdict.violations.extend(cluster.suspects().violations(&cluster));
+    verdict.violations.extend(cluster.fail_stop_judge().violations());
+    verdict.violations.extend(cluster.divergence_judge().violations(&cluster));
     let mut summary = summarize(&configuration, &history, counts, observed, verdict);
     let safety = safety_from..safety_from + configuration.safety_ms * 1_000_000;
     let begun = |operation: &&Operation| safety.contains(&operation.invoked);
@@ -253,19 +253,19 @@ async fn check_after_faults(
     wrong: &mut Vec<Violation>,
 ) -> Vec<EndState> {
     let left = faults::heal(cluster, configuration).await;
-    if let Err(why) = workload::probe(cluster, recorder, RECOVERY_TIMEOUT).await {
+    if let Err(why) = workload::probe_until_serving(cluster, recorder, RECOVERY_TIMEOUT).await {
         wrong.push(violation("liveness", format!("after the faults, {why}")));
     }
     if !left.behind.is_empty()
-        && let Err(why) = converge(cluster, &left.behind).await
+        && let Err(why) = wait_for_convergence(cluster, &left.behind).await
     {
         wrong.push(violation("liveness", format!("with what stays wrong, {why}")));
     }
-    faults::heal_fully(cluster);
+    faults::heal_permanent_fault(cluster);
     let none_behind = [BTreeSet::new()];
     let mut ends = Vec::new();
     let mut at_rest = BTreeMap::new();
-    match converge(cluster, &none_behind).await {
+    match wait_for_convergence(cluster, &none_behind).await {
         Err(why) => wrong.push(violation("liveness", why)),
         Ok(()) => {
             workload::final_reads(cluster, recorder, &configuration.realm).await;
@@ -273,15 +273,15 @@ async fn check_after_faults(
             at_rest = task_counts();
         }
     }
-    for id in cluster.ids() {
+    for id in cluster.all_node_ids() {
         cluster.block_restart(id);
         cluster.cut_power(id);
     }
-    for id in cluster.ids() {
+    for id in cluster.all_node_ids() {
         cluster.unblock_restart(id);
     }
-    let zones = madsim::task::spawn(zones::judge(Arc::clone(cluster), configuration.clone()));
-    match converge(cluster, &none_behind).await {
+    let zones = madsim::task::spawn(zones::check_leader_zone(Arc::clone(cluster), configuration.clone()));
+    match wait_for_convergence(cluster, &none_behind).await {
         Err(why) => wrong.push(violation("liveness", format!("after the power cycle, {why}"))),
         Ok(()) => {
             if let Err(why) = check_same_membership(cluster) {
@@ -303,7 +303,7 @@ async fn check_after_faults(
                 wrong.push(violation("backups", why));
             }
             let fresh = task_counts();
-            people.judge_final_state(RECOVERY_TIMEOUT).await;
+            people.check_final_state(RECOVERY_TIMEOUT).await;
             let more = extra_tasks(&at_rest, &fresh);
             if more.iter().map(|(count, _)| count).sum::<usize>() > EXTRA_TASKS_MAX {
                 let message = format!("tasks at rest that freshly started nodes have not: {more:?}");
@@ -317,8 +317,8 @@ async fn check_after_faults(
     ends
 }
 
-/// Calls the judges that need the whole run.
-fn judge_history(history: &History, ends: &[EndState], configuration: &Configuration) -> Verdict {
+/// Runs the checks that need the complete history and the replicas' final states.
+fn check_history(history: &History, ends: &[EndState], configuration: &Configuration) -> Verdict {
     let rules = Rules {
         quarantine_ms: configuration.realm.quarantine_ms,
         deletion_grace_ms: configuration.realm.deletion_grace_ms,
@@ -328,7 +328,7 @@ fn judge_history(history: &History, ends: &[EndState], configuration: &Configura
     // not prove that the request had no effect.
     let doubted = configuration
         .may_duplicate_requests()
-        .then(|| history.clone().allow_duplicates());
+        .then(|| history.clone().allow_duplicate_delivery());
     let history = doubted.as_ref().unwrap_or(history);
     judges::all(history, ends, &rules)
 }

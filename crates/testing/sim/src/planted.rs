@@ -4,21 +4,22 @@
 //! production code where it would occur. It exists only in a simulated build with the feature
 //! `planted`, and only in runs that select it.
 
-/// A bug behind `holdfast_markers::planted!`.
+/// A deliberate bug in production code, which `holdfast_markers::planted!` enables to test the
+/// simulation's checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlantedBug {
     /// The bug's name in `planted!`.
     pub name: &'static str,
     /// What the code does wrong.
     pub what: &'static str,
-    /// The judges that should notice.
+    /// The names of the checks (judges) that should detect the bug.
     pub caught_by: &'static str,
     /// The faults and requests that a run needs to expose the bug.
     pub needs: &'static str,
     /// The stored run that exposes the bug, if random runs hardly ever do. Seeds then vary only its
     /// timing and its requests.
     pub scenario: Option<&'static str>,
-    /// The maximum number of seeds until a judge must notice the bug.
+    /// The maximum number of seeds that the simulation may need to detect the bug.
     pub within: u64,
 }
 

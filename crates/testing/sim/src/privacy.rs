@@ -36,32 +36,34 @@ use crate::workload::convert::duration;
 /// is found on a disk.
 pub(crate) const MARKER_PREFIX: &str = "zq9:";
 pub(crate) const REALM: &str = "realms/people";
-pub(crate) const PURPOSE: &str = "ads";
+pub(crate) const CONSENT_PURPOSE: &str = "ads";
 /// The attribute that the realm's retention rules remove.
 const EXPIRING_ATTRIBUTE: &str = "address";
 /// The pause between two polls of the cluster, and before a retry.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
-/// When an account was created, and how far the checks of its erasure have come.
+/// When a test account was created, and which checks of its erasure are done.
 #[derive(Debug, Clone)]
 struct ErasureProgress {
-    /// The log index at which the account was fully created, with its values and its purpose key.
+    /// The log index at which the account was fully created, including its values and its purpose
+    /// key (an encryption key tied to a consent).
     complete_at: u64,
-    /// An upper bound for the sequence number of the account's purge in the erasure ledger.
+    /// An upper bound for the sequence number that the account's purge has in the erasure ledger
+    /// (the numbered record of erasures).
     number: Option<u64>,
     /// Whether the disks were searched for the account's marker (a unique string in its values).
     is_checked: bool,
 }
 
-/// The person whose two accounts one test scenario (a story) creates and erases.
+/// A simulated user whose two accounts one test scenario creates and erases.
 #[derive(Debug, Clone)]
 struct DataSubject {
     person: Person,
     /// A withdrawal of consent, or a purge, that was requested for the first account and has had no
     /// answer.
     pending: Option<Effect>,
-    /// The progress of each fully created account, first account first. Only those accounts are
-    /// judged.
+    /// The erasure progress of each fully created account, in the order of the person's accounts.
+    /// Only fully created accounts are checked.
     progress: Vec<ErasureProgress>,
 }
 
@@ -78,14 +80,14 @@ impl DataSubject {
 
     /// Checks an account's erasure. Accepts the state before the unanswered request, or the state
     /// after it.
-    fn judge_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
-        let before = self.person.judge_erasure(side, is_gone, keys);
+    fn check_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
+        let before = self.person.check_erasure(side, is_gone, keys);
         let Some(deed) = &self.pending else {
             return before;
         };
         let mut after = self.person.clone();
         after.apply(FIRST_ACCOUNT, deed.clone());
-        after.judge_erasure(side, is_gone, keys).or(before)
+        after.check_erasure(side, is_gone, keys).or(before)
     }
 }
 
@@ -93,9 +95,11 @@ impl DataSubject {
 struct ExpectedState {
     /// All people, by the id of their first account.
     people: BTreeMap<String, DataSubject>,
-    /// Log indexes in the middle of the scenarios, to which the test restores go back.
+    /// The log indexes that the test restores go back to. Each lies in the middle of a test
+    /// scenario.
     moments: Vec<u64>,
-    /// The last index in `moments` at which a person who was erased later still had two accounts.
+    /// The last index in `moments` at which a person who was erased later still had two unmerged
+    /// accounts.
     before_a_merge: Option<u64>,
     violations: Vec<Violation>,
 }
@@ -113,7 +117,7 @@ pub(crate) fn account_name(id: &str) -> String {
     format!("{REALM}/accounts/{id}")
 }
 
-pub(crate) fn marker(id: &str) -> String {
+pub(crate) fn account_marker(id: &str) -> String {
     format!("{MARKER_PREFIX}{id};")
 }
 
@@ -121,7 +125,7 @@ pub(crate) fn marker(id: &str) -> String {
 macro_rules! retry_until {
     ($people:expr, $until:expr, |$client:ident, $options:ident| $attempt:expr) => {
         loop {
-            let ($client, $options) = (&$people.cluster.operators_client(), &$people.options());
+            let ($client, $options) = (&$people.cluster.operators_client(), &$people.call_options());
             match Box::pin($attempt).await {
                 Err(_) if tokio::time::Instant::now() < $until => {
                     tokio::time::sleep($crate::privacy::POLL_INTERVAL).await
@@ -146,12 +150,12 @@ impl PrivacyWorkload {
         self.notes.lock().violations.clone()
     }
 
-    fn report(&self, judge: &str, message: String) {
+    fn report_violation(&self, judge: &str, message: String) {
         trace::event("violation", &message);
         self.notes.lock().violations.push(Violation::new(judge, message));
     }
 
-    fn options(&self) -> CallOptions {
+    fn call_options(&self) -> CallOptions {
         CallOptions::deadline(Duration::from_millis(
             self.configuration.workload.deadline_ms.max(1_000),
         ))
@@ -191,7 +195,7 @@ impl PrivacyWorkload {
             );
         });
         if let Err(error) = work.await {
-            self.report(
+            self.report_violation(
                 "clients",
                 format!("the people's client ended unexpectedly: {error}"),
             );
@@ -201,8 +205,8 @@ impl PrivacyWorkload {
     /// Reads the privacy status, and checks its statements about erasures and keys.
     async fn check_status(&self) -> Result<v1::GetPrivacyStatusResponse, ClientError> {
         let (client, request) = (self.cluster.operators_client(), v1::GetPrivacyStatusRequest {});
-        let status = client.get_privacy_status(request, &self.options()).await?;
-        self.judge_keys(&status);
+        let status = client.get_privacy_status(request, &self.call_options()).await?;
+        self.check_root_key_version(&status);
         let clean = status
             .erasures
             .as_ref()
@@ -220,8 +224,8 @@ impl PrivacyWorkload {
             .iter()
             .flat_map(|id| status.members.iter().map(move |one| (id, one.node_id)))
         {
-            if let Some(place) = self.cluster.disk(member).find(marker(id).as_bytes()) {
-                self.report(
+            if let Some(place) = self.cluster.disk(member).find(account_marker(id).as_bytes()) {
+                self.report_violation(
                     "erasure",
                     format!("the purge of {id} is clean, but node {member} has it in {place}"),
                 );
@@ -231,7 +235,7 @@ impl PrivacyWorkload {
     }
 
     /// Judges the cluster once all faults are over.
-    pub(crate) async fn judge_final_state(&self, timeout: Duration) {
+    pub(crate) async fn check_final_state(&self, timeout: Duration) {
         if !self.configuration.workload.privacy {
             return;
         }
@@ -245,13 +249,13 @@ impl PrivacyWorkload {
                     .read_all_people(&address, options))?;
             }
             // Use `spawn_local`, because a restore must stay on the thread that starts it.
-            let restores = madsim::task::spawn_local(async move { Box::pin(people.judge_restores()).await });
+            let restores = madsim::task::spawn_local(async move { Box::pin(people.check_restores()).await });
             restores.await.map_err(|error| error.to_string())?
         });
         match work.await {
             Ok(Ok(())) => {}
-            Ok(Err(why)) => self.report("erasure", format!("in the end, {why}")),
-            Err(error) => self.report(
+            Ok(Err(why)) => self.report_violation("erasure", format!("in the end, {why}")),
+            Err(error) => self.report_violation(
                 "clients",
                 format!("the people's client ended unexpectedly: {error}"),
             ),
@@ -280,7 +284,7 @@ impl PrivacyWorkload {
         let mut notes = self.notes.lock();
         for subject in notes.people.values_mut() {
             for (side, progress) in subject.progress.iter_mut().enumerate() {
-                if subject.person.stage(side) == ErasureStage::Gone {
+                if subject.person.erasure_stage(side) == ErasureStage::Gone {
                     progress.number.get_or_insert(number);
                 }
             }
@@ -288,7 +292,8 @@ impl PrivacyWorkload {
         Ok(number)
     }
 
-    /// Reads all people from one node. Fails until the rules for retention have been applied.
+    /// Reads all simulated users from one node, and checks them. Returns an error until the
+    /// retention rules have removed the expired attribute.
     async fn read_all_people(&self, address: &str, options: &CallOptions) -> Result<(), String> {
         let config = ClientConfig {
             endpoints: vec![address.to_owned()],
@@ -301,14 +306,14 @@ impl PrivacyWorkload {
             if subject.is_purge_unanswered(side) {
                 continue;
             }
-            let (id, stage) = (&subject.person.ids[side], subject.person.stage(side));
+            let (id, stage) = (&subject.person.ids[side], subject.person.erasure_stage(side));
             let is_gone = stage == ErasureStage::Gone;
             let failed = |error: ClientError| format!("{id} cannot be read from {address}: {error}");
             let keys = purpose_keys(&client, id, options).await.map_err(failed)?;
             let key_ids: Vec<_> = keys.iter().map(|key| &key.id[..]).collect();
             // `is_gone` is only the model's expectation. The `get_account` call below verifies it.
-            if let Err(why) = subject.judge_erasure(side, is_gone, &key_ids) {
-                self.report("erasure", format!("on {address}, {id} {why}"));
+            if let Err(why) = subject.check_erasure(side, is_gone, &key_ids) {
+                self.report_violation("erasure", format!("on {address}, {id} {why}"));
             }
             let request = v1::GetAccountRequest {
                 name: account_name(id),
@@ -319,8 +324,8 @@ impl PrivacyWorkload {
                 found => found.map_err(failed)?.account.unwrap_or_default(),
             };
             let is_merged = !account.merged_into.is_empty();
-            if !is_merged && (is_gone || account.display_name != marker(id)) {
-                self.report("erasure", format!("{id} is {stage:?}, but reads {account:?}"));
+            if !is_merged && (is_gone || account.display_name != account_marker(id)) {
+                self.report_violation("erasure", format!("{id} is {stage:?}, but reads {account:?}"));
             }
             if account.attributes.contains_key(EXPIRING_ATTRIBUTE) {
                 // Change the realm's retention settings, because a change soon triggers a retention
@@ -343,7 +348,7 @@ async fn purpose_keys(
     let request = v1::BatchGetPurposeKeysRequest {
         parent: REALM.into(),
         names: vec![account_name(id)],
-        purpose: PURPOSE.into(),
+        purpose: CONSENT_PURPOSE.into(),
     };
     Ok(client.batch_get_purpose_keys(request, options).await?.keys)
 }
@@ -363,7 +368,7 @@ pub(crate) fn realm_with_config(
 
 async fn create_realm(client: &Client, options: &CallOptions) -> Result<(), ClientError> {
     let config = v1::RealmConfig {
-        purposes: [(PURPOSE.into(), v1::Purpose::default())].into(),
+        purposes: [(CONSENT_PURPOSE.into(), v1::Purpose::default())].into(),
         collections: [("notes".into(), v1::Collection::default())].into(),
         search_indexes: vec!["display_name".into()],
         ..Default::default()

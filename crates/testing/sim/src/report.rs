@@ -8,12 +8,14 @@ use crate::history::History;
 use crate::summary::Summary;
 
 /// The maximum number of lines from the trace, and from the messages, around the failure.
-const LINES_MAX: usize = 600;
+const CONTEXT_LINES_MAX: usize = 600;
 /// The maximum number of operations that are shown.
-const OPERATIONS_MAX: usize = 200;
-/// The longest period that is shown before and after each time of the failure, in nanoseconds.
+const SHOWN_OPERATIONS_MAX: usize = 200;
+/// The upper limit for how much time the report shows before and after each moment of the failure,
+/// in nanoseconds.
 const FAILURE_WINDOW_NS_MAX: u64 = 1_000_000_000;
-/// The shortest period that is shown before and after each time of the failure, in nanoseconds.
+/// The lower limit for how much time the report shows before and after each moment of the failure,
+/// in nanoseconds.
 const FAILURE_WINDOW_NS_MIN: u64 = 1_000_000;
 
 /// Events in the trace that show what was done to the cluster, and how it reacted.
@@ -58,11 +60,11 @@ pub fn render(
 ) -> String {
     let mut text = String::new();
     // Writing to a string does not fail.
-    let _ = write_to(&mut text, configuration, summary, history, trace, messages);
+    let _ = write_report(&mut text, configuration, summary, history, trace, messages);
     text
 }
 
-fn write_to(
+fn write_report(
     text: &mut String,
     configuration: &Configuration,
     summary: &Summary,
@@ -109,12 +111,12 @@ fn write_to(
         .operations
         .iter()
         .filter(|operation| named.contains(&operation.id))
-        .take(OPERATIONS_MAX)
+        .take(SHOWN_OPERATIONS_MAX)
     {
         let line = serde_json::to_string(operation).unwrap_or_else(|why| why.to_string());
         writeln!(text, "{line}")?;
     }
-    if named.len() > OPERATIONS_MAX {
+    if named.len() > SHOWN_OPERATIONS_MAX {
         writeln!(text, "… {} in total", named.len())?;
     }
 
@@ -144,8 +146,8 @@ fn line_event(line: &str) -> &str {
     line.split_whitespace().nth(1).unwrap_or_default()
 }
 
-/// The times of the failure: when the named operations began and ended, and when a judge reported a
-/// violation. If there are none, the end of the run.
+/// The moments that the report focuses on: the start and end of each operation in `named`, and each
+/// time a violation was reported. If there are none, the end of the run.
 fn failure_times(history: &History, named: &BTreeSet<u64>, trace: &[String]) -> BTreeSet<u64> {
     let named = history
         .operations
@@ -173,15 +175,15 @@ fn write_lines_around(text: &mut String, moments: &BTreeSet<u64>, lines: &[Strin
         moments.range(range).next().is_some()
     };
     let count = |within: u64| lines.iter().filter(|line| near(line, within)).count();
-    while within > FAILURE_WINDOW_NS_MIN && count(within) > LINES_MAX {
+    while within > FAILURE_WINDOW_NS_MIN && count(within) > CONTEXT_LINES_MAX {
         within /= 2;
     }
     writeln!(text, "({} ms before and after each moment)", within / 1_000_000)?;
     let shown = lines.iter().filter(|line| near(line, within));
-    for line in shown.take(LINES_MAX) {
+    for line in shown.take(CONTEXT_LINES_MAX) {
         writeln!(text, "{line}")?;
     }
-    let more = count(within).saturating_sub(LINES_MAX);
+    let more = count(within).saturating_sub(CONTEXT_LINES_MAX);
     if more > 0 {
         writeln!(text, "… and {more} more lines")?;
     }
@@ -221,7 +223,7 @@ mod tests {
         let moments = failure_times(&history, &named, &trace);
         let mut text = String::new();
         write_lines_around(&mut text, &moments, &trace).unwrap();
-        assert!(text.lines().count() <= LINES_MAX + 2);
+        assert!(text.lines().count() <= CONTEXT_LINES_MAX + 2);
         assert!(
             text.contains("n=4000\n") && text.contains("n=9005\n"),
             "the lines around both operations are shown"

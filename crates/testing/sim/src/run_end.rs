@@ -48,7 +48,7 @@ impl RunReporter {
         history: &History,
         panicked: Option<&Backtrace>,
     ) -> Result<bool, ErrorMessage> {
-        let lines = trace::take();
+        let lines = trace::take_lines();
         if !self.quiet {
             let configuration = toml::to_string(&self.configuration);
             println!("{}", configuration.map_err(|why| why.to_string())?);
@@ -101,7 +101,7 @@ impl RunReporter {
         // that it runs on.
         std::thread::spawn(move || {
             let mut stopwatch = Stopwatch::start(std::process::id());
-            while stopwatch.read() < timeout {
+            while stopwatch.elapsed_without_cpu_wait() < timeout {
                 std::thread::sleep(Duration::from_millis(500));
             }
             let message = format!("the run did not end within {} s of real time", timeout.as_secs());

@@ -25,7 +25,7 @@ impl Stopwatch {
 
     /// The elapsed time, minus the time spent waiting for a CPU core if the system reports that.
     /// Call it regularly, because a thread's statistics disappear when it ends.
-    pub(crate) fn read(&mut self) -> Duration {
+    pub(crate) fn elapsed_without_cpu_wait(&mut self) -> Duration {
         let threads = fs::read_dir(format!("/proc/{}/task", self.process));
         let waits = threads.into_iter().flatten().filter_map(|thread| {
             let figures = fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
@@ -53,7 +53,7 @@ mod tests {
         all.extend((0..4 * cores).map(|_| start("exec nice -n 19 sh -c 'while kill -0 $PPID; do :; done'")));
         let mut watches: Vec<_> = all.iter().map(|one| Stopwatch::start(one.id())).collect();
         std::thread::sleep(Duration::from_secs(3));
-        let times: Vec<_> = watches.iter_mut().map(Stopwatch::read).collect();
+        let times: Vec<_> = watches.iter_mut().map(Stopwatch::elapsed_without_cpu_wait).collect();
         for mut one in all {
             one.kill().unwrap();
             one.wait().unwrap();

@@ -16,7 +16,8 @@ pub const RESULT_PREFIX: &str = "RESULT ";
 pub struct Summary {
     /// The seed.
     pub seed: u64,
-    /// The origin of the run's configuration: `swarm`, or the name of a scenario.
+    /// Where the run's configuration came from: `swarm` if it was generated at random, or else the
+    /// name of a stored scenario.
     pub scenario: String,
     /// A hash of the configuration. It shows whether two runs had the same configuration.
     pub configuration: String,
@@ -37,9 +38,9 @@ pub struct Summary {
     pub faults: BTreeMap<String, u64>,
     /// How many terms had a leader.
     pub elections: u64,
-    /// Checks that the judges decided.
+    /// The number of correctness checks that reached a result.
     pub checked: u64,
-    /// Checks that the judges could not decide within their limits.
+    /// The number of correctness checks that reached their search limit without a result.
     pub undecided: u64,
     /// How often each coverage mark (such as `reached!`) and crash point was passed.
     pub reached: BTreeMap<String, u64>,
@@ -71,7 +72,7 @@ impl Summary {
 
     /// Finds and parses the line of [`to_line`](Self::to_line) in the output of a run. `None` if
     /// the run ended without one.
-    pub fn find(output: &str) -> Option<Summary> {
+    pub fn parse_from_output(output: &str) -> Option<Summary> {
         let line = output
             .lines()
             .rev()

@@ -16,12 +16,12 @@ use crate::config::Node;
 use crate::judges::Violation;
 use crate::trace;
 
-/// A suspect is a node that knows that its state differs from another node's. Within this time, a
-/// new suspect has stored that fact, and has sent its last answers and requests for votes.
-const SUSPECT_GRACE_PERIOD: Duration = Duration::from_millis(200);
+/// How long a node may keep acting after it has learned that its state differs from another node's.
+/// Within this time, it stores that fact, and sends its last responses and vote requests.
+const DIVERGENCE_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// The services that a node must not serve while it knows that its state differs from another
 /// node's.
-const FORBIDDEN_SERVICES: [&str; 7] = [
+const SERVICES_FORBIDDEN_WHEN_DIVERGED: [&str; 7] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ChangeService/",
     "/holdfast.v1.CredentialService/",
@@ -32,31 +32,31 @@ const FORBIDDEN_SERVICES: [&str; 7] = [
 ];
 /// A part of the error message with which a node stops when its state differs from that of a
 /// majority.
-const OUTVOTED_MESSAGE: &str = "differs from that of a majority";
+const DIVERGENCE_ERROR_TEXT: &str = "differs from that of a majority";
 
-/// The judge of damaged nodes and suspects (nodes that know that their state differs from another
-/// node's).
+/// Checks the behaviour of damaged nodes, and of nodes that know that their state differs from
+/// another node's.
 #[derive(Default)]
-pub(crate) struct SuspectJudge(Mutex<SuspectJudgeState>);
+pub(crate) struct DivergenceJudge(Mutex<DivergenceJudgeState>);
 
 #[derive(Default)]
-struct SuspectJudgeState {
+struct DivergenceJudgeState {
     damaged: BTreeSet<Node>,
-    suspects: BTreeMap<Node, Suspect>,
+    suspects: BTreeMap<Node, DivergentNode>,
     /// The first violation of each node.
     violations: BTreeMap<Node, Violation>,
 }
 
-struct Suspect {
+struct DivergentNode {
     since: Instant,
-    /// Whether the node has known of its state mismatch for at least [`SUSPECT_GRACE_PERIOD`].
+    /// Whether the node has known of its state mismatch for at least [`DIVERGENCE_GRACE_PERIOD`].
     is_settled: bool,
-    /// The term of the node's vote during the grace period. The node may still win an election of
-    /// that term.
+    /// The term of the node's vote in the grace period after it learned of its state mismatch. The
+    /// node may still win the election of that term.
     term: u64,
 }
 
-impl SuspectJudge {
+impl DivergenceJudge {
     /// Records that a fault has damaged the state of this node.
     pub(crate) fn record_damage(&self, node: Node) {
         self.lock().damaged.insert(node);
@@ -69,7 +69,7 @@ impl SuspectJudge {
     /// Checks all running nodes.
     pub(crate) fn check_nodes(&self, cluster: &Cluster) {
         let mut inner = self.lock();
-        for id in cluster.ids() {
+        for id in cluster.all_node_ids() {
             let Some(node) = cluster.node(id) else { continue };
             let group = node.group();
             if !group.is_suspect() {
@@ -82,14 +82,14 @@ impl SuspectJudge {
                 }
                 continue;
             }
-            let suspect = inner.suspects.entry(id).or_insert(Suspect {
+            let suspect = inner.suspects.entry(id).or_insert(DivergentNode {
                 since: Instant::now(),
                 is_settled: false,
                 term: 0,
             });
             if !suspect.is_settled {
                 suspect.term = group.voted_term();
-                suspect.is_settled = suspect.since.elapsed() >= SUSPECT_GRACE_PERIOD;
+                suspect.is_settled = suspect.since.elapsed() >= DIVERGENCE_GRACE_PERIOD;
             }
             let leadership = *group.leadership().borrow();
             if leadership.is_me && leadership.term > suspect.term {
@@ -107,12 +107,12 @@ impl SuspectJudge {
         let Some(id) = cluster.node_on_machine(overheard.from) else {
             return;
         };
-        // Ask the node again: if it is undamaged, it may have cleared the suspicion of a state
-        // mismatch since the last check.
+        // Read the node's current status, because an undamaged node may have ruled out its
+        // suspected state mismatch since the last check.
         let is_suspect = cluster.node(id).is_some_and(|node| node.group().is_suspect());
         let mut inner = self.lock();
         let is_settled = inner.suspects.get(&id).is_some_and(|suspect| suspect.is_settled);
-        if is_suspect && is_settled && FORBIDDEN_SERVICES.iter().any(|service| path.starts_with(service)) {
+        if is_suspect && is_settled && SERVICES_FORBIDDEN_WHEN_DIVERGED.iter().any(|service| path.starts_with(service)) {
             inner.report_violation(id, &format!("answered a call of {path} although it is a suspect"));
         }
     }
@@ -126,20 +126,20 @@ impl SuspectJudge {
     /// All violations of the run.
     pub(crate) fn violations(&self, cluster: &Cluster) -> Vec<Violation> {
         let mut inner = self.lock();
-        for id in cluster.ids() {
-            if was_outvoted(cluster, id) && !inner.damaged.contains(&id) {
+        for id in cluster.all_node_ids() {
+            if has_stopped_for_divergence(cluster, id) && !inner.damaged.contains(&id) {
                 inner.report_violation(id, "is undamaged, but was stopped as damaged");
             }
         }
         inner.violations.values().cloned().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, SuspectJudgeState> {
+    fn lock(&self) -> MutexGuard<'_, DivergenceJudgeState> {
         self.0.lock()
     }
 }
 
-impl SuspectJudgeState {
+impl DivergenceJudgeState {
     fn report_violation(&mut self, node: Node, what: &str) {
         self.violations.entry(node).or_insert_with(|| {
             let message = format!("node {node} {what}");
@@ -150,9 +150,9 @@ impl SuspectJudgeState {
 }
 
 /// Whether the node has stopped because its state differs from that of a majority.
-pub(crate) fn was_outvoted(cluster: &Cluster, node: Node) -> bool {
+pub(crate) fn has_stopped_for_divergence(cluster: &Cluster, node: Node) -> bool {
     cluster
         .fatal_errors(node)
         .iter()
-        .any(|(_, why)| why.contains(OUTVOTED_MESSAGE))
+        .any(|(_, why)| why.contains(DIVERGENCE_ERROR_TEXT))
 }

@@ -30,8 +30,9 @@ pub fn event(what: &str, facts: &str) {
     lines.push(format!("{:>14} {what} {facts}", now()));
 }
 
-/// Removes and returns all lines so far. They are lost if the run panicked while it added a line.
-pub fn take() -> Vec<String> {
+/// Removes and returns all trace lines so far. If the run panicked while adding a line, the trace
+/// is lost, and the result only says so.
+pub fn take_lines() -> Vec<String> {
     match LINES.try_lock() {
         Some(mut lines) => std::mem::take(&mut lines),
         None => {

@@ -1,10 +1,10 @@
 //! What clients do to a cluster, and what they see.
 //!
 //! [`draw()`] chooses a mix of actions from the seed, [`prepare()`] sets the rules of the realm and
-//! of callers, and [`run`] lets the clients work for the configured time. [`probe`] checks that the
-//! cluster serves requests again. At the end, [`catch_up`] lets the consumers of changes receive
-//! the newest one, and [`final_reads`] reads everything from every node. The [`Recorder`] collects
-//! what the clients see as a [`crate::history`].
+//! of callers, and [`run`] lets the clients work for the configured time. [`probe_until_serving`]
+//! checks that the cluster serves requests again. At the end, [`catch_up`] lets the consumers of
+//! changes receive the newest one, and [`final_reads`] reads everything from every node. The
+//! [`Recorder`] collects what the clients see as a [`crate::history`].
 //!
 //! Clients conflict on purpose. Few accounts get most of the traffic. All clients want identifiers
 //! from a small pool of email addresses, user names and phone numbers, in different spellings.
@@ -61,7 +61,7 @@ use worker::Worker;
 
 pub use consumers::catch_up;
 pub use draw::draw;
-pub use final_checks::{final_reads, probe};
+pub use final_checks::{final_reads, probe_until_serving};
 pub use items::read_items;
 pub(crate) use logins::LOGIN_FAILURES_MAX;
 pub use pool::ActionCounts;
@@ -73,7 +73,8 @@ pub use sessions::read_sessions;
 /// The number of machines that the clients run on. Each has its own links to the nodes, so a cut
 /// link affects only some of the clients.
 const CLIENT_MACHINE_COUNT: u32 = 3;
-/// How many clients read accounts when the other clients make too few calls.
+/// The number of extra clients that read accounts when the regular clients fall below the minimum
+/// call rate.
 const EXTRA_READER_COUNT: u32 = 16;
 
 /// A node and its address for clients.
@@ -87,7 +88,7 @@ struct Endpoint {
 /// The nodes whose machines have not been switched off permanently. Nodes that are down for a while
 /// are included. The list changes, because nodes join and leave during a run.
 fn endpoints_of(cluster: &Cluster) -> Vec<Endpoint> {
-    let ids = cluster.ids().into_iter().filter(|id| !cluster.is_retired(*id));
+    let ids = cluster.all_node_ids().into_iter().filter(|id| !cluster.is_retired(*id));
     ids.map(endpoint).collect()
 }
 
@@ -141,7 +142,7 @@ pub async fn run(
                 clients.push(if number <= workload.clients {
                     machine.spawn(worker.run(until))
                 } else {
-                    machine.spawn(worker.top_up_call_rate(until))
+                    machine.spawn(worker.maintain_minimum_call_rate(until))
                 });
             }
             Err(why) => recorder.record_violation(format!("client {number} could not be created: {why}")),
@@ -167,7 +168,7 @@ pub async fn run(
             Err(error) => recorder.record_violation(format!("a client ended unexpectedly: {error}")),
         }
     }
-    let tallies = pool.tallies();
+    let tallies = pool.action_counts();
     for (action, ActionCounts { tried, done }) in &tallies {
         let kind = serde_json::to_string(action).unwrap_or_default();
         trace::event("action", &format!("kind={kind} tried={tried} done={done}"));

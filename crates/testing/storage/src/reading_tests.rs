@@ -84,7 +84,8 @@ async fn a_result_is_carried_over_only_to_the_same_rows() {
         .unwrap();
     assert_eq!(runs.load(Ordering::Relaxed), 3);
 
-    // The rows are not in memory, so the result is withheld until a fetch shows them unchanged.
+    // The rows are not in memory, so the earlier result is reused only after a disk read has shown
+    // that they are unchanged.
     let same: Arc<dyn View> = engine.view().into();
     readings[0].move_to(&*same).unwrap();
     assert_eq!(readings[0].take(), None);

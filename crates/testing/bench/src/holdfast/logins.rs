@@ -22,7 +22,8 @@ const LOGIN_INTERVAL_S: i64 = 60;
 /// How many first logins one client records concurrently.
 const CONCURRENT_LOGINS: usize = 32;
 
-/// Records a first login for each of these accounts. A later login that exists is not replaced.
+/// Records a first login for each of these accounts. An account that already has a more recent
+/// login keeps it.
 pub(super) async fn record_first_logins(
     client: &Client,
     parent: &str,
@@ -52,7 +53,7 @@ pub enum Sessions {
 }
 
 impl Sessions {
-    fn collection(self) -> &'static str {
+    fn collection_id(self) -> &'static str {
         match self {
             Sessions::Plain => "bench_sessions",
             Sessions::Real => "bench_visits",
@@ -76,10 +77,10 @@ impl Sessions {
             .realm
             .unwrap_or_default();
         let collections = &mut realm.config.get_or_insert_default().collections;
-        if collections.contains_key(self.collection()) {
+        if collections.contains_key(self.collection_id()) {
             return Ok(());
         }
-        let sessions = collections.entry(self.collection().to_owned()).or_default();
+        let sessions = collections.entry(self.collection_id().to_owned()).or_default();
         sessions.sessions = (self == Sessions::Real).then_some(true);
         sessions.items_max = 100_000_000;
         sessions.default_ttl.get_or_insert_default().seconds = SESSION_TTL_S;
@@ -114,8 +115,8 @@ impl Sessions {
         Ok(id.map(|account| LoginResponseSummary { account, version }))
     }
 
-    /// The CompleteLogin request, which is the second call of a login. `None`: the account has
-    /// never logged in.
+    /// Builds the `CompleteLogin` request, which is the second call of a login. Returns `None` if
+    /// the account has never logged in.
     pub fn completion(
         self,
         mut record: v1::GetLoginRecordResponse,
@@ -123,7 +124,7 @@ impl Sessions {
     ) -> Option<v1::CompleteLoginRequest> {
         let mut time = record.activity?.last_success?.time?;
         time.seconds += LOGIN_INTERVAL_S;
-        // Only realistic accounts have a password.
+        // The password is optional, because only accounts of `Shape::Realistic` have one.
         let password = record.credentials.pop().map(|password| v1::PasswordUse {
             credential_id: password.credential_id,
             etag: password.etag,
@@ -135,7 +136,7 @@ impl Sessions {
             time: Some(time),
             password,
             session: Some(v1::LoginSession {
-                collection: self.collection().to_owned(),
+                collection: self.collection_id().to_owned(),
                 key: login.session_key,
                 session_stamp: match self {
                     Sessions::Real => record.session_stamp,
@@ -152,14 +153,14 @@ impl Sessions {
     pub fn check(self, parent: &str, key: &str) -> v1::LookupItemRequest {
         v1::LookupItemRequest {
             parent: parent.to_owned(),
-            collection: self.collection().to_owned(),
+            collection: self.collection_id().to_owned(),
             key: key.to_owned(),
             ..Default::default()
         }
     }
 
-    /// Whether the cluster supports SlideSession (sliding expiry) for these sessions. Release 0.6.0
-    /// does not, and lacks GetCollection too.
+    /// Whether the cluster supports `SlideSession` (sliding expiry) for these sessions. Release
+    /// 0.6.0 supports neither that call nor `GetCollection`.
     pub(super) async fn supports_sliding_expiry(
         self,
         client: &Client,
@@ -168,7 +169,7 @@ impl Sessions {
     ) -> Result<bool, ClientError> {
         let request = v1::GetCollectionRequest {
             parent: parent.to_owned(),
-            collection: self.collection().to_owned(),
+            collection: self.collection_id().to_owned(),
             consistency: None,
         };
         match client.get_collection(request, options).await {
@@ -180,7 +181,7 @@ impl Sessions {
     /// The request that slides the expiry of a session that was just checked.
     pub fn slide(self, parent: &str, session: Extension<'_>) -> v1::SlideSessionRequest {
         v1::SlideSessionRequest {
-            name: self.name(parent, session.account, session.key),
+            name: self.session_name(parent, session.account, session.key),
             etag: session.version.to_string(),
             check_time: Some(SystemTime::now().into()),
             ..Default::default()
@@ -188,21 +189,21 @@ impl Sessions {
     }
 
     /// The request that extends a session with UpdateItem, where SlideSession is not available.
-    pub(super) fn update(self, parent: &str, session: Extension<'_>) -> v1::UpdateItemRequest {
+    pub(super) fn update_session_request(self, parent: &str, session: Extension<'_>) -> v1::UpdateItemRequest {
         v1::UpdateItemRequest {
-            name: self.name(parent, "-", session.key),
+            name: self.session_name(parent, "-", session.key),
             ttl: session.lifetime.try_into().ok(),
             ..Default::default()
         }
     }
 
-    fn name(self, parent: &str, account: &str, key: &str) -> String {
+    fn session_name(self, parent: &str, account: &str, key: &str) -> String {
         [
             parent,
             "/accounts/",
             account,
             "/collections/",
-            self.collection(),
+            self.collection_id(),
             "/items/",
             key,
         ]
@@ -210,7 +211,7 @@ impl Sessions {
     }
 }
 
-/// Converts ITEM_NOT_FOUND, which means that the session has ended, into `None`.
+/// Converts the error `ITEM_NOT_FOUND`, which means that the session has ended, into `None`.
 pub(super) fn none_if_session_ended<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match answer {
         Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(None),

@@ -18,8 +18,8 @@ use crate::config::IdentityPart;
 use crate::fail_stop::FailStopJudge;
 use crate::trace;
 
-/// How long a process still runs after a fatal error. Any answer that it gives in this time is a
-/// violation.
+/// How long a process keeps running after a fatal error. The simulation reports any response in
+/// this time as a violation.
 const FATAL_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// A simulated machine that runs one node.
@@ -29,7 +29,7 @@ pub(super) struct Machine {
     pub(super) inside: Arc<ProcessContext>,
 }
 
-/// What the process on a machine can access.
+/// The disks, clock and other state that the node process on a simulated machine can access.
 pub(super) struct ProcessContext {
     pub(super) id: NodeId,
     /// The machine's disks. The last one is in use; the earlier ones were lost with all their data.
@@ -50,7 +50,7 @@ pub(super) struct MachineState {
     pub(super) running: Option<Arc<NodeHandle>>,
     /// Why processes on this machine ended by themselves, with their incarnations.
     pub(super) fatal: Vec<(u64, String)>,
-    /// How many faults or operators keep the process down.
+    /// The number of faults or operators that currently prevent the process from starting.
     pub(super) held_down: u32,
     /// How many faults are pausing the process now.
     pub(super) pauses: u32,
@@ -81,8 +81,9 @@ impl ProcessContext {
         lock(&self.state)
     }
 
-    /// Reports the errors of the disk to the fail-stop judge, and signals when a write is blocked.
-    pub(super) fn watch_disk(self: &Arc<Self>) {
+    /// Installs the disk's callbacks. They report disk errors to the fail-stop checker, and signal
+    /// when a write is blocked.
+    pub(super) fn install_disk_callbacks(self: &Arc<Self>) {
         let inside = Arc::downgrade(self);
         self.disk().set_failure_callback(move |error| {
             if let Some(inside) = inside.upgrade() {
@@ -115,9 +116,9 @@ impl ProcessContext {
             match (state.misnamed, others.clone().find(|other| *other != self.id)) {
                 (Some(IdentityPart::Cluster), _) => config.cluster.id = OTHER_CLUSTER_ID,
                 (Some(IdentityPart::Node), Some(another)) => config.node.id = another,
-                // Only an initial member can be given a wrong node ID, not a node that joined
-                // later. The wrong ID would be that of another initial member, and this node's
-                // configuration lists none.
+                // Keep the node ID if no fault changes it, or if the node joined later. The wrong
+                // ID is taken from another initial member, and the configuration of a node that
+                // joined later lists none.
                 (Some(IdentityPart::Node), None) | (None, _) => {}
             }
             (config, state.incarnation)
@@ -136,10 +137,10 @@ impl ProcessContext {
                 self.state().running = Some(Arc::clone(&node));
                 tokio::select! {
                     biased;
-                    message = node.wait_fatal() => self.exit_after_grace(incarnation, message).await,
+                    message = node.wait_fatal() => self.exit_after_grace_period(incarnation, message).await,
                     () = self.stop.notified() => tokio::select! {
                         biased;
-                        message = node.wait_fatal() => self.exit_after_grace(incarnation, message).await,
+                        message = node.wait_fatal() => self.exit_after_grace_period(incarnation, message).await,
                         () = node.shutdown() => trace::event("stopped", &format!("node={id}")),
                     },
                 }
@@ -156,7 +157,7 @@ impl ProcessContext {
 
     /// Ends a process that has had a fatal error, after a grace period. The delay exposes a node
     /// that wrongly keeps answering after the error.
-    async fn exit_after_grace(&self, incarnation: u64, message: String) {
+    async fn exit_after_grace_period(&self, incarnation: u64, message: String) {
         self.record_exit(incarnation, "fatal", message);
         self.state().running = None;
         tokio::time::sleep(FATAL_GRACE_PERIOD).await;

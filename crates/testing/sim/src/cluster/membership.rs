@@ -14,22 +14,22 @@ use super::{Cluster, lock, machine_id_of_member};
 pub(crate) struct MembershipChanges {
     /// Members whose copy of the data is destroyed, or that a new node is about to replace.
     pub(crate) lost: BTreeSet<NodeId>,
-    /// Members, and the new nodes that will replace them.
+    /// Maps each member that is being replaced to the new node that replaces it.
     pub(crate) replacing: BTreeMap<NodeId, NodeId>,
     /// Members that operators have asked to remove permanently. It may be unknown whether the
     /// removal succeeded.
     pub(crate) leaving: BTreeSet<NodeId>,
     /// New nodes that are to become voters.
     pub(crate) joining: BTreeSet<NodeId>,
-    /// Members that have moved, and their new addresses, which the cluster does not know yet.
+    /// The new addresses of members that have moved. The cluster does not know these addresses yet.
     pub(crate) moving: BTreeMap<NodeId, v1::MemberAddresses>,
     /// Nodes that are switched off permanently.
     pub(super) gone: BTreeSet<NodeId>,
 }
 
 impl MembershipChanges {
-    /// The voters that are not being removed, and how many of them have lost their data or are
-    /// about to be replaced.
+    /// Returns the voters that are not being removed, and how many of those are lost (their data is
+    /// destroyed, or they are about to be replaced).
     fn count_staying_and_lost_voters(&self, voters: &[NodeId]) -> (Vec<NodeId>, usize) {
         let stays = |voter: &&NodeId| !self.leaving.contains(voter);
         let staying: Vec<_> = voters.iter().filter(stays).copied().collect();
@@ -68,8 +68,9 @@ impl Cluster {
         may && change.lost.insert(id)
     }
 
-    /// Marks a voter as leaving permanently. Returns false instead if fewer than `voters_min`
-    /// voters would remain, or if more than a minority of those are lost.
+    /// Marks a voter for permanent removal. Returns `false` instead if fewer than `voters_min`
+    /// voters would remain, or if more than a minority of the remaining voters have lost their
+    /// data.
     pub(crate) fn try_mark_leaving(&self, id: NodeId, voters_min: usize) -> bool {
         let voters = self.voters();
         let mut change = self.membership_changes();
@@ -92,7 +93,7 @@ impl Cluster {
     /// The current leader according to the nodes: the one that considers itself leader in the
     /// newest term.
     pub fn leader(&self) -> Option<NodeId> {
-        let claims = self.ids().into_iter().filter_map(|id| {
+        let claims = self.all_node_ids().into_iter().filter_map(|id| {
             let leadership = *self.node(id)?.group().leadership().borrow();
             leadership.is_me.then_some((leadership.term, id))
         });
@@ -103,7 +104,7 @@ impl Cluster {
     /// that has applied the most entries: that node may have been removed, and the remaining
     /// members may have restarted and not yet applied their logs again.
     pub(crate) fn newest_membership_status(&self) -> Option<GroupStatus> {
-        let running = self.ids().into_iter().filter_map(|id| self.node(id));
+        let running = self.all_node_ids().into_iter().filter_map(|id| self.node(id));
         running
             .map(|node| node.group().status())
             .max_by_key(|status| (membership_index(status), status.applied))
@@ -119,7 +120,7 @@ impl Cluster {
     /// The voters in the newest membership that a running node knows.
     pub fn voters(&self) -> Vec<NodeId> {
         self.newest_membership_status()
-            .map(|status| voter_machines(&status))
+            .map(|status| voter_machine_ids(&status))
             .unwrap_or_default()
     }
 
@@ -131,8 +132,8 @@ impl Cluster {
     }
 }
 
-/// The machines of the members with a vote.
-fn voter_machines(status: &GroupStatus) -> Vec<NodeId> {
+/// The machine IDs of the voting members.
+fn voter_machine_ids(status: &GroupStatus) -> Vec<NodeId> {
     let voters = status
         .members
         .iter()

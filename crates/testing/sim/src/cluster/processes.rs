@@ -63,8 +63,8 @@ impl Cluster {
         self.machine(id).inside.state().held_down += 1;
     }
 
-    /// Undoes one [`block_restart`](Self::block_restart). Starts the process if no other hold
-    /// remains.
+    /// Undoes one [`block_restart`](Self::block_restart). Starts the process if nothing else blocks
+    /// its restart.
     pub fn unblock_restart(&self, id: NodeId) {
         let start = {
             let machine = self.machine(id);
@@ -77,7 +77,8 @@ impl Cluster {
         }
     }
 
-    /// Restarts the process on its disk, unless it is held down or a restart cannot help.
+    /// Restarts the process on its disk, unless its restart is blocked or its last error was
+    /// permanent.
     pub fn restart(&self, id: NodeId) {
         let machine = self.machine(id);
         {

@@ -14,7 +14,8 @@ use super::{Cluster, lock};
 /// The zones of the voters.
 pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
 
-/// The machine id of a member, which stays the same when the node returns under a new id.
+/// The ID of the machine that a member runs on. It stays the same when the node rejoins under a new
+/// node ID.
 pub(crate) fn machine_id_of_member(id: NodeId) -> NodeId {
     id % REBUILD_STEP
 }
@@ -42,11 +43,11 @@ impl Cluster {
 
     /// Adds a read replica in a remote region. The replica joins by itself. Returns its node id.
     pub(crate) fn add_replica(&self, region: usize) -> NodeId {
-        let id = self.next_id();
+        let id = self.next_unused_node_id();
         let mut config = node_config(id, Vec::new());
         config.node.read_replica = true;
         config.node.region = Some(region_name(region));
-        let seeds = self.unretired_ids().into_iter();
+        let seeds = self.active_node_ids().into_iter();
         config.cluster.join = seeds.map(|id| initial_member(id).peer).collect();
         self.add_machine(config);
         self.move_to_region(self.machine_id(id), region);
@@ -66,15 +67,15 @@ impl Cluster {
     }
 
     /// Whether a node is configured as a read replica.
-    pub(crate) fn is_replica(&self, id: NodeId) -> bool {
+    pub(crate) fn is_read_replica(&self, id: NodeId) -> bool {
         self.machine(id).inside.state().config.node.read_replica
     }
 
     /// The read replicas, whether they are members yet or not.
-    pub(crate) fn replicas(&self) -> Vec<NodeId> {
-        self.unretired_ids()
+    pub(crate) fn read_replica_ids(&self) -> Vec<NodeId> {
+        self.active_node_ids()
             .into_iter()
-            .filter(|id| self.is_replica(*id))
+            .filter(|id| self.is_read_replica(*id))
             .collect()
     }
 }

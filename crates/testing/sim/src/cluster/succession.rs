@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::settings::{CLUSTER_ID, initial_member, node_config};
 use super::{Cluster, lock};
 
-/// The settings that all nodes share in a long life (a run through several restored clusters).
+/// The settings that all nodes share in a run whose cluster is repeatedly lost and restored.
 pub(super) struct LifeSettings {
     pub(super) founds_on_command: bool,
     pub(super) log_entries: u64,
@@ -24,13 +24,13 @@ fn cluster_id_of(first: NodeId) -> Uuid {
 }
 
 impl Cluster {
-    fn first_node(&self) -> NodeId {
+    fn first_node_id(&self) -> NodeId {
         lock(&self.restored_nodes).last().copied().unwrap_or(1)
     }
 
     /// The id of the current cluster.
     pub(crate) fn id(&self) -> Uuid {
-        cluster_id_of(self.first_node())
+        cluster_id_of(self.first_node_id())
     }
 
     /// The ids of all clusters so far.
@@ -43,16 +43,16 @@ impl Cluster {
     }
 
     /// The machines that are not switched off permanently.
-    pub(crate) fn unretired_ids(&self) -> Vec<NodeId> {
-        self.ids()
+    pub(crate) fn active_node_ids(&self) -> Vec<NodeId> {
+        self.all_node_ids()
             .into_iter()
             .filter(|id| !self.is_retired(*id))
             .collect()
     }
 
-    /// Adds the settings of a long life (a run through several restored clusters) to a node's
-    /// configuration.
-    pub(super) fn configure_for_life(&self, config: &mut Config) {
+    /// Adds the [`LifeSettings`] to a node's configuration. Only runs whose cluster is repeatedly
+    /// lost and restored have them.
+    pub(super) fn configure_for_restore_run(&self, config: &mut Config) {
         let Some(succession) = &self.succession else {
             return;
         };
@@ -62,7 +62,7 @@ impl Cluster {
         if succession.founds_on_command {
             config.cluster.found = Found::OnCommand;
         }
-        let first = self.first_node();
+        let first = self.first_node_id();
         if first > 1 {
             let others = (first..first + succession.voters).filter(|id| *id != config.node.id);
             config.cluster.join = others.map(|id| initial_member(id).peer).collect();
@@ -71,7 +71,7 @@ impl Cluster {
 
     /// The ID and the first node of the cluster that the next restore creates.
     pub(crate) fn next_cluster(&self) -> NewCluster {
-        let first = initial_member(self.next_id());
+        let first = initial_member(self.next_unused_node_id());
         NewCluster {
             cluster_id: ClusterId(cluster_id_of(first.id)),
             node_id: first.id,
@@ -87,10 +87,10 @@ impl Cluster {
     /// Starts the first node of the [`next_cluster`](Self::next_cluster) on a disk with the
     /// restored state.
     pub(crate) fn start_next_cluster(&self, disk: FaultyDisk) {
-        let id = self.next_id();
+        let id = self.next_unused_node_id();
         lock(&self.restored_nodes).push(id);
         let has_old_file = self.succession.as_ref().is_some_and(|one| !one.founds_on_command);
         let founders = Vec::from_iter(has_old_file.then(|| initial_member(id)));
-        self.add_machine_with(node_config(id, founders), disk);
+        self.add_machine_with_disk(node_config(id, founders), disk);
     }
 }

@@ -25,7 +25,7 @@ pub enum Target {
 pub enum Fault {
     /// Network: two groups cannot reach each other.
     Partition {
-        /// One side. All other nodes are on the other side.
+        /// The nodes on one side of the partition. All other nodes are on the other side.
         side: Vec<Node>,
         /// Whether only messages that leave `side` are lost.
         one_way: bool,
@@ -43,7 +43,8 @@ pub enum Fault {
     Bridge {
         /// The node that reaches all others.
         over: Node,
-        /// One side, without the node `over`. The remaining nodes are on the other side.
+        /// The nodes on one side of the partition, without the bridge node `over`. The remaining
+        /// nodes are on the other side.
         side: Vec<Node>,
     },
     /// Network: random links fail and recover, each in one direction.
@@ -71,7 +72,7 @@ pub enum Fault {
         /// The node that the fault affects.
         target: Target,
     },
-    /// Network: clients' requests do not reach a node, although it communicates with the other
+    /// Network: a node receives no requests from clients, but still communicates with the other
     /// nodes.
     LoseRequests {
         /// The node that the fault affects.
@@ -103,7 +104,7 @@ pub enum Fault {
         /// Time between two resets, in milliseconds.
         every_ms: u64,
     },
-    /// Process: killed. Everything written is kept, because the machine stays on.
+    /// Process: the node is killed. Everything written is kept, because the machine stays on.
     Kill {
         /// The node that the fault affects.
         target: Target,
@@ -127,22 +128,22 @@ pub enum Fault {
         /// The node that the fault affects.
         target: Target,
     },
-    /// Process: killed repeatedly.
+    /// Process: the node is killed repeatedly.
     RestartStorm {
         /// The node that the fault affects.
         target: Target,
         /// Time between two kills, in milliseconds.
         every_ms: u64,
     },
-    /// Process: paused for a while, then resumed.
+    /// Process: the node is paused for a while, then resumed.
     Pause {
         /// The node that the fault affects.
         target: Target,
     },
     /// Process and disk: all nodes lose power at the same moment.
     Blackout,
-    /// Process: down until the others have purged the log entries it needs, so that it needs a
-    /// snapshot.
+    /// Process: the node stays down until the others have purged the log entries that it needs, so
+    /// that it must get a snapshot.
     LongAbsence {
         /// The node that the fault affects.
         target: Target,
@@ -188,7 +189,7 @@ pub enum Fault {
         /// The node that the fault affects.
         target: Target,
     },
-    /// Disk: full until the fault ends.
+    /// Disk: the node's disk is full until the fault ends.
     Full {
         /// The node that the fault affects.
         target: Target,
@@ -207,11 +208,11 @@ pub enum Fault {
     Wipe {
         /// The node that the fault affects.
         target: Target,
-        /// Whether the node can reach the other nodes at its start. The other nodes then tell it
-        /// that its id is already in use.
+        /// Whether the wiped node can reach the other nodes when it starts. If so, they tell it
+        /// that its ID is already in use.
         told: bool,
     },
-    /// Clock: jumps by an offset, and back when the fault ends.
+    /// Clock: the node's clock jumps by an offset, and jumps back when the fault ends.
     ClockOffset {
         /// The node that the fault affects.
         target: Target,
@@ -278,12 +279,13 @@ pub enum Fault {
     /// Operator: a node of another cluster is started with members of this cluster among its
     /// initial members.
     Stranger,
-    /// Multi-step fault: a node's state is damaged, with valid checksums, while a minority of the
-    /// voters is down. Those voters return when the fault ends.
+    /// Multi-step fault: a node's data is corrupted in a way that checksums cannot detect, while a
+    /// minority of the voters is down. Those voters return when the fault ends.
     WrongState {
         /// The damaged node.
         target: Target,
-        /// Whether the running nodes lose power in between, so that there is no leader.
+        /// Whether the running nodes also lose power before the absent voters return, so that there
+        /// is no leader.
         restart: bool,
     },
     /// Multi-step fault: the link to a new node pauses while that node receives a snapshot.
@@ -297,7 +299,7 @@ pub enum Fault {
     PromoteReplica,
     /// Regions: all machines of a zone lose power.
     LoseZone {
-        /// A node of the zone.
+        /// A node in the zone that loses power.
         target: Target,
     },
     /// Regions: all nodes of a far region lose power.
@@ -429,7 +431,8 @@ pub enum IdentityPart {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DamagedPart {
-    /// The synced part of the engine's own log. The engine finds the damage when it is opened.
+    /// The synced part of the storage engine's write-ahead log. The engine finds the damage when it
+    /// is opened.
     Mark,
     /// An entry of the Raft log.
     Log,

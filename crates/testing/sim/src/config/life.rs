@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Fault;
 
-/// One in this many seeds gives a long life (a run with restores). The number is odd, so that such
-/// runs have both odd and even seeds.
+/// One in this many seeds gives a run in which the cluster is lost and restored. The interval is
+/// odd, so that both odd and even seeds give such runs.
 const LONG_LIFE_SEED_INTERVAL: u64 = 11;
 
 /// A long life: a run in which the same simulated users work on a cluster, and then on the clusters
@@ -18,8 +18,8 @@ pub struct Life {
     /// configuration files of release 0.3.0, in which a restored node lists itself as the only
     /// initial member.
     pub founds_on_command: bool,
-    /// The nodes' `history.log_entries`. It decides whether a member that is behind gets entries or
-    /// a snapshot.
+    /// The nodes' setting `history.log_entries`. It decides whether a lagging member catches up
+    /// from log entries or from a snapshot.
     pub log_entries: u64,
     /// The steps (chapters) of the run, in order.
     pub chapters: Vec<Chapter>,
@@ -44,22 +44,22 @@ pub enum Chapter {
         /// How long the fault lasts, in milliseconds.
         for_ms: u64,
     },
-    /// A faulty batch job is stopped, and its accounts are repaired by writes with etags during a
-    /// fault.
+    /// An operator stops a faulty batch job. Then, while a fault is active, the affected accounts
+    /// are repaired with writes that are conditional on etags.
     Repair {
         /// The fault to inject.
         fault: Fault,
         /// How long the fault lasts, in milliseconds.
         for_ms: u64,
     },
-    /// The realm mirrors another database, whose changes are copied during a fault.
+    /// The realm mirrors another database, and copies its changes while a fault is active.
     Mirror {
         /// The fault to inject.
         fault: Fault,
         /// How long the fault lasts, in milliseconds.
         for_ms: u64,
     },
-    /// The cluster's first node loses its disk, and reaches no other node at its start.
+    /// The cluster's first node loses its disk, and cannot reach any other node when it restarts.
     EmptyFirstNode,
     /// A session expires while there is no quorum.
     Outage {
@@ -75,8 +75,8 @@ pub enum Chapter {
         /// Whether all nodes are powered off when the clocks jump, so that no node sees the jump.
         restarts: bool,
     },
-    /// Users only use their sessions, which extends (slides) their expiry. Meanwhile, a dry run of
-    /// the retention rules lists the inactive accounts.
+    /// Users do nothing but use their sessions, which extends each session's expiry. Meanwhile, a
+    /// dry run of the retention rules lists the inactive accounts.
     Sliding,
     /// A read replica must get 3 MB over a slow link.
     SlowLink {
@@ -85,21 +85,23 @@ pub enum Chapter {
         /// Whether the replica is new. Otherwise it is an existing one that was partitioned.
         is_new: bool,
     },
-    /// All nodes are lost. The state at the start of an earlier chapter is restored, and the new
-    /// cluster grows.
+    /// All nodes are lost. The state at the start of an earlier step of the run is restored, and
+    /// nodes are added to the new cluster.
     Restore {
-        /// How many chapters the restore goes back. That chapter may belong to an earlier cluster.
+        /// How many steps (chapters) of the run the restore goes back. The restored state may be
+        /// that of an earlier cluster.
         back: usize,
     },
-    /// A restore replaces the cluster while it serves, and fences it against writes. Then the fence
-    /// is lifted.
+    /// A restore replaces a cluster that is still serving, and fences the old cluster (blocks its
+    /// writes). Then the fence is lifted.
     Fence,
-    /// The nodes shut down cleanly, and a restore replaces the cluster. Then the fence is lifted.
+    /// The nodes shut down cleanly, and a restore replaces the cluster. Then the fence that blocks
+    /// the old cluster's writes is lifted.
     Stop,
-    /// An account is deleted by mistake, and purged. A restore excludes that purge from being
-    /// re-applied.
+    /// An account is deleted by mistake, and purged. A restore brings it back, because the operator
+    /// excludes it from the purges that are re-applied.
     Spare,
-    /// A member is cut off, and later the others are lost. A new cluster is recovered from that
-    /// member's disk, and the new cluster grows.
+    /// One member is partitioned, and later all others are lost. A new cluster is recovered from
+    /// that member's disk, and nodes are added to it.
     Recover,
 }

@@ -40,7 +40,7 @@ pub(super) async fn drift_clock(run: &FaultContext, target: Target, ppm: i64, du
 }
 
 /// Corrects a node's clock.
-pub(super) fn heal(cluster: &Cluster, id: NodeId) {
+pub(super) fn reset_clock(cluster: &Cluster, id: NodeId) {
     let clock = cluster.clock(id);
     clock.set_drift_ppm(0);
     clock.set_offset_ms(0);

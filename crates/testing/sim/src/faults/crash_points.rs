@@ -22,14 +22,14 @@ pub(crate) type ArmedFaults = Arc<Mutex<BTreeMap<String, Vec<ArmedFault>>>>;
 
 /// A fault that waits until a node passes a crash point.
 pub(crate) struct ArmedFault {
-    /// How many more times the point is passed before the fault happens.
+    /// How many more times nodes must pass the crash point before the fault happens.
     passes: u64,
     what: CrashEffect,
     /// Receives the node that the fault affected.
     tell: oneshot::Sender<NodeId>,
 }
 
-/// What happens to the node that passes the point.
+/// The fault that is injected into the node that passes a crash point.
 #[derive(Clone, Copy)]
 enum CrashEffect {
     PowerCut,
@@ -39,7 +39,7 @@ enum CrashEffect {
     CutTo(MachineId),
 }
 
-/// The crash points at which random runs may cut a node's power.
+/// The crash points (named points in production code) at which random runs may cut a node's power.
 pub(super) const POWER_CUT_POINTS: &[&str] = &[
     "apply.written-not-answered",
     "backup.file-stored",
@@ -79,7 +79,8 @@ pub(super) const POWER_CUT_POINTS: &[&str] = &[
     "vote.synced-not-sent",
 ];
 
-/// The crash points where a disk failure can have an effect, and what fails there.
+/// The crash points at which a disk failure can have an effect, each with the kind of disk
+/// operation that fails there.
 pub(super) const DISK_FAILURE_POINTS: &[(&str, DiskFailure)] = &[
     ("install.cleared", DiskFailure::Sync),
     ("install.ingested", DiskFailure::Reads),
@@ -165,8 +166,8 @@ pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
             }
             return false;
         }
-        // The task that armed the fault restarts the node later. If that task no longer waits, the
-        // node is released immediately and keeps its power.
+        // The task that scheduled this fault restarts the node later. If that task is no longer
+        // waiting, unblock the restart at once and do not cut the power.
         cluster.block_restart(id);
         if armed.tell.send(id).is_err() {
             cluster.unblock_restart(id);
@@ -178,11 +179,12 @@ pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
 }
 
 /// Removes all faults that wait for a crash point.
-pub(super) fn disarm(cluster: &Cluster) {
+pub(super) fn clear_armed_faults(cluster: &Cluster) {
     cluster.armed_faults().lock().clear();
 }
 
-/// Cuts the power of the node that passes the point, after `passes` earlier passes.
+/// Cuts the power of the node that reaches the crash point `point`. The first `passes` visits of
+/// that point are skipped.
 pub(super) async fn cut_power_at(run: &FaultContext, point: &str, passes: u64, duration: Duration) -> bool {
     let until = Instant::now() + duration;
     let Some(id) = arm_fault_and_wait(run, point, passes, CrashEffect::PowerCut, duration).await else {
@@ -194,7 +196,8 @@ pub(super) async fn cut_power_at(run: &FaultContext, point: &str, passes: u64, d
     true
 }
 
-/// Makes the disk fail on the node that passes the point, after `passes` earlier passes.
+/// Makes the disk fail on the node that reaches the crash point `point`. The first `passes` visits
+/// of that point are skipped.
 pub(super) async fn fail_disk_at(
     run: &FaultContext,
     point: &str,
@@ -206,11 +209,12 @@ pub(super) async fn fail_disk_at(
         return false;
     };
     sleep(DISK_FAILURE_DURATION).await;
-    disk::heal(&run.cluster, id);
+    disk::clear_disk_faults(&run.cluster, id);
     true
 }
 
-/// Breaks all connections of the node that passes the point, after `passes` earlier passes.
+/// Breaks all connections of the node that reaches the crash point `point`. The first `passes`
+/// visits of that point are skipped.
 pub(super) async fn reset_connections_at(
     run: &FaultContext,
     point: &str,
@@ -222,8 +226,8 @@ pub(super) async fn reset_connections_at(
         .is_some()
 }
 
-/// Cuts the link to `receiver` from the node that passes the point, and returns that node. The
-/// caller must restore the link.
+/// Waits until a node reaches the crash point `point`, cuts its link to `receiver`, and returns
+/// that node. The caller must restore the link.
 pub(super) async fn cut_link_at(
     run: &FaultContext,
     point: &str,

@@ -15,8 +15,8 @@ use crate::config::{DamagedPart, Target};
 const FREE_BYTES_MIN: u64 = 8 * 1024;
 /// The minimum duration of a sync on a failing disk.
 const FAILING_SYNC_DELAY: Duration = Duration::from_millis(150);
-/// How long a wiped node is isolated. Before it starts, it asks the other nodes whether they know
-/// its ID. It gives up before the isolation ends, and so starts without an answer.
+/// How long a node with a wiped disk is isolated. At startup, the node asks the others whether they
+/// know its ID. It gives up before the isolation ends, and so starts without an answer.
 const ISOLATION_DURATION: Duration = Duration::from_millis(2_500);
 /// The storage key of the Raft vote: the shard number and a tag byte (see `holdfast_consensus`).
 const VOTE_KEY: &[u8] = &[0, 0, 0, 0, b'v'];
@@ -46,9 +46,9 @@ async fn inject_disk_error(
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    let before = run.cluster.fail_stop().failure_count(id);
+    let before = run.cluster.fail_stop_judge().failure_count(id);
     inject_disk_fault(run, Target::Node(id), duration, fault).await
-        && run.cluster.fail_stop().failure_count(id) > before
+        && run.cluster.fail_stop_judge().failure_count(id) > before
 }
 
 /// Syncs and reads of files do not return.
@@ -57,8 +57,8 @@ pub(super) async fn stall_syncs(run: &FaultContext, target: Target, duration: Du
     inject_disk_fault(run, target, duration, stalled).await
 }
 
-/// The engine accepts no writes. In RocksDB, a write would now block its thread. So a node that
-/// writes without checking first is paused until the fault ends.
+/// Stalls the storage engine's writes. In RocksDB, a write would then block its thread. To simulate
+/// that, a node that writes without checking for a stall is paused until the fault ends.
 pub(super) async fn block_writes(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
@@ -76,7 +76,7 @@ pub(super) async fn block_writes(run: &FaultContext, target: Target, duration: D
         }
         () = sleep_until(ends) => {}
     }
-    heal(&run.cluster, id);
+    clear_disk_faults(&run.cluster, id);
     true
 }
 
@@ -152,8 +152,9 @@ pub(super) async fn inject_bit_flip(
     flipped
 }
 
-/// A bit of an account changes. This may go unnoticed until something reads all accounts. So a new
-/// node is added at once, which gets its state from the leader. Then the damaged node is replaced.
+/// Flips a bit in a stored account. The damage may go unnoticed until something reads all accounts,
+/// so this adds a new node at once, which gets its state from the leader. Then it replaces the
+/// damaged node.
 pub(super) async fn inject_bit_rot(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
@@ -169,7 +170,7 @@ pub(super) async fn inject_bit_rot(run: &FaultContext, target: Target, duration:
 
 /// The power is cut, and all data on the disk is lost. The node is restarted with its old id and
 /// must be refused. Then it is replaced.
-pub(super) async fn wipe(run: &FaultContext, target: Target, told: bool, duration: Duration) -> bool {
+pub(super) async fn wipe_disk(run: &FaultContext, target: Target, told: bool, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
@@ -201,12 +202,12 @@ async fn inject_disk_fault(
     };
     run.cluster.disk(id).configure(fault);
     sleep(duration).await;
-    heal(&run.cluster, id);
+    clear_disk_faults(&run.cluster, id);
     true
 }
 
 /// Ends all faults of the disk. Lost data stays lost.
-pub(super) fn heal(cluster: &Cluster, id: NodeId) {
+pub(super) fn clear_disk_faults(cluster: &Cluster, id: NodeId) {
     let healthy = cluster.healthy_disk_settings();
     cluster.disk(id).configure(|faults| *faults = healthy);
 }

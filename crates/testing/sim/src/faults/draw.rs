@@ -31,7 +31,7 @@ struct FaultKind {
     times_max: u64,
 }
 
-const fn kind(make: DrawFault, lasts_ms: (u64, u64), times_max: u64) -> FaultKind {
+const fn fault_kind(make: DrawFault, lasts_ms: (u64, u64), times_max: u64) -> FaultKind {
     FaultKind {
         make,
         lasts_ms,
@@ -40,156 +40,156 @@ const fn kind(make: DrawFault, lasts_ms: (u64, u64), times_max: u64) -> FaultKin
 }
 
 const KINDS: &[FaultKind] = &[
-    kind(draw_partition, (500, 8_000), 4),
-    kind(draw_isolation, (500, 8_000), 4),
-    kind(draw_bridged_partition, (500, 8_000), 3),
-    kind(draw_random_link_cuts, (4_000, 15_000), 2),
-    kind(
+    fault_kind(draw_partition, (500, 8_000), 4),
+    fault_kind(draw_isolation, (500, 8_000), 4),
+    fault_kind(draw_bridged_partition, (500, 8_000), 3),
+    fault_kind(draw_random_link_cuts, (4_000, 15_000), 2),
+    fault_kind(
         |c, _| Fault::Slow {
             factor: 2 + c.below(30),
         },
         (2_000, 10_000),
         3,
     ),
-    kind(
+    fault_kind(
         |c, _| Fault::Lossy {
             loss: (1 + c.below(25)) as f64 / 100.0,
         },
         (2_000, 10_000),
         3,
     ),
-    kind(
+    fault_kind(
         |c, _| Fault::Duplicates {
             share: (1 + c.below(30)) as f64 / 100.0,
         },
         (2_000, 15_000),
         3,
     ),
-    kind(
-        |c, n| Fault::LoseAnswers { target: target(c, n) },
+    fault_kind(
+        |c, n| Fault::LoseAnswers { target: draw_target(c, n) },
         (1_000, 6_000),
         4,
     ),
-    kind(
-        |c, n| Fault::LoseRequests { target: target(c, n) },
+    fault_kind(
+        |c, n| Fault::LoseRequests { target: draw_target(c, n) },
         (1_000, 6_000),
         3,
     ),
-    kind(draw_poor_link, (3_000, 20_000), 4),
-    kind(draw_connection_reset, (4_000, 15_000), 4),
-    kind(
+    fault_kind(draw_degraded_link, (3_000, 20_000), 4),
+    fault_kind(draw_connection_reset, (4_000, 15_000), 4),
+    fault_kind(
         |c, n| Fault::ResetStreams {
-            target: target(c, n),
+            target: draw_target(c, n),
             every_ms: 50 + c.below(2_000),
         },
         (2_000, 10_000),
         3,
     ),
-    kind(|c, n| Fault::Kill { target: target(c, n) }, (100, 6_000), 6),
-    kind(|c, n| Fault::CutPower { target: target(c, n) }, (100, 6_000), 6),
-    kind(draw_crash_point_power_cut, (6_000, 15_000), 6),
-    kind(|c, n| Fault::Stop { target: target(c, n) }, (500, 8_000), 4),
-    kind(
+    fault_kind(|c, n| Fault::Kill { target: draw_target(c, n) }, (100, 6_000), 6),
+    fault_kind(|c, n| Fault::CutPower { target: draw_target(c, n) }, (100, 6_000), 6),
+    fault_kind(draw_crash_point_power_cut, (6_000, 15_000), 6),
+    fault_kind(|c, n| Fault::Stop { target: draw_target(c, n) }, (500, 8_000), 4),
+    fault_kind(
         |c, n| Fault::RestartStorm {
-            target: target(c, n),
+            target: draw_target(c, n),
             every_ms: 30 + c.below(1_500),
         },
         (2_000, 8_000),
         2,
     ),
-    kind(|c, n| Fault::Pause { target: target(c, n) }, (300, 6_000), 5),
-    kind(|_, _| Fault::Blackout, (10, 2_000), 3),
-    kind(
-        |c, n| Fault::LongAbsence { target: target(c, n) },
+    fault_kind(|c, n| Fault::Pause { target: draw_target(c, n) }, (300, 6_000), 5),
+    fault_kind(|_, _| Fault::Blackout, (10, 2_000), 3),
+    fault_kind(
+        |c, n| Fault::LongAbsence { target: draw_target(c, n) },
         (15_000, 30_000),
         1,
     ),
-    kind(
+    fault_kind(
         |c, n| Fault::SlowSyncs {
-            target: target(c, n),
+            target: draw_target(c, n),
             delay_ms: 20 + c.below(400),
         },
         (2_000, 10_000),
         4,
     ),
-    kind(
-        |c, n| Fault::StalledSyncs { target: target(c, n) },
+    fault_kind(
+        |c, n| Fault::StalledSyncs { target: draw_target(c, n) },
         (500, 30_000),
         3,
     ),
-    kind(
-        |c, n| Fault::StoppedWrites { target: target(c, n) },
+    fault_kind(
+        |c, n| Fault::StoppedWrites { target: draw_target(c, n) },
         (500, 10_000),
         3,
     ),
-    kind(|c, n| Fault::FailedSync { target: target(c, n) }, (500, 3_000), 3),
-    kind(|c, n| Fault::ReadErrors { target: target(c, n) }, (20, 2_000), 2),
-    kind(draw_bit_flip, (8_000, 18_000), 2),
-    kind(|c, n| Fault::BitRot { target: target(c, n) }, (8_000, 18_000), 1),
-    kind(draw_crash_point_disk_failure, (6_000, 15_000), 4),
-    kind(
+    fault_kind(|c, n| Fault::FailedSync { target: draw_target(c, n) }, (500, 3_000), 3),
+    fault_kind(|c, n| Fault::ReadErrors { target: draw_target(c, n) }, (20, 2_000), 2),
+    fault_kind(draw_bit_flip, (8_000, 18_000), 2),
+    fault_kind(|c, n| Fault::BitRot { target: draw_target(c, n) }, (8_000, 18_000), 1),
+    fault_kind(draw_crash_point_disk_failure, (6_000, 15_000), 4),
+    fault_kind(
         |c, n| Fault::Wipe {
-            target: target(c, n),
+            target: draw_target(c, n),
             told: c.below(2) == 0,
         },
         (8_000, 18_000),
         1,
     ),
-    kind(|c, n| Fault::Full { target: target(c, n) }, (2_000, 10_000), 3),
-    kind(draw_clock_offset, (1_000, 12_000), 5),
-    kind(draw_clock_drift, (4_000, 20_000), 3),
-    kind(|_, _| Fault::AddNode, (6_000, 15_000), 2),
-    kind(
-        |c, n| Fault::RemoveNode { target: target(c, n) },
+    fault_kind(|c, n| Fault::Full { target: draw_target(c, n) }, (2_000, 10_000), 3),
+    fault_kind(draw_clock_offset, (1_000, 12_000), 5),
+    fault_kind(draw_clock_drift, (4_000, 20_000), 3),
+    fault_kind(|_, _| Fault::AddNode, (6_000, 15_000), 2),
+    fault_kind(
+        |c, n| Fault::RemoveNode { target: draw_target(c, n) },
         (3_000, 8_000),
         2,
     ),
-    kind(
-        |c, n| Fault::ReplaceNode { target: target(c, n) },
+    fault_kind(
+        |c, n| Fault::ReplaceNode { target: draw_target(c, n) },
         (6_000, 15_000),
         2,
     ),
-    kind(|c, n| Fault::Move { target: target(c, n) }, (3_000, 10_000), 2),
-    kind(
-        |c, n| Fault::SpareTakesOver { target: target(c, n) },
+    fault_kind(|c, n| Fault::Move { target: draw_target(c, n) }, (3_000, 10_000), 2),
+    fault_kind(
+        |c, n| Fault::SpareTakesOver { target: draw_target(c, n) },
         (15_000, 25_000),
         1,
     ),
-    kind(|_, _| Fault::TransferLeadership, (500, 3_000), 6),
-    kind(|c, n| Fault::Drain { target: target(c, n) }, (2_000, 8_000), 3),
-    kind(
-        |c, n| Fault::TriggerSnapshot { target: target(c, n) },
+    fault_kind(|_, _| Fault::TransferLeadership, (500, 3_000), 6),
+    fault_kind(|c, n| Fault::Drain { target: draw_target(c, n) }, (2_000, 8_000), 3),
+    fault_kind(
+        |c, n| Fault::TriggerSnapshot { target: draw_target(c, n) },
         (100, 1_000),
         6,
     ),
-    kind(|_, _| Fault::Reindex, (300, 6_000), 4),
-    kind(
-        |c, n| Fault::Reconfigure { target: target(c, n) },
+    fault_kind(|_, _| Fault::Reindex, (300, 6_000), 4),
+    fault_kind(
+        |c, n| Fault::Reconfigure { target: draw_target(c, n) },
         (3_000, 10_000),
         2,
     ),
-    kind(
+    fault_kind(
         |c, n| Fault::Misname {
-            target: target(c, n),
+            target: draw_target(c, n),
             what: [IdentityPart::Cluster, IdentityPart::Node][c.below(2) as usize],
         },
         (1_000, 5_000),
         2,
     ),
-    kind(|_, _| Fault::Stranger, (4_000, 8_000), 2),
+    fault_kind(|_, _| Fault::Stranger, (4_000, 8_000), 2),
 ];
 
-/// Faults that take several steps (stories). A run with one of them omits most other faults.
+/// The faults that consist of several steps. A run with one of them omits most other faults.
 const MULTI_STEP_FAULTS: &[FaultKind] = &[
-    kind(
+    fault_kind(
         |c, n| Fault::WrongState {
-            target: target(c, n),
+            target: draw_target(c, n),
             restart: c.below(3) > 0,
         },
         (6_000, 10_000),
         1,
     ),
-    kind(|_, _| Fault::SnapshotPause, (2_500, 4_500), 1),
+    fault_kind(|_, _| Fault::SnapshotPause, (2_500, 4_500), 1),
 ];
 
 /// The names under which reports count faults (see `Fault::report_label`), for every fault that can
@@ -270,7 +270,7 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
             faults.extend(schedule_fault(choices, kind, nodes, safety_ms));
         }
     }
-    add_trigger_faults(choices, &mut faults, nodes);
+    add_crash_point_triggers(choices, &mut faults, nodes);
     faults.sort_by_key(|scheduled| scheduled.at_ms);
     let ending = match choices.below(6) {
         0 => PermanentFault::MinorityDown,
@@ -280,8 +280,8 @@ pub fn draw(choices: &mut SplitMix64, nodes: u64, safety_ms: u64) -> (Vec<Schedu
     (faults, ending)
 }
 
-/// In one of twelve runs, replaces the faults by a story (a multi-step fault). Faults of the links
-/// between clients and nodes are kept.
+/// In one of twelve runs, replaces the scheduled faults by one multi-step fault. Faults of the
+/// links between clients and nodes are kept.
 pub fn draw_multi_step_fault(
     choices: &mut SplitMix64,
     faults: &mut Vec<ScheduledFault>,
@@ -306,9 +306,10 @@ fn is_client_link_fault(scheduled: &ScheduledFault) -> bool {
     )
 }
 
-/// A fault at a crash point happens only if a node passes that point while the fault waits. This
-/// adds other faults that make nodes pass it, shortly after the waiting begins.
-fn add_trigger_faults(choices: &mut SplitMix64, faults: &mut Vec<ScheduledFault>, nodes: u64) {
+/// Schedules extra faults that drive nodes to the crash points at which other faults wait, shortly
+/// after each wait begins. Otherwise a fault at a crash point happens only if a node passes that
+/// point by chance.
+fn add_crash_point_triggers(choices: &mut SplitMix64, faults: &mut Vec<ScheduledFault>, nodes: u64) {
     let mut provocations = Vec::new();
     for scheduled in &*faults {
         if let Fault::CutPowerAt { point, .. }
@@ -353,7 +354,7 @@ fn schedule_fault(
     })
 }
 
-fn target(choices: &mut SplitMix64, nodes: u64) -> Target {
+fn draw_target(choices: &mut SplitMix64, nodes: u64) -> Target {
     match choices.below(4) {
         0 | 1 => Target::Leader,
         2 => Target::Follower,
@@ -371,7 +372,7 @@ fn draw_partition(choices: &mut SplitMix64, nodes: u64) -> Fault {
 fn draw_isolation(choices: &mut SplitMix64, nodes: u64) -> Fault {
     let (heard, hears) = [(false, false), (false, true), (true, false)][choices.below(3) as usize];
     Fault::Isolate {
-        target: target(choices, nodes),
+        target: draw_target(choices, nodes),
         heard,
         hears,
     }
@@ -405,7 +406,7 @@ fn draw_crash_point_power_cut(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     let points = super::crash_points::POWER_CUT_POINTS;
     let point = points[choices.below(points.len() as u64) as usize];
     let passes_max = match point.split('.').next() {
-        // Only a former leader that was partitioned passes this crash point.
+        // Only a former leader that was partitioned passes this crash point, so it is rare.
         Some("log") if point.ends_with("truncation-queued") => 1,
         // Every write passes these crash points.
         Some("log" | "apply") => 300,
@@ -421,7 +422,7 @@ fn draw_crash_point_power_cut(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     }
 }
 
-fn draw_poor_link(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_degraded_link(choices: &mut SplitMix64, nodes: u64) -> Fault {
     let from = 1 + choices.below(nodes);
     Fault::PoorLink {
         from,
@@ -451,7 +452,7 @@ fn draw_crash_point_disk_failure(choices: &mut SplitMix64, _nodes: u64) -> Fault
 
 /// Faults that make it likely that a crash point is passed, in order.
 fn faults_reaching_crash_point(point: &str, choices: &mut SplitMix64, nodes: u64) -> Vec<Fault> {
-    let target = target(choices, nodes);
+    let target = draw_target(choices, nodes);
     match point.split('.').next() {
         // A new node gets a snapshot only if the start of the log has been purged.
         Some("install") => vec![
@@ -479,7 +480,7 @@ fn faults_reaching_crash_point(point: &str, choices: &mut SplitMix64, nodes: u64
 
 fn draw_bit_flip(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::BitFlip {
-        target: target(choices, nodes),
+        target: draw_target(choices, nodes),
         part: DamagedPart::ALL[choices.below(DamagedPart::ALL.len() as u64) as usize],
     }
 }
@@ -492,7 +493,7 @@ fn draw_clock_offset(choices: &mut SplitMix64, nodes: u64) -> Fault {
         _ => choices.below(3_600_000),
     } as i64;
     Fault::ClockOffset {
-        target: target(choices, nodes),
+        target: draw_target(choices, nodes),
         offset_ms: if choices.below(2) == 0 { size } else { -size },
     }
 }
@@ -500,7 +501,7 @@ fn draw_clock_offset(choices: &mut SplitMix64, nodes: u64) -> Fault {
 fn draw_clock_drift(choices: &mut SplitMix64, nodes: u64) -> Fault {
     let size = (1 + choices.below(100_000)) as i64;
     Fault::ClockDrift {
-        target: target(choices, nodes),
+        target: draw_target(choices, nodes),
         ppm: if choices.below(2) == 0 { size } else { -size },
     }
 }

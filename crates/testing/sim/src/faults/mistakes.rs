@@ -12,9 +12,9 @@ use crate::cluster::{SkewedClock, member_addresses};
 use crate::config::{IdentityPart, Target};
 use crate::trace;
 
-/// How long the foreign node receives no messages at its start. If it learned at once that it does
-/// not belong to this cluster, it would not start. This way, it starts and campaigns for election
-/// among the members of this cluster before they reject it.
+/// How long the node of another cluster receives no messages after its start. Without this
+/// isolation, it would learn at once that it does not belong to this cluster, and would not start.
+/// With it, the node campaigns for election among this cluster's members before they reject it.
 const ISOLATION_DURATION: Duration = Duration::from_millis(1_700);
 
 /// The node restarts with a wrong cluster id or node id in its configuration, and with the right
@@ -76,6 +76,6 @@ pub(super) async fn start_foreign_node(run: &FaultContext, duration: Duration) -
     assert!(!renamed, "node 1 became a member again under the id {id}");
     sleep_until(until).await;
     process.abort();
-    run.cluster.switch_off_non_node(&machine);
+    run.cluster.switch_off_outside_machine(&machine);
     true
 }

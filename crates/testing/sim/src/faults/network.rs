@@ -13,7 +13,7 @@ use super::FaultContext;
 use crate::config::{Network, Node, Target};
 use crate::trace;
 
-/// The links that are cut, by direction, and how many faults cut each.
+/// The directed network links that are cut, each with the number of active faults that cut it.
 #[derive(Default)]
 pub(crate) struct Links {
     cuts: Mutex<BTreeMap<(MachineId, MachineId), u32>>,
@@ -110,7 +110,7 @@ impl NetworkSlowdowns {
 
 /// Two groups cannot reach each other, or only one direction works.
 pub(super) async fn partition(run: &FaultContext, side: &[Node], one_way: bool, duration: Duration) -> bool {
-    let ids = run.cluster.ids();
+    let ids = run.cluster.all_node_ids();
     let links = select_links(run, &ids, |from, to| {
         side.contains(&from) && !side.contains(&to) || !one_way && !side.contains(&from) && side.contains(&to)
     });
@@ -129,7 +129,7 @@ pub(super) async fn isolate(
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    let links = select_links(run, &run.cluster.ids(), |from, to| {
+    let links = select_links(run, &run.cluster.all_node_ids(), |from, to| {
         from == id && !heard || to == id && !hears
     });
     cut_links_for(run, links, duration).await
@@ -142,7 +142,7 @@ pub(super) async fn partition_with_bridge(
     side: &[Node],
     duration: Duration,
 ) -> bool {
-    let ids = run.cluster.ids();
+    let ids = run.cluster.all_node_ids();
     let links = select_links(run, &ids, |from, to| {
         from != over && to != over && side.contains(&from) != side.contains(&to)
     });
@@ -160,7 +160,7 @@ pub(super) async fn cut_random_links(
     let mut cut = Vec::new();
     let mut happened = false;
     while Instant::now() < until {
-        let ids = run.cluster.ids();
+        let ids = run.cluster.all_node_ids();
         let mut links = select_links(run, &ids, |_, _| true);
         for outsider in run.cluster.client_machines() {
             for id in &ids {
@@ -229,7 +229,7 @@ pub(super) async fn degrade_link(
     loss: f64,
     duration: Duration,
 ) -> bool {
-    let ids = run.cluster.ids();
+    let ids = run.cluster.all_node_ids();
     if from == to || !ids.contains(&from) || !ids.contains(&to) {
         return false;
     }
@@ -262,7 +262,7 @@ pub(super) async fn reset_streams(
 /// All links are slow.
 pub(super) async fn slow_down_links(run: &FaultContext, factor: u64, duration: Duration) -> bool {
     let factor = u32::try_from(factor).unwrap_or(u32::MAX).max(1);
-    let slowdowns = run.cluster.slowdowns();
+    let slowdowns = run.cluster.network_slowdowns();
     slowdowns.add_latency_factor(factor);
     sleep(duration).await;
     slowdowns.remove_latency_factor(factor);
@@ -285,7 +285,7 @@ pub(super) async fn duplicate_requests(share: f64, duration: Duration) -> bool {
     true
 }
 
-/// The links between nodes that `chosen` selects.
+/// The directed links between the nodes `ids` for which `chosen(from, to)` returns `true`.
 fn select_links(
     run: &FaultContext,
     ids: &[Node],
@@ -304,7 +304,7 @@ fn select_links(
 
 /// Cuts all links between a machine and the nodes for a while.
 pub(super) async fn isolate_machine(run: &FaultContext, host: MachineId, duration: Duration) {
-    let others = run.cluster.ids().into_iter().map(|id| run.cluster.machine_id(id));
+    let others = run.cluster.all_node_ids().into_iter().map(|id| run.cluster.machine_id(id));
     let links = others
         .filter(|other| *other != host)
         .flat_map(|other| [(host, other), (other, host)])

@@ -2,8 +2,8 @@
 //! runbook.
 //!
 //! All requests go through the production client on the operators' machine. If the answer is
-//! unclear, the operator checks the status and tries again. [`heal`] completes what could not be
-//! finished in time.
+//! unclear, the operator checks the status and tries again. [`finish_pending_changes`] completes
+//! what could not be finished in time.
 
 mod membership;
 
@@ -23,16 +23,16 @@ use crate::config::Target;
 use crate::trace;
 use crate::workload::REALM;
 
-/// Operators add no voter beyond this number.
+/// The simulated operators add no more voters once the cluster has this many.
 const VOTERS_MAX: usize = 7;
-/// Operators remove no voter below this number.
+/// The simulated operators never reduce the cluster to fewer voters than this.
 const VOTERS_MIN: usize = 3;
 /// The timeout of one attempt at an operator's request.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+const OPERATOR_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How long [`heal`] keeps trying.
-const HEAL_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long [`finish_pending_changes`] keeps retrying the operators' unfinished changes.
+const PENDING_CHANGES_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A new node joins as a learner and becomes a voter.
 pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
@@ -55,11 +55,11 @@ pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
 /// Like [`add_node`], but returns as soon as the node votes.
 pub(crate) async fn add_voter(cluster: &Cluster) -> bool {
     let id = cluster.add_machine_for_joining();
-    Box::pin(add_and_promote_node(cluster, id, Instant::now() + HEAL_TIMEOUT)).await;
+    Box::pin(add_and_promote_node(cluster, id, Instant::now() + PENDING_CHANGES_TIMEOUT)).await;
     cluster.voters().contains(&id)
 }
 
-/// A new node joins as a learner. [`heal`] makes it a voter.
+/// A new node joins as a learner. [`finish_pending_changes`] makes it a voter.
 pub(super) async fn add_learner(run: &FaultContext, id: NodeId, duration: Duration) {
     let until = Instant::now() + duration;
     run.cluster.membership_changes().joining.insert(id);
@@ -88,7 +88,7 @@ pub(super) async fn remove_node(run: &FaultContext, target: Target, duration: Du
         };
         on_operators_machine(run, async move {
             client
-                .remove_member(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
+                .remove_member(request, &CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT))
                 .await
         })
     };
@@ -124,7 +124,7 @@ pub(super) async fn try_add_learner(run: &FaultContext, id: NodeId, addresses: v
     };
     let taken = on_operators_machine(run, async move {
         client
-            .add_learner(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
+            .add_learner(request, &CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT))
             .await
     })
     .await;
@@ -132,7 +132,8 @@ pub(super) async fn try_add_learner(run: &FaultContext, id: NodeId, addresses: v
     taken.is_ok()
 }
 
-/// Asks once to give a read replica a vote. The monitor reports a violation if that succeeds.
+/// Makes one attempt to promote a read replica to a voter. The cluster must refuse, or the monitor
+/// reports a violation.
 pub(super) async fn promote_replica(run: &FaultContext) -> bool {
     let Some(id) = run.resolve_target(Target::Replica) else {
         return false;
@@ -144,7 +145,7 @@ pub(super) async fn promote_replica(run: &FaultContext) -> bool {
     };
     let promoted = on_operators_machine(run, async move {
         client
-            .promote_member(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
+            .promote_member(request, &CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT))
             .await
     })
     .await;
@@ -198,8 +199,8 @@ pub(super) async fn change_node_address(run: &FaultContext, target: Target, dura
     !run.cluster.membership_changes().moving.contains_key(&id)
 }
 
-/// A voter stays down while there is a standby. Returns whether the standby has taken over its
-/// vote.
+/// Keeps a voter down while the cluster has a standby. Returns whether the standby has replaced it
+/// as a voter.
 pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
@@ -216,7 +217,7 @@ pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, dur
     sleep_until(until).await;
     let cluster = run.cluster.clone();
     let members = on_operators_machine(run, async move {
-        fetch_members(&cluster, until + ATTEMPT_TIMEOUT).await
+        fetch_members(&cluster, until + OPERATOR_REQUEST_TIMEOUT).await
     })
     .await;
     let is_replaced = members.is_some_and(|members| members.iter().all(|member| member.node_id != id));
@@ -224,7 +225,7 @@ pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, dur
     if is_replaced {
         run.cluster.retire_machine(id);
     } else {
-        // After all faults, `heal` makes the standby a voter.
+        // After all faults, `finish_pending_changes` makes the standby a voter.
         run.cluster.membership_changes().joining.insert(spare);
         run.cluster.unblock_restart(id);
     }
@@ -238,7 +239,7 @@ pub(super) async fn transfer_leadership(run: &FaultContext, duration: Duration) 
     let result = on_operators_machine(run, async move {
         let request = v1::TransferLeadershipRequest::default();
         client
-            .transfer_leadership(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
+            .transfer_leadership(request, &CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT))
             .await
     })
     .await;
@@ -270,7 +271,7 @@ async fn set_drained(run: &FaultContext, id: NodeId, undo: bool) -> bool {
             undo,
             ..v1::DrainRequest::default()
         };
-        let drained = node.drain(request, &CallOptions::deadline(ATTEMPT_TIMEOUT)).await;
+        let drained = node.drain(request, &CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT)).await;
         drained.map(|_| ()).map_err(|error| error.to_string())
     })
     .await;
@@ -291,7 +292,7 @@ pub(super) async fn trigger_snapshot(run: &FaultContext, target: Target, duratio
             .map_err(|error| error.to_string())?;
         let request = v1::TriggerSnapshotRequest::default();
         let taken = node
-            .trigger_snapshot(request, &CallOptions::deadline(ATTEMPT_TIMEOUT))
+            .trigger_snapshot(request, &CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT))
             .await;
         taken.map(|_| ()).map_err(|error| error.to_string())
     })
@@ -321,7 +322,7 @@ pub(super) async fn reindex(run: &FaultContext, duration: Duration) -> bool {
 
 /// Declares the fields of the search indexes. Returns the fields that were declared before.
 async fn declare_indexes(client: &Client, fields: Vec<String>) -> Result<Vec<String>, String> {
-    let options = CallOptions::deadline(ATTEMPT_TIMEOUT);
+    let options = CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT);
     let request = v1::GetRealmRequest {
         name: REALM.into(),
         consistency: None,
@@ -388,12 +389,12 @@ pub(super) async fn reconfigure(run: &FaultContext, target: Target, duration: Du
 }
 
 /// Completes the operators' unfinished changes, and switches off nodes that are not members.
-pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
-    let until = Instant::now() + HEAL_TIMEOUT;
+pub(super) async fn finish_pending_changes(cluster: &std::sync::Arc<Cluster>) {
+    let until = Instant::now() + PENDING_CHANGES_TIMEOUT;
     let cluster = cluster.clone();
     let operators_machine = cluster.operators_machine().clone();
     let work = operators_machine.spawn(async move {
-        for id in cluster.ids() {
+        for id in cluster.all_node_ids() {
             if cluster.is_retired(id) {
                 continue;
             }
@@ -422,14 +423,15 @@ pub(super) async fn heal(cluster: &std::sync::Arc<Cluster>) {
         while !cluster.is_membership_stable() && Instant::now() < until {
             sleep(RETRY_DELAY).await;
         }
-        // A node that is not a member by now was removed, or was meant for a replacement that is no
-        // longer needed. It will never become a member. Only a read replica still joins by itself.
+        // Switch off the nodes that are not members by now. They were removed, or were meant for a
+        // replacement that is no longer needed, so they will never join. Read replicas are exempt,
+        // because they join by themselves.
         if let Some(members) = fetch_members(&cluster, until).await {
-            for id in cluster.ids() {
+            for id in cluster.all_node_ids() {
                 let is_member = members
                     .iter()
                     .any(|member| machine_id_of_member(member.node_id) == id);
-                if !is_member && !cluster.is_retired(id) && !cluster.is_replica(id) {
+                if !is_member && !cluster.is_retired(id) && !cluster.is_read_replica(id) {
                     cluster.retire_machine(id);
                 }
             }

@@ -92,7 +92,7 @@ pub(super) async fn power_off_all(run: &FaultContext, duration: Duration) -> boo
 
 /// The chosen nodes lose power at the same moment.
 pub(super) async fn power_off(run: &FaultContext, chosen: impl Fn(Node) -> bool, duration: Duration) -> bool {
-    let mut ids = run.cluster.ids();
+    let mut ids = run.cluster.all_node_ids();
     ids.retain(|id| !run.cluster.is_retired(*id) && chosen(*id));
     for id in &ids {
         run.cluster.block_restart(*id);
@@ -105,8 +105,8 @@ pub(super) async fn power_off(run: &FaultContext, chosen: impl Fn(Node) -> bool,
     !ids.is_empty()
 }
 
-/// The node is down until the leader has purged the next entry that the node needs, or until the
-/// time is up.
+/// Keeps the node down until the leader has purged the next log entry that the node needs, or until
+/// `duration` has passed.
 pub(super) async fn stop_until_log_purged(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;

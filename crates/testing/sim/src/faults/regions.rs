@@ -16,8 +16,8 @@ use crate::trace;
 const FAILOVER_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a node that lost its disk may take to rejoin in its old role.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a node that lost its disk stays isolated, if it must not learn that its id is already
-/// in use. The node stops asking the others about its id before this time is over.
+/// How long a node with a wiped disk stays isolated, so that it cannot learn that its ID is already
+/// in use. The node stops asking the others about its ID before this time is over.
 const ISOLATION_DURATION: Duration = Duration::from_secs(7);
 /// How often a multi-step fault polls the condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -33,7 +33,7 @@ pub(super) async fn lose_zone(run: &FaultContext, target: Target, duration: Dura
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    let is_beside = |other| !run.cluster.is_replica(other) && zone_of(other) == zone_of(id);
+    let is_beside = |other| !run.cluster.is_read_replica(other) && zone_of(other) == zone_of(id);
     process::power_off(run, is_beside, duration).await
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn lose_region(run: &FaultContext, region: usize, duration: Dur
 /// The nodes and clients of a remote region reach only each other.
 pub(super) async fn isolate_region(run: &FaultContext, region: usize, duration: Duration) -> bool {
     let cluster = &run.cluster;
-    let nodes = cluster.ids().into_iter().map(|id| cluster.machine_id(id));
+    let nodes = cluster.all_node_ids().into_iter().map(|id| cluster.machine_id(id));
     let places = nodes.chain(cluster.client_machines());
     let (inside, outside): (Vec<_>, Vec<_>) = places.partition(|host| cluster.is_in_region(*host, region));
     let both_ways = |one| {
@@ -57,9 +57,9 @@ pub(super) async fn isolate_region(run: &FaultContext, region: usize, duration: 
     network::cut_links_for(run, inside.into_iter().flat_map(both_ways).collect(), duration).await
 }
 
-/// The leader is killed, and another one must be elected without waiting for a timeout. The network
-/// must lose no messages.
-pub(super) async fn failover(run: &FaultContext, duration: Duration) -> bool {
+/// Kills the leader, and checks that a new one is elected before the election timeout. This
+/// requires a network without message loss.
+pub(super) async fn kill_leader_and_check_failover(run: &FaultContext, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(Target::Leader) else {
         return false;
     };
@@ -71,15 +71,15 @@ pub(super) async fn failover(run: &FaultContext, duration: Duration) -> bool {
         .await
         {
             let what = format!("node {id} was killed, and no other one led within {FAILOVER_TIMEOUT:?}");
-            run.report("failover", what);
+            run.report_violation("failover", what);
         }
         trace::event("failover", &format!("ms={}", began.elapsed().as_millis()));
     };
     futures::join!(process::kill(run, Target::Node(id), duration), judge).0
 }
 
-/// A node loses its disk `times` times. Each time, it must rejoin in its old role under the next
-/// id.
+/// Wipes a node's disk `times` times. After each wipe, the node must rejoin in its old role under a
+/// new node ID.
 pub(super) async fn wipe_disk_and_rejoin(run: &FaultContext, target: Target, told: bool, times: u64) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
@@ -102,7 +102,7 @@ pub(super) async fn wipe_disk_and_rejoin(run: &FaultContext, target: Target, tol
             .node(id)
             .is_some_and(|node| node.group().status().voter_sets.iter().flatten().eq([&id]))
         {
-            run.report(
+            run.report_violation(
                 "one history",
                 format!("node {old} lost its disk, and has bootstrapped a second cluster"),
             );
@@ -115,7 +115,7 @@ pub(super) async fn wipe_disk_and_rejoin(run: &FaultContext, target: Target, tol
         };
         if !poll_until(REJOIN_TIMEOUT, is_back).await {
             let what = format!("node {old} lost its disk, and has not returned as node {new}");
-            run.report("empty disks", what);
+            run.report_violation("empty disks", what);
             break;
         }
     }
@@ -133,7 +133,7 @@ pub(super) async fn wipe_majority(run: &FaultContext, told: bool, duration: Dura
     let watch = poll_until(duration, || emptied.iter().any(has_data));
     if futures::join!(restart_on_empty_disks(run, &emptied, told), watch).1 {
         let what = format!("the voters {emptied:?} lost their disks, but one of them has a log again");
-        run.report("empty disks", what);
+        run.report_violation("empty disks", what);
     }
     for (id, disk) in emptied.iter().zip(disks) {
         cluster.cut_power(*id);
@@ -143,7 +143,8 @@ pub(super) async fn wipe_majority(run: &FaultContext, told: bool, duration: Dura
     !emptied.is_empty()
 }
 
-/// Restarts nodes on empty disks. Unless `told` is set, those nodes reach only each other at first.
+/// Restarts nodes on empty disks. Unless `told` is set, they are at first isolated from all other
+/// nodes, and reach only each other.
 async fn restart_on_empty_disks(run: &FaultContext, ids: &[NodeId], told: bool) {
     for id in ids {
         run.cluster.cut_power(*id);

@@ -12,18 +12,19 @@ use tokio::time::{Instant, sleep};
 
 use super::{FaultContext, crash_points, operators};
 use crate::config::Target;
-use crate::suspects::was_outvoted;
+use crate::suspects::has_stopped_for_divergence;
 use crate::{run_end, trace};
 
 /// How long a minority of the voters is down before a node's state is damaged. The time is short,
 /// so that the log still has the entries that those voters miss.
 const DOWNTIME_BEFORE_DAMAGE: Duration = Duration::from_millis(150);
-/// How long the voters may take to stop a damaged node, once all of them run.
-const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the voters may take to detect and stop a node with corrupted data, once all voters are
+/// running.
+const DAMAGE_DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a multi-step fault polls the condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an operator may take to add or replace a node.
-const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(8);
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Corrupts a node's state digest, keeping the storage checksums valid, while a minority of the
 /// voters is down. Halfway through, the running nodes restart if `restart` is set. Then the absent
@@ -52,7 +53,7 @@ pub(super) async fn corrupt_state(
     cluster.block_restart(damaged);
     cluster.kill(damaged);
     trace::event("wrong_state", &format!("node={damaged} absent={absent:?}"));
-    cluster.suspects().record_damage(damaged);
+    cluster.divergence_judge().record_damage(damaged);
     corrupt_digest(&cluster.disk(damaged)).await;
     cluster.unblock_restart(damaged);
     sleep(duration / 2).await;
@@ -66,33 +67,33 @@ pub(super) async fn corrupt_state(
     for id in &absent {
         cluster.unblock_restart(*id);
     }
-    let give_up = Instant::now() + DETECTION_TIMEOUT;
-    while !was_outvoted(cluster, damaged) {
+    let give_up = Instant::now() + DAMAGE_DETECTION_TIMEOUT;
+    while !has_stopped_for_divergence(cluster, damaged) {
         if Instant::now() >= give_up {
-            cluster.suspects().report_undetected_damage(damaged);
+            cluster.divergence_judge().report_undetected_damage(damaged);
             break;
         }
         sleep(POLL_INTERVAL).await;
     }
-    operators::replace_by_new_node(run, damaged, MEMBERSHIP_TIMEOUT).await;
+    operators::replace_by_new_node(run, damaged, MEMBERSHIP_CHANGE_TIMEOUT).await;
     true
 }
 
 /// Changes a bit of the stored digest. The process must not be running.
 async fn corrupt_digest(disk: &FaultyDisk) {
-    const HEALTHY_DISK_EXPECTATION: &str = "no other fault affects this disk";
-    let engine = disk.open().expect(HEALTHY_DISK_EXPECTATION);
+    const HEALTHY_DISK_EXPECT_MESSAGE: &str = "no other fault affects this disk";
+    let engine = disk.open().expect(HEALTHY_DISK_EXPECT_MESSAGE);
     let key = layout::state_key(ShardId(0));
     let stored = engine
         .view()
         .get(Family::Meta, &key)
-        .expect(HEALTHY_DISK_EXPECTATION);
-    let mut state = State::decode(&stored.unwrap_or_default()).expect(HEALTHY_DISK_EXPECTATION);
+        .expect(HEALTHY_DISK_EXPECT_MESSAGE);
+    let mut state = State::decode(&stored.unwrap_or_default()).expect(HEALTHY_DISK_EXPECT_MESSAGE);
     state.digest[0] ^= 1;
     let mut batch = Batch::default();
     batch.put(Family::Meta, key, state.encode());
-    engine.write(batch).expect(HEALTHY_DISK_EXPECTATION);
-    engine.sync().await.expect(HEALTHY_DISK_EXPECTATION);
+    engine.write(batch).expect(HEALTHY_DISK_EXPECT_MESSAGE);
+    engine.sync().await.expect(HEALTHY_DISK_EXPECT_MESSAGE);
 }
 
 /// A new node needs a snapshot, and the link to it pauses for `duration` in the middle of the
@@ -110,7 +111,7 @@ pub(super) async fn pause_snapshot_transfer(run: &FaultContext, duration: Durati
     let receiver = cluster.add_machine_for_joining();
     let pause = async {
         let to = cluster.machine_id(receiver);
-        let sender = crash_points::cut_link_at(run, "snapshot.sending", to, MEMBERSHIP_TIMEOUT).await?;
+        let sender = crash_points::cut_link_at(run, "snapshot.sending", to, MEMBERSHIP_CHANGE_TIMEOUT).await?;
         let before = failures();
         sleep(duration).await;
         cluster.links().uncut(cluster.machine_id(sender), to);
@@ -118,11 +119,11 @@ pub(super) async fn pause_snapshot_transfer(run: &FaultContext, duration: Durati
     };
     let (before, ()) = futures::join!(
         pause,
-        operators::add_learner(run, receiver, duration + MEMBERSHIP_TIMEOUT)
+        operators::add_learner(run, receiver, duration + MEMBERSHIP_CHANGE_TIMEOUT)
     );
     if before.is_some_and(|before| failures() != before) {
         let what = format!("a snapshot was given up because the network paused for {duration:?}");
-        run.report("snapshots", what);
+        run.report_violation("snapshots", what);
     }
     before.is_some()
 }

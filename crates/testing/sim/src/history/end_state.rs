@@ -9,10 +9,10 @@ use super::AccountView;
 /// The rules of a run, as far as the judges need them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules {
-    /// How long other accounts cannot claim an identifier after its removal, in milliseconds of log
-    /// time.
+    /// How long other accounts cannot claim an identifier after its removal, in milliseconds by the
+    /// Raft log's timestamps.
     pub quarantine_ms: u64,
-    /// How long a deletion can be undone, in milliseconds of log time.
+    /// How long a deletion can be undone, in milliseconds by the Raft log's timestamps.
     pub deletion_grace_ms: u64,
     /// No node's clock is ever wrong by more than this, in milliseconds.
     pub clock_error_ms: u64,
@@ -33,8 +33,8 @@ pub struct EndState {
     pub changes: Vec<Change>,
     /// The log index from which the change log is complete. 0 if it was never trimmed.
     pub changes_from: u64,
-    /// All rows of the replicated state by family, including request records, due actions and the
-    /// group's metadata. For each family: the number of rows, and a checksum over keys and values.
+    /// The row count and a checksum over keys and values, for each column family of the replicated
+    /// state. This includes request records, scheduled actions and the Raft group's metadata.
     pub rows: BTreeMap<String, (u64, u64)>,
 }
 
@@ -45,8 +45,8 @@ pub struct ClaimView {
     pub identifier: Option<String>,
     /// The account that has the identifier, or had it last.
     pub owner: String,
-    /// The log time in milliseconds at which the quarantine ends. `None` if an account has the
-    /// identifier.
+    /// When the identifier's quarantine ends, in milliseconds by the Raft log's timestamps. `None`
+    /// if an account has the identifier.
     pub quarantined_until_ms: Option<u64>,
 }
 
@@ -55,7 +55,8 @@ pub struct ClaimView {
 pub struct Change {
     /// The log index of the change.
     pub position: u64,
-    /// When the change took effect, in milliseconds of log time since the Unix epoch.
+    /// When the change took effect, by the Raft log's timestamps, in milliseconds since the Unix
+    /// epoch.
     pub time_ms: u64,
     /// The id of the account that changed.
     pub account: String,
@@ -63,8 +64,8 @@ pub struct Change {
     pub revision: u64,
     /// The kind of the change.
     pub kind: ChangeKind,
-    /// The request that caused the change. `None` for a purge. For an import's item, this is a
-    /// derived id that the history does not contain.
+    /// The ID of the request that caused the change. `None` for a purge. For an imported account,
+    /// this is a derived ID that the history does not contain.
     pub request_id: Option<String>,
 }
 

@@ -17,8 +17,9 @@ pub struct FeedMessage {
     pub changes: Vec<FeedChange>,
     /// The cursor in the message. A later stream can use it to continue after this message.
     pub cursor: Vec<u8>,
-    /// The message says that all changes before this time have been delivered. In milliseconds of
-    /// log time since the Unix epoch. `None` until all accounts of a snapshot have been delivered.
+    /// All changes before this time have been delivered, according to the message. It is a Raft log
+    /// timestamp in milliseconds since the Unix epoch. `None` until all accounts of the initial
+    /// snapshot have been delivered.
     pub complete_ms: Option<u64>,
 }
 
@@ -26,12 +27,12 @@ pub struct FeedMessage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FeedStart {
-    /// The first message of a stream of new changes.
+    /// The first message of a stream that delivers only changes from now on.
     Now,
-    /// The first message of a stream that begins with all accounts.
+    /// The first message of a stream that begins with a snapshot of all accounts.
     Snapshot,
-    /// Follows the message with this position in [`super::History::feed`], in the same stream or in
-    /// a new one with its cursor.
+    /// The message continues after the one at this index in [`super::History::feed`], either in the
+    /// same stream or in a new stream that resumed from that message's cursor.
     After(usize),
 }
 

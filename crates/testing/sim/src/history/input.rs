@@ -21,7 +21,7 @@ pub enum Input {
     Update {
         /// The account's id.
         account: String,
-        /// The revision that the etag names.
+        /// If set, the revision that the account must have, as given by the request's etag.
         if_etag: Option<u64>,
         /// The new display name.
         fingerprint: String,
@@ -30,24 +30,24 @@ pub enum Input {
     ChangeIdentifiers {
         /// The account's id.
         account: String,
-        /// The revision that the etag names.
+        /// If set, the revision that the account must have, as given by the request's etag.
         if_etag: Option<u64>,
         /// Identifiers to add, canonical.
         add: Vec<String>,
         /// Identifiers to remove, canonical.
         remove: Vec<String>,
     },
-    /// What a move of an identifier does to the account that loses it. What it does to the other
-    /// account is recorded as [`Input::ChangeIdentifiers`] with the same request id.
+    /// The source account's half of moving an identifier to another account. The target account's
+    /// half is recorded as [`Input::ChangeIdentifiers`] with the same request ID.
     Lose {
         /// The id of the account that loses the identifier. It may be waiting to be purged.
         account: String,
         /// The identifier, canonical.
         identifier: String,
     },
-    /// What a merge does to the account that disappears. What it does to the survivor is recorded
-    /// as [`Input::ChangeIdentifiers`] with the same request id. For the judges, a merged account
-    /// is a purged one.
+    /// The absorbed account's half of a merge. The surviving account's half is recorded as
+    /// [`Input::ChangeIdentifiers`] with the same request ID. The checks treat an absorbed account
+    /// as purged.
     Vanish {
         /// The id of the account that disappears.
         account: String,
@@ -64,14 +64,14 @@ pub enum Input {
     Delete {
         /// The account's id.
         account: String,
-        /// The revision that the etag names.
+        /// If set, the revision that the account must have, as given by the request's etag.
         if_etag: Option<u64>,
     },
     /// UndeleteAccount.
     Undelete {
         /// The account's id.
         account: String,
-        /// The revision that the etag names.
+        /// If set, the revision that the account must have, as given by the request's etag.
         if_etag: Option<u64>,
     },
     /// A call of LifecycleService.
@@ -80,7 +80,8 @@ pub enum Input {
         account: String,
         /// The change that the call makes.
         change: LifecycleChange,
-        /// The revision that the etag names. Only the changes of restrictions have one.
+        /// If set, the revision that the account must have, as given by the request's etag. Only
+        /// calls that change restrictions have an etag.
         if_etag: Option<u64>,
     },
     /// One item of an import. It is a mutation whose request is identified by import and index.
@@ -93,7 +94,7 @@ pub enum Input {
         mode: ImportMode,
         /// The account's id.
         account: String,
-        /// The account's display name. A patch does not write it.
+        /// The account's display name. An import in `Patch` mode does not write it.
         fingerprint: String,
         /// The account's identifiers, in canonical form.
         identifiers: Vec<String>,
@@ -131,8 +132,8 @@ pub enum Input {
         /// The required freshness.
         consistency: Consistency,
     },
-    /// ExportAccounts without a filter: every account of one view. Its answer is recorded as a
-    /// single, last page.
+    /// `ExportAccounts` without a filter, which returns every account from one consistent snapshot.
+    /// Its response is recorded as a single, last page.
     Export {
         /// The required freshness.
         consistency: Consistency,
@@ -200,7 +201,7 @@ impl Input {
         )
     }
 
-    /// The revision that the request's etag names.
+    /// The revision that the account must have, if the request has an etag.
     pub fn if_etag(&self) -> Option<u64> {
         match self {
             Input::Update { if_etag, .. }

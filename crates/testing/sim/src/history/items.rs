@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 /// The id prefix of the accounts that have items.
 pub const ITEM_ACCOUNT_PREFIX: &str = "items-";
 
-/// The lowest credit that a transfer may leave its sender with. Both accounts begin with 0.
+/// The lowest balance that a transfer of credit may leave in the sending account. Both accounts
+/// start at `0`.
 pub const CREDIT_MIN: i64 = -100;
 
 /// Selects one of the two accounts that item clients work on together: 0 for the survivor of
@@ -42,7 +43,7 @@ pub enum Collection {
 
 impl Collection {
     /// Whether the collection has unique keys.
-    pub fn is_unique(self) -> bool {
+    pub fn has_unique_keys(self) -> bool {
         matches!(self, Collection::Reserved | Collection::Unique)
     }
 }
@@ -59,7 +60,7 @@ impl ItemAddress {
     }
 }
 
-/// An item as an answer shows it.
+/// An item as a response returned it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ItemView {
     /// The value. Each request writes a unique value, except in counters.
@@ -90,8 +91,8 @@ pub struct ItemEvent {
 /// A request about the items of a pair of test accounts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemCall {
-    /// A get, a list page, a batch get or a lookup by key. The first field is the account, if the
-    /// read addresses only one. The vector has the items that the read covers.
+    /// A read of items: a get, a list page, a batch get or a lookup by key. The fields are the
+    /// account, if the read addresses only one, and the items that the read covers.
     Read(Option<AccountIndex>, Vec<ItemAddress>),
     /// PutItem.
     Put(ConditionalWrites),
@@ -108,16 +109,16 @@ pub enum ItemCall {
     /// UpdateItem, with the new value and the new lifetime in milliseconds. If both are `None`, it
     /// removes the expiry.
     Update(ItemAddress, Option<String>, Option<u64>),
-    /// A take, an update or an increment by a unique key. The account in the inner call's
-    /// [`ItemAddress`] is ignored.
+    /// A take, an update or an increment that addresses its item by a unique key. The account in
+    /// the inner call's [`ItemAddress`] is ignored.
     ByKey(Box<ItemCall>),
     /// A transaction on both accounts. The given account sends the given amount of credit to the
     /// other. The vector has further writes to either account. The answer lists the sender's
     /// counter first.
     Transfer(AccountIndex, i64, Vec<(ItemAddress, Option<String>)>),
-    /// Transact with two parts. One part takes the realm's item, which must have the expected value
-    /// if one is given. The other part puts an item of an active account. The answer has only the
-    /// value that was taken.
+    /// A `Transact` call with two parts. One part takes (reads and deletes) a realm-level item,
+    /// which must have the expected value if one is given. The other part puts an item of an active
+    /// account. The response has only the value that was taken.
     Redeem(ItemAddress, Option<String>, (ItemAddress, String)),
     /// Places a legal hold, or lifts it.
     Hold(AccountIndex, bool),
@@ -144,15 +145,15 @@ impl ItemCall {
         }
     }
 
-    /// Whether the answer is the one that a retried TakeItem gets after an account purge has
-    /// deleted the taken value.
+    /// Whether `answer` is the response to a retried `TakeItem` whose value is gone, because the
+    /// account was purged after the first attempt.
     pub fn is_take_retry_after_purge(&self, answer: &ItemAnswer) -> bool {
         matches!(answer, ItemAnswer::Refused(reason) if reason == "REQUEST_ID_EXPIRED")
             && !self.takeable_items().is_empty()
     }
 }
 
-/// Conditions and writes of one account.
+/// The preconditions and item writes of one request on one account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionalWrites {
     /// The preconditions. At most one of them has an etag.

@@ -24,11 +24,11 @@ pub struct LoginEvent {
     pub returned: u64,
     /// The account that the call named.
     pub account: String,
-    /// What the answer says.
+    /// The fact that the call's response establishes.
     pub fact: LoginFact,
 }
 
-/// What the answer to a call says.
+/// A fact that the response to a successful login workload call establishes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LoginFact {
@@ -43,7 +43,8 @@ pub enum LoginFact {
     /// A login that requested a session has a definite outcome, and a later linearizable read has
     /// looked up that session. Nothing in the workload deletes these sessions.
     Completed {
-        /// False: the login was reported as a failure, or the call was refused.
+        /// Whether the login succeeded. `false` if it was reported as a failure, or if the call was
+        /// refused.
         succeeded: bool,
         /// Whether the read has found the session.
         has_session: bool,

@@ -10,8 +10,8 @@ pub enum Outcome {
     Ok {
         /// The answer.
         output: Output,
-        /// The log index in the answer's consistency token, if there was one. The view of a read
-        /// includes at least that much. For a mutation, it is the index of its log entry, or a
+        /// The log index in the response's consistency token, if there was one. A read reflects at
+        /// least the log up to this index. For a mutation, it is the index of its log entry, or a
         /// higher one if the request was retried.
         position: Option<u64>,
     },
@@ -33,7 +33,7 @@ pub enum Output {
         /// `revision`.
         account: AccountView,
     },
-    /// A mutation took effect whose answer does not contain the account.
+    /// A mutation took effect, and its response does not contain the account.
     Touched {
         /// The new revision.
         revision: u64,
@@ -51,7 +51,7 @@ pub enum Output {
     NotFound,
     /// The account was purged.
     Purged,
-    /// Several accounts from one view.
+    /// Several accounts, read from one consistent snapshot.
     Batch {
         /// The accounts found.
         accounts: Vec<AccountView>,
@@ -97,8 +97,8 @@ pub struct AccountView {
     /// When the account last changed, by the timestamps in the Raft log, in milliseconds since the
     /// Unix epoch. 0 if unknown.
     pub update_time_ms: u64,
-    /// When the purge is due, in log time. Set while the account waits for its purge, and
-    /// afterwards.
+    /// When the purge is due, by the Raft log's timestamps. Set while the account waits for its
+    /// purge, and afterwards.
     pub purge_time_ms: Option<u64>,
     /// Whether the account has the restriction that clients add and remove with LifecycleService.
     pub restricted: bool,
@@ -106,9 +106,9 @@ pub struct AccountView {
     pub held: bool,
 }
 
-/// Whether the request that writes this fingerprint (its unique display name) also restricts the
-/// account. An update with any other fingerprint lifts the restriction.
-pub fn fingerprint_restricts(fingerprint: &str) -> bool {
+/// Whether a request that writes the display name `fingerprint` also restricts the account. An
+/// update that writes any other display name lifts the restriction.
+pub fn is_restricting_fingerprint(fingerprint: &str) -> bool {
     fingerprint.ends_with(RESTRICTING_SUFFIX)
 }
 
@@ -133,7 +133,7 @@ pub enum State {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// The id is in use, or was once.
+    /// The account ID is in use, or was used before.
     AccountExists,
     /// There is no such account.
     AccountNotFound,

@@ -4,8 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A session or a session stamp, together called a *ticket*. It is valid until the sessions of its
-/// account end. It never becomes valid again.
+/// A session, or a session stamp (a value that changes when all sessions of an account end). Either
+/// is valid until the sessions of its account end, and never becomes valid again. The checks call
+/// both a *ticket*.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionOrStamp {
@@ -25,11 +26,11 @@ pub struct SessionEvent {
     pub returned: u64,
     /// The account. Empty if the event is about the whole realm.
     pub account: String,
-    /// What the answer says.
+    /// The fact that the call's response establishes.
     pub fact: SessionFact,
 }
 
-/// What the answer to a call says.
+/// A fact about sessions that the response to a call establishes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionFact {
@@ -41,8 +42,8 @@ pub enum SessionFact {
     Created {
         /// The new session.
         session: SessionOrStamp,
-        /// The session stamp that the write carried, or the old session that a key rotation
-        /// replaced.
+        /// What the session was created from: the session stamp in the request, or the old session
+        /// that a key rotation replaced.
         from: SessionOrStamp,
     },
     /// An event such as a ban or a logout has ended sessions or stamps.
@@ -58,7 +59,7 @@ pub enum SessionFact {
     Device {
         /// The device's name, which identifies the session across key rotations.
         device: String,
-        /// What the answer says.
+        /// The fact that the call's response establishes.
         fact: DeviceFact,
     },
 }
@@ -67,11 +68,11 @@ pub enum SessionFact {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeviceFact {
-    /// A login has begun the session at this time. `None`: its outcome is unknown.
+    /// A login has created the session at this time. `None` if the login's outcome is unknown.
     Began(Option<u64>),
     /// A call may have extended the session until this time.
     Asked(u64),
-    /// An answer has said that the session lasts until this time.
+    /// A response has stated that the session lasts until this time.
     Promised(u64),
     /// A check has found the session.
     Found {
@@ -86,7 +87,8 @@ pub enum DeviceFact {
     },
     /// A check has not found the session under this key.
     Missed(SessionOrStamp),
-    /// The session was ended by its ID. This is uncertain if the event's `returned` is `u64::MAX`.
+    /// A call has ended the session by its ID. If the event's `returned` is `u64::MAX`, the call's
+    /// outcome is unknown.
     Ended,
     /// A list of the account's sessions had this many entries.
     Listed(usize),

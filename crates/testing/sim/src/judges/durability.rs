@@ -20,7 +20,7 @@ use crate::history::{AccountView, EndState, History, State};
 const JUDGE: &str = "durability";
 
 /// Checks every account in the reads, and in each replica's rows at the end.
-pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
+pub fn check_durability(history: &History, ends: &[EndState]) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
     for (account, track) in &evidence.tracks {
@@ -56,7 +56,8 @@ fn check_no_rollback(
     evidence: &Evidence<'_>,
     verdict: &mut Verdict,
 ) {
-    // Each revision that an answer has shown: the answer's time, the revision, and the call.
+    // One tuple for each revision that a response has shown: the response's time, the revision, and
+    // the call's ID.
     let mut known: Vec<(u64, u64, u64)> = Vec::new();
     for observed in &track.observations {
         known.push((observed.returned(), observed.seen.min_revision(), observed.by.id));
@@ -237,7 +238,7 @@ mod tests {
             changes_from: 1,
             ..EndState::default()
         };
-        !judge(history, &[end]).violations.is_empty()
+        !check_durability(history, &[end]).violations.is_empty()
     }
 
     #[test]
@@ -248,7 +249,7 @@ mod tests {
             rows: BTreeMap::from([("request".to_owned(), (3, checksum))]),
             ..EndState::default()
         };
-        let judged = |ends: &[EndState]| judge(&History::default(), ends).violations.len();
+        let judged = |ends: &[EndState]| check_durability(&History::default(), ends).violations.len();
         assert_eq!(judged(&[end(1, 7, 11), end(2, 7, 11)]), 0);
         assert_eq!(judged(&[end(1, 7, 11), end(2, 7, 12)]), 1);
         assert_eq!(
@@ -325,7 +326,7 @@ mod tests {
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
-            let verdict = judge(&run.history, &[run.end.clone(), run.end]);
+            let verdict = check_durability(&run.history, &[run.end.clone(), run.end]);
             prop_assert!(verdict.violations.is_empty(), "{:#?}", verdict.violations);
         }
 
@@ -338,10 +339,10 @@ mod tests {
             if seen {
                 let mut older = run.end.clone();
                 older.accounts.retain(|row| row.revision == 0);
-                prop_assert!(!judge(&run.history, &[older]).violations.is_empty());
+                prop_assert!(!check_durability(&run.history, &[older]).violations.is_empty());
                 let mut trimmed = run.end.clone();
                 trimmed.changes.pop();
-                prop_assert!(!judge(&run.history, &[run.end, trimmed]).violations.is_empty());
+                prop_assert!(!check_durability(&run.history, &[run.end, trimmed]).violations.is_empty());
             }
         }
     }

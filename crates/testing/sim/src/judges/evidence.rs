@@ -16,7 +16,7 @@ use crate::history::{AccountView, Consistency, History, Input, Operation, Outcom
 /// A time later than any in a run, for events that never happen.
 pub(crate) const NEVER: u64 = u64::MAX;
 
-/// What an answer shows about one account.
+/// The state of one account as a response showed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ObservedState<'h> {
     View(&'h AccountView),
@@ -38,7 +38,7 @@ impl ObservedState<'_> {
     }
 }
 
-/// How recent an answer is.
+/// The guarantee on how up to date a response is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Freshness {
     /// What the answer shows was true at some moment during the call.
@@ -75,13 +75,14 @@ pub(crate) struct AccountHistory<'h> {
     pub(crate) observations: Vec<Observation<'h>>,
     /// The account at each revision that an answer showed, with the call that showed it first.
     pub(crate) views: BTreeMap<u64, (&'h AccountView, u64)>,
-    /// The request that created each revision. This is known if its answer says so, or if nothing
-    /// else can have created the revision. The service creates some revisions by itself.
+    /// For each revision, the index of the request that created it. It is known if the request's
+    /// response says so, or if nothing else can have created the revision. The service also creates
+    /// some revisions by itself.
     pub(crate) makers: BTreeMap<u64, usize>,
     /// The state at each revision, if it can be derived.
     pub(crate) states: BTreeMap<u64, Present>,
-    /// Answers that contradict each other, whatever the order of the calls: a message and the
-    /// calls.
+    /// Responses that contradict each other in every order of the calls. Each entry has a
+    /// description and the IDs of the calls.
     pub(crate) contradictions: Vec<(String, Vec<u64>)>,
     /// For each revision, a time by which the account had reached it, and the call that proves
     /// this.
@@ -165,7 +166,7 @@ impl<'h> Evidence<'h> {
         for track in tracks.values_mut() {
             track.purged_since = NEVER;
             collect_account_views(track);
-            attribute_revisions(track, &requests);
+            match_revisions_to_requests(track, &requests);
             derive_time_bounds(track, &requests);
         }
         Evidence {
@@ -176,7 +177,7 @@ impl<'h> Evidence<'h> {
     }
 
     /// Every identifier in the history, with the accounts that requested it or were seen with it.
-    pub(crate) fn identifiers(&self) -> BTreeMap<&'h str, BTreeSet<&'h str>> {
+    pub(crate) fn accounts_by_identifier(&self) -> BTreeMap<&'h str, BTreeSet<&'h str>> {
         let mut found: BTreeMap<&'h str, BTreeSet<&'h str>> = BTreeMap::new();
         for request in &self.requests {
             for identifier in request.input.added_identifiers() {
@@ -284,7 +285,7 @@ fn collect_account_views(track: &mut AccountHistory<'_>) {
 }
 
 /// Determines which request created each revision, and the account's state at that revision.
-fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) {
+fn match_revisions_to_requests(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) {
     for at in &track.requests {
         let Some(revision) = requests[*at].created_revision() else {
             continue;
@@ -294,7 +295,7 @@ fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>])
                 "the answers to two requests both say that they created revision {revision} of account {}",
                 requests[*at].account
             );
-            let calls = requests[other].ids().chain(requests[*at].ids()).collect();
+            let calls = requests[other].call_ids().chain(requests[*at].call_ids()).collect();
             track.contradictions.push((message, calls));
         }
     }
@@ -322,8 +323,8 @@ fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>])
                     model::Evaluation::Stays | model::Evaluation::No(_) => None,
                 };
             }
-            // The service may have made this revision automatically (a purge or an expiry). So it
-            // proves nothing about the requests with an unknown outcome.
+            // The service may have created this revision by itself (a purge or an expiry), so do
+            // not attribute it to a request with an unknown outcome.
             (None, Some(before)) if may_be_automatic_revision(before, now.as_ref()) => {}
             (None, Some(before)) => {
                 // Find the unanswered requests that would turn the previous state into the observed
@@ -351,12 +352,12 @@ fn attribute_revisions(track: &mut AccountHistory<'_>, requests: &[Request<'_>])
 }
 
 /// Whether the service may have created the next revision by itself, because a restriction ended or
-/// a purge was due. `now` is the account at that revision, if an answer shows it.
+/// a purge was due. `now` is the account's state at that revision, if a response shows it.
 fn may_be_automatic_revision(before: &Account, now: Option<&Account>) -> bool {
     let ended = model::after_restriction_end(before);
     let may_be_restriction_end = ended.is_some_and(|ended| now.is_none_or(|now| ended == *now));
-    // A purge creates the last revision. A revision that no answer shows is followed by later ones
-    // here, so it cannot be a purge.
+    // Only an observed revision can be a purge. An unobserved revision is always followed by later
+    // ones here, and a purge creates an account's last revision.
     let may_be_purge = now.is_some_and(|now| model::after_purge(before).as_ref() == Some(now));
     may_be_restriction_end || may_be_purge
 }

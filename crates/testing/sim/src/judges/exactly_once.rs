@@ -23,7 +23,7 @@ use crate::history::{
 const JUDGE: &str = "exactly_once";
 
 /// Checks every request in the answers, and in the replicas' change logs at the end.
-pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
+pub fn check_exactly_once(history: &History, ends: &[EndState]) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
     for request in &evidence.requests {
@@ -42,7 +42,7 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
     verdict
 }
 
-/// What an answer says about the whole request.
+/// The final outcome of a request, as the response to one of its calls reports it.
 #[derive(Debug, PartialEq, Eq)]
 enum RequestAnswer<'h> {
     Made(u64, Option<ImportAction>),
@@ -50,7 +50,8 @@ enum RequestAnswer<'h> {
     EtagMismatch,
 }
 
-/// What the answer to a call says about the whole request, or `None` if it is only about that call.
+/// The request's final outcome according to this call's response. `None` if the response applies
+/// only to this attempt.
 fn request_answer(call: &Operation) -> Option<RequestAnswer<'_>> {
     match &call.outcome {
         Outcome::Ok {
@@ -85,8 +86,8 @@ fn check_answers_agree(request: &Request<'_>, verdict: &mut Verdict) {
             Some(_) => {}
         }
     }
-    // An etag mismatch is not recorded under the request ID. But if another outcome was recorded
-    // before, the retry must get that outcome.
+    // The service does not store an etag mismatch under the request ID. But if it stored another
+    // outcome earlier, the retry must return that outcome instead of a mismatch.
     for call in request
         .calls
         .iter()
@@ -165,12 +166,13 @@ fn check_refused_without_effect(request: &Request<'_>, evidence: &Evidence<'_>, 
             "a request to change account {} was refused, but {trace} appears at revision {}",
             request.account, view.revision
         );
-        verdict.report_violation(JUDGE, message, request.ids().chain([*seen_by]));
+        verdict.report_violation(JUDGE, message, request.call_ids().chain([*seen_by]));
         return;
     }
 }
 
-/// Each display name must appear at consecutive revisions only.
+/// Checks that each display name appears only at consecutive revisions. Only one request writes
+/// each name, so a reappearance means that the request took effect twice.
 fn check_fingerprints_written_once(track: &AccountHistory<'_>, verdict: &mut Verdict) {
     let mut ended: BTreeMap<&str, u64> = BTreeMap::new();
     let mut now: Option<(&str, u64)> = None;
@@ -218,18 +220,18 @@ fn check_requests_logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: 
             (RequestOutcome::Done { revision, .. }, [change]) if change.revision != *revision => {
                 "created another revision than its answer says"
             }
-            (_, [change]) if !kind_matches(request.input, change.kind) => "has an effect of another kind",
+            (_, [change]) if !change_kind_matches_input(request.input, change.kind) => "has an effect of another kind",
             _ => continue,
         };
         let message = format!(
             "in the change log of node {}, request {id} to change account {} {wrong}: {changes:?}",
             end.node, request.account
         );
-        verdict.report_violation(JUDGE, message, request.ids());
+        verdict.report_violation(JUDGE, message, request.call_ids());
     }
 }
 
-fn kind_matches(input: &Input, kind: ChangeKind) -> bool {
+fn change_kind_matches_input(input: &Input, kind: ChangeKind) -> bool {
     match input {
         Input::Create { .. } => kind == ChangeKind::Created,
         Input::Update { .. } => kind == ChangeKind::Updated,
@@ -265,7 +267,7 @@ mod tests {
     use crate::judges::testing::*;
 
     fn rejects(history: &History) -> bool {
-        !judge(history, &[]).violations.is_empty()
+        !check_exactly_once(history, &[]).violations.is_empty()
     }
 
     fn base_history() -> History {
@@ -366,7 +368,7 @@ mod tests {
                 changes: changes.to_vec(),
                 ..EndState::default()
             };
-            judge(&history, &[end]).violations.len()
+            check_exactly_once(&history, &[end]).violations.len()
         };
         let created = change("r1", 1, ChangeKind::Created);
         assert_eq!(judged(std::slice::from_ref(&created)), 0);
@@ -383,7 +385,7 @@ mod tests {
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
-            let verdict = judge(&run.history, std::slice::from_ref(&run.end));
+            let verdict = check_exactly_once(&run.history, std::slice::from_ref(&run.end));
             prop_assert!(verdict.violations.is_empty(), "{:#?}", verdict.violations);
         }
 
@@ -399,7 +401,7 @@ mod tests {
                 for operation in run.history.operations.iter_mut().filter(|operation| operation.request_id == id) {
                     operation.outcome = Outcome::DefinitelyNot(Reason::Other("OVERLOADED".into()));
                 }
-                prop_assert!(!judge(&run.history, &[run.end]).violations.is_empty());
+                prop_assert!(!check_exactly_once(&run.history, &[run.end]).violations.is_empty());
             }
         }
     }

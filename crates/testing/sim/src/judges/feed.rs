@@ -25,14 +25,15 @@ use crate::history::{
 
 const JUDGE: &str = "feed";
 
-/// The message of a violation, and the id of the call that made the change concerned.
+/// A violation's message, and the ID of the call that made the affected change.
 type FeedViolation = (String, Option<u64>);
 
 /// Checks everything that consumers received.
-pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
+pub fn check_change_feed(history: &History, ends: &[EndState]) -> Verdict {
     let mut verdict = Verdict::default();
-    check_image_order(&history.feed, &mut verdict);
-    // One replica is enough here, because the judge of durability compares them with each other.
+    check_versions_never_regress(&history.feed, &mut verdict);
+    // Use only one replica's final state, because the durability check verifies that all replicas
+    // are equal.
     let Some(end) = ends.first() else {
         return verdict;
     };
@@ -55,7 +56,7 @@ pub fn judge(history: &History, ends: &[EndState]) -> Verdict {
 
 /// A consumer must never receive an older version of an account than it already had, even after a
 /// restart.
-fn check_image_order(feed: &[FeedMessage], verdict: &mut Verdict) {
+fn check_versions_never_regress(feed: &[FeedMessage], verdict: &mut Verdict) {
     let mut newest: BTreeMap<(u32, &str), u64> = BTreeMap::new();
     for (at, message) in feed.iter().enumerate() {
         for change in &message.changes {
@@ -80,7 +81,7 @@ fn check_image_order(feed: &[FeedMessage], verdict: &mut Verdict) {
     }
 }
 
-/// False if the change's account was purged but the change still contains personal data.
+/// Returns `false` if the change still contains personal data although its account was purged.
 fn is_erased_if_purged(change: &FeedChange) -> bool {
     let AccountView {
         state,
@@ -182,13 +183,13 @@ fn replay_messages<'h>(path: &[&'h FeedMessage], log: &ChangeLog<'h>) -> Result<
     }
     let has_everything = delivered == log.end.changes.len() && (from_snapshot || newest.is_some());
     if has_everything {
-        check_final_copy(&copy, from_snapshot, log.end)?;
+        check_consumer_final_copy(&copy, from_snapshot, log.end)?;
     }
     Ok(())
 }
 
-/// The revisions of an account follow each other without a gap. The first revision comes from the
-/// feed's initial snapshot or from the account's creation.
+/// Checks that the feed delivers an account's revisions without a gap. The first revision must come
+/// from the feed's initial snapshot or from the account's creation.
 fn check_next_revision(
     change: &FeedChange,
     known: Option<&FeedChange>,
@@ -207,8 +208,8 @@ fn check_next_revision(
     Err((format!("{change:?} came after revision {known:?}"), None))
 }
 
-/// The position of a change in the log, which must be after `newest`. `None` for an account of a
-/// snapshot, and for a change that is no longer kept.
+/// Returns a change's position in the change log, and checks that it comes after `newest`. Returns
+/// `None` for an account from the initial snapshot, and for a change that the log no longer keeps.
 fn checked_log_position(
     newest: Option<usize>,
     change: &FeedChange,
@@ -239,7 +240,7 @@ fn checked_log_position(
 }
 
 /// Checks that the copy of a consumer that has received every change equals the final accounts.
-fn check_final_copy(
+fn check_consumer_final_copy(
     copy: &BTreeMap<&str, &FeedChange>,
     from_snapshot: bool,
     end: &EndState,
@@ -313,7 +314,7 @@ mod tests {
             feed,
             ..History::default()
         };
-        !judge(&history, &[end_state()]).violations.is_empty()
+        !check_change_feed(&history, &[end_state()]).violations.is_empty()
     }
 
     #[test]
@@ -379,7 +380,7 @@ mod tests {
                 message(FeedStart::Now, &[], Some(2)),
                 message(FeedStart::After(0), changes, Some(5)),
             ];
-            judge(&history, &[end_state()]).violations.len()
+            check_change_feed(&history, &[end_state()]).violations.len()
         };
         assert_eq!(judged(&[(UPDATED, "a", 2), (UPDATED, "b", 2)]), 0);
         assert_eq!(judged(&[(UPDATED, "b", 2)]), 1);
@@ -398,7 +399,7 @@ mod tests {
                 feed,
                 ..History::default()
             };
-            judge(&history, &[]).violations.len()
+            check_change_feed(&history, &[]).violations.len()
         };
         let change = |revision, fingerprint: &str, state, has_reason| FeedChange {
             revision: 1,

@@ -21,7 +21,7 @@ const JUDGE: &str = "freshness";
 const NS_PER_MS: u64 = 1_000_000;
 
 /// Checks every answer to a read that may be stale.
-pub fn judge(history: &History) -> Verdict {
+pub fn check_freshness(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
     for (account, track) in &evidence.tracks {
@@ -86,8 +86,8 @@ fn check_staleness(
     let replaced = match observed.seen {
         ObservedState::View(view) => track.revision_reached_at(view.revision + 1),
         ObservedState::NotFound => track.revision_reached_at(1),
-        // An account stays purged, so an answer that says so is never too old. `Gone` may mean
-        // purged.
+        // A response that shows the account as purged is never too stale, because a purge is final.
+        // `Gone` may mean purged.
         ObservedState::Purged => None,
         ObservedState::Gone if track.purged_since < NEVER => None,
         ObservedState::Gone => track.revision_reached_at(1),
@@ -190,7 +190,7 @@ mod tests {
     const MS: u64 = NS_PER_MS;
 
     fn judge_rejects(history: &History) -> bool {
-        !judge(history).violations.is_empty()
+        !check_freshness(history).violations.is_empty()
     }
 
     fn base_history() -> History {
@@ -266,7 +266,7 @@ mod tests {
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
-            let verdict = judge(&run.history);
+            let verdict = check_freshness(&run.history);
             prop_assert!(verdict.violations.is_empty(), "{:#?}", verdict.violations);
         }
     }

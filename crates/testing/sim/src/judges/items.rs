@@ -28,7 +28,7 @@ const MERGED_REASON: &str = "STATE_FORBIDS";
 
 /// Checks the item calls of each pair of accounts. No node's clock was ever wrong by more than
 /// `clock_error_ms`.
-pub fn judge(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
+pub fn check_item_calls(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
     let mut verdict = Verdict::default();
     let mut pairs: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (id, event) in (0..).zip(events) {
@@ -70,7 +70,7 @@ fn find_broken_invariant(event: &ItemEvent) -> Option<&'static str> {
         let sum = || Some(one.value.parse::<i64>().ok()? + other.value.parse::<i64>().ok()?);
         match place.1 {
             Collection::Credit if sum() != Some(0) => Some("transfers have changed the sum"),
-            collection => collection.is_unique().then_some("a unique key has two owners"),
+            collection => collection.has_unique_keys().then_some("a unique key has two owners"),
         }
     })
 }
@@ -101,9 +101,9 @@ fn calls_and_expiries<'e>(
     all: &[ItemEvent],
     error_ms: u64,
 ) -> Vec<TimedCall<ModelStep<'e>>> {
-    // Only a client's last call on a pair of accounts can have an unknown outcome. That call may
-    // affect the answers of all calls that return after it began, so those count as unanswered.
-    // They stay in the search, because they may have taken effect earlier.
+    // Only a client's last call on a pair of accounts can have an unknown outcome. Such a call may
+    // affect every call that returns after it began, so treat those calls as unanswered. They stay
+    // in the search, because they may have taken effect earlier.
     let unknown = own.iter().filter(|(_, event)| event.answer.is_none());
     let end = unknown.map(|(_, event)| event.invoked).min().unwrap_or(u64::MAX);
     let timed = |id, invoked, returned: Option<u64>, call| TimedCall {
@@ -157,7 +157,8 @@ enum ModelStep<'e> {
         from: u64,
         to: u64,
     },
-    /// A TakeItem whose answer was lost. A purge has deleted the taken value, so no retry gets it.
+    /// A `TakeItem` whose response was lost. A retry cannot return the taken value, because a purge
+    /// has deleted it.
     LostTake(ItemAddress),
 }
 
@@ -166,12 +167,12 @@ struct AccountPairState {
     items: BTreeMap<ItemAddress, ItemView>,
     /// The items that a merge moved to the surviving account. Undoing the merge moves them back.
     moved: BTreeSet<ItemAddress>,
-    /// For each account, the error reason that calls on its items get, if it is purged or merged.
+    /// For each account that is purged or merged, the error reason that calls on its items return.
     closed: [Option<&'static str>; 3],
     /// The last etag that each account, and the realm, has assigned. Etags only grow.
     etags: [u64; 3],
     /// Whether the merge can no longer be undone. The model learns this when the surviving account
-    /// gets a unique key that was reserved for an item of the merged account.
+    /// takes a unique key that was reserved for an item of the absorbed account.
     is_merge_final: bool,
     clock_ms: u64,
 }
@@ -190,14 +191,14 @@ impl<'e> Model for &'e ItemsModel {
         let mut pair = state.clone();
         match *step {
             ModelStep::Call(call, answer) if call.is_take_retry_after_purge(answer) => {
-                require(pair.closed.contains(&Some(PURGED_REASON)))?;
+                some_if(pair.closed.contains(&Some(PURGED_REASON)))?;
             }
-            ModelStep::Call(call, ItemAnswer::Refused(reason)) => require(pair.may_refuse(call, reason))?,
+            ModelStep::Call(call, ItemAnswer::Refused(reason)) => some_if(pair.may_refuse(call, reason))?,
             ModelStep::Call(call, answer) => {
-                require(pair.expected_refusal(call, true).is_none())?;
+                some_if(pair.expected_refusal(call, true).is_none())?;
                 pair.apply(call, answer)?;
             }
-            ModelStep::Clock { from, to } => require(std::mem::replace(&mut pair.clock_ms, to) == from)?,
+            ModelStep::Clock { from, to } => some_if(std::mem::replace(&mut pair.clock_ms, to) == from)?,
             ModelStep::LostTake(place) => drop(pair.items.remove(&place)?),
         }
         let AccountPairState {
@@ -219,14 +220,14 @@ impl<'e> Model for &'e ItemsModel {
     }
 }
 
-fn require(holds: bool) -> Option<()> {
+fn some_if(holds: bool) -> Option<()> {
     holds.then_some(())
 }
 
 impl AccountPairState {
     fn may_refuse(&self, call: &ItemCall, reason: &str) -> bool {
-        // The model lacks legal holds and the deadline for undoing a merge, so these calls may
-        // always be refused.
+        // Always allow these calls to be refused, because the model tracks neither legal holds nor
+        // the deadline for undoing a merge.
         matches!(
             call,
             ItemCall::Hold(..) | ItemCall::Purge(_) | ItemCall::Merge | ItemCall::Undo
@@ -251,7 +252,7 @@ impl AccountPairState {
         let taken = |place: ItemAddress| {
             let keeps_it =
                 || self.closed[place.in_other_account().0].is_none_or(|why| why == MERGED_REASON && !guess);
-            (place.1.is_unique() && keeps_it() && self.items.contains_key(&place.in_other_account()))
+            (place.1.has_unique_keys() && keeps_it() && self.items.contains_key(&place.in_other_account()))
                 .then_some("ITEM_KEY_UNAVAILABLE")
         };
         match call {
@@ -292,7 +293,8 @@ impl AccountPairState {
         }
     }
 
-    /// Converts a call by key to a call for the account that has the key.
+    /// Converts a call that addresses an item by its unique key into a call on the account that
+    /// owns the key.
     fn resolve_key_owner(&self, call: &ItemCall) -> Option<ItemCall> {
         let mut call = call.clone();
         let (ItemCall::Take(place) | ItemCall::Update(place, ..) | ItemCall::Increment(place, ..)) =
@@ -312,16 +314,16 @@ impl AccountPairState {
         ttl_ms: Option<u64>,
         new: &ItemView,
     ) -> Option<()> {
-        require(new.value.parse() == Ok(self.counter(place)? + delta))?;
+        some_if(new.value.parse() == Ok(self.counter(place)? + delta))?;
         self.advance_etag(place.0, new.etag?)?;
-        require(match self.insert(place, new.clone()) {
+        some_if(match self.insert(place, new.clone()) {
             Some(old) => old.expire_ms == new.expire_ms,
             None => ttl_ms.is_some() == new.expire_ms.is_some(),
         })
     }
 
     fn insert(&mut self, place: ItemAddress, item: ItemView) -> Option<ItemView> {
-        if place.1.is_unique()
+        if place.1.has_unique_keys()
             && self.closed[1] == Some(MERGED_REASON)
             && self.items.contains_key(&place.in_other_account())
         {
@@ -337,7 +339,8 @@ impl AccountPairState {
             .map_or(Some(0), |item| item.value.parse().ok())
     }
 
-    /// Applies a call to the model. `None`: the model gives another answer.
+    /// Applies a call to the model. Returns `None` if the model's response would differ from
+    /// `answer`.
     fn apply(&mut self, call: &ItemCall, answer: &ItemAnswer) -> Option<()> {
         match (call, answer) {
             (ItemCall::Read(_, places), ItemAnswer::Items(found)) => self.check_read(places, found)?,
@@ -360,7 +363,7 @@ impl AccountPairState {
             (ItemCall::Update(place, value, ttl_ms), ItemAnswer::Written(etag, expire_ms)) => {
                 self.advance_etag(place.0, *etag)?;
                 let old = self.items.get(place)?;
-                require(ttl_ms.is_some() || old.expire_ms.filter(|_| value.is_some()) == *expire_ms)?;
+                some_if(ttl_ms.is_some() || old.expire_ms.filter(|_| value.is_some()) == *expire_ms)?;
                 let value = value.clone().unwrap_or_else(|| old.value.clone());
                 self.write_items(&[(*place, Some(value))], Some(*etag), *expire_ms);
             }
@@ -375,7 +378,7 @@ impl AccountPairState {
                 self.write_items(values, received.etag, None);
             }
             (ItemCall::Redeem(place, _, put), ItemAnswer::Items(found)) => {
-                require(self.items.remove(place)?.value == found.first()?.1.value)?;
+                some_if(self.items.remove(place)?.value == found.first()?.1.value)?;
                 self.write_items(&[(put.0, Some(put.1.clone()))], None, None);
             }
             (ItemCall::Hold(..), _) => {}
@@ -401,11 +404,11 @@ impl AccountPairState {
                 (*place, &item.value, item.expire_ms) == (at, &seen.value, seen.expire_ms)
                     && item.etag.zip(seen.etag).is_none_or(|(own, seen)| own == seen)
             };
-        require(own.len() == found.len() && own.iter().zip(found).all(is_same))
+        some_if(own.len() == found.len() && own.iter().zip(found).all(is_same))
     }
 
     fn advance_etag(&mut self, side: AccountIndex, etag: u64) -> Option<()> {
-        require(std::mem::replace(&mut self.etags[side], etag) < etag)
+        some_if(std::mem::replace(&mut self.etags[side], etag) < etag)
     }
 
     fn write_items(
@@ -441,11 +444,11 @@ impl AccountPairState {
         }
     }
 
-    /// Moves an item to the other account, unless that has one with its key. Returns the item's new
-    /// address.
+    /// Moves an item to the other account, unless that account already has an item with the same
+    /// key. Returns the item's new address.
     fn move_item(&mut self, from: ItemAddress) -> Option<ItemAddress> {
         let to = from.in_other_account();
-        require(!self.items.contains_key(&to))?;
+        some_if(!self.items.contains_key(&to))?;
         let item = self.items.remove(&from)?;
         self.items.insert(to, ItemView { etag: None, ..item });
         Some(to)
@@ -470,7 +473,7 @@ mod tests {
             call: call.clone(),
             answer: Some(answer.clone()),
         };
-        let verdict = judge(&(0..).zip(calls).map(event).collect::<Vec<_>>(), 0);
+        let verdict = check_item_calls(&(0..).zip(calls).map(event).collect::<Vec<_>>(), 0);
         verdict.violations.is_empty() && verdict.checked == 1
     }
 

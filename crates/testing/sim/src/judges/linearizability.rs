@@ -31,12 +31,12 @@ use crate::history::History;
 
 const JUDGE: &str = "linearizability";
 
-/// The maximum number of steps of a search for one object. Correct histories need about one per
-/// call.
+/// The maximum number of steps in the linearizability search for one account or identifier. A
+/// correct history needs about one step per call.
 pub const SEARCH_STEPS_MAX: u64 = 100_000;
 
 /// Checks every account and every identifier, with at most `steps` steps each.
-pub fn judge(history: &History, steps: u64) -> Verdict {
+pub fn check_linearizability(history: &History, steps: u64) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
     for (account, track) in &evidence.tracks {
@@ -51,7 +51,7 @@ pub fn judge(history: &History, steps: u64) -> Verdict {
             search(&model, &calls, steps),
         );
     }
-    let holders = evidence.identifiers();
+    let holders = evidence.accounts_by_identifier();
     for (identifier, accounts) in &holders {
         let calls = identifier::identifier_calls(&evidence, identifier, accounts);
         let answer = search(&IdentifierModel, &calls, steps);
@@ -107,9 +107,9 @@ fn timed_call_for_read<C>(observed: &Observation<'_>, call: C) -> TimedCall<C> {
     }
 }
 
-/// The account's purge, as a call for the search. It took effect after a deletion was requested and
-/// after the account was last seen, but before the account was first seen as purged. `call` creates
-/// the call; its argument says whether the purge is certain.
+/// Represents the account's purge as a call in the linearizability search. The purge took effect
+/// after the deletion request and the last read that found the account, and before the first read
+/// that showed it as purged. The argument of `call` says whether the purge certainly happened.
 fn timed_call_for_purge<C>(
     evidence: &Evidence<'_>,
     track: &AccountHistory<'_>,
@@ -140,7 +140,7 @@ mod tests {
     use crate::judges::testing::*;
 
     fn rejects(history: &History) -> bool {
-        let verdict = judge(history, SEARCH_STEPS_MAX);
+        let verdict = check_linearizability(history, SEARCH_STEPS_MAX);
         assert_eq!(verdict.undecided, 0);
         !verdict.violations.is_empty()
     }
@@ -384,7 +384,7 @@ mod tests {
         let mut history = History::default();
         history.ok((0, 10), create("a", "f1", &[]), changed(view("a", 1, "f1", &[])));
         history.ok((20, 30), get("a"), Output::Account(view("a", 1, "f1", &[])));
-        let verdict = judge(&history, 2);
+        let verdict = check_linearizability(&history, 2);
         assert_eq!((verdict.undecided, verdict.violations.len()), (1, 0));
     }
 
@@ -394,7 +394,7 @@ mod tests {
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
-            let verdict = judge(&run.history, SEARCH_STEPS_MAX);
+            let verdict = check_linearizability(&run.history, SEARCH_STEPS_MAX);
             prop_assert_eq!(verdict.undecided, 0);
             prop_assert!(verdict.violations.is_empty(), "{:#?}\n{}", verdict.violations, run.history.to_lines()?);
         }

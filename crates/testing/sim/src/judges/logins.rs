@@ -22,8 +22,9 @@ use crate::history::{LoginEvent, LoginFact, RestrictionEndTimes};
 
 const JUDGE: &str = "logins";
 
-/// Checks all events.
-pub fn judge(events: &[LoginEvent]) -> Verdict {
+/// Checks that no secret or code works after it was used or invalidated, and that no restriction
+/// was shortened.
+pub fn check_logins(events: &[LoginEvent]) -> Verdict {
     let mut verdict = Verdict::default();
     let mut uses: BTreeMap<&str, Vec<(&LoginEvent, u64)>> = BTreeMap::new();
     let mut by_account: BTreeMap<&str, Vec<&LoginEvent>> = BTreeMap::new();
@@ -109,7 +110,8 @@ fn find_code_invalidation<'e>(
     Some(("a code that had ended was redeemed", end))
 }
 
-/// Finds an earlier restriction that is missing in `seen`, or ends earlier there.
+/// Finds an earlier event that set a restriction which `seen` lacks, or which ends sooner in
+/// `seen`.
 fn check_restrictions_kept<'e>(
     event: &LoginEvent,
     seen: &RestrictionEndTimes,
@@ -138,7 +140,7 @@ mod tests {
     }
 
     fn judge_accepts(events: &[LoginEvent]) -> bool {
-        judge(events).violations.is_empty()
+        check_logins(events).violations.is_empty()
     }
 
     #[test]

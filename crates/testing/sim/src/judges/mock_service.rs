@@ -43,11 +43,11 @@ struct ServiceRows {
 /// A bug that the service can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// A linearizable read is answered from random earlier rows.
+    /// A linearizable read returns a random older state.
     StaleRead,
-    /// A read with a staleness bound is answered from random earlier rows.
+    /// A read with a staleness bound returns a random older state.
     BoundIgnored,
-    /// A read with a consistency token is answered from random earlier rows.
+    /// A read with a consistency token returns a random older state.
     TokenIgnored,
     /// The accounts in one answer come from different versions of the rows.
     TornAnswer,
@@ -77,21 +77,22 @@ pub(crate) enum Bug {
 #[derive(Default)]
 pub(crate) struct MockService {
     bug: Option<Bug>,
-    /// The rows after each log entry, with the time of the entry. The last ones are current.
+    /// The service's rows after each log entry, with the entry's time. The last element is the
+    /// current state.
     versions: Vec<(u64, ServiceRows)>,
     records: BTreeMap<(String, String), Result<(u64, ImportAction), Reason>>,
     changes: Vec<Change>,
 }
 
 impl MockService {
-    fn rows(&self) -> ServiceRows {
+    fn current_rows(&self) -> ServiceRows {
         self.versions
             .last()
             .map(|(_, rows)| rows.clone())
             .unwrap_or_default()
     }
 
-    fn index(&self) -> u64 {
+    fn last_log_index(&self) -> u64 {
         self.versions.len() as u64
     }
 
@@ -111,7 +112,7 @@ impl MockService {
 
     fn purge_due_accounts(&mut self, at: u64, now_ms: u64) {
         let due: Vec<String> = self
-            .rows()
+            .current_rows()
             .accounts
             .iter()
             .filter(|(_, row)| {
@@ -121,7 +122,7 @@ impl MockService {
             .map(|(account, _)| account.clone())
             .collect();
         for account in due {
-            let mut rows = self.rows();
+            let mut rows = self.current_rows();
             let row = rows.accounts.get_mut(&account).expect("it is there");
             let before = std::mem::replace(&mut row.account, Account::Purged);
             row.revision += 1;
@@ -133,11 +134,11 @@ impl MockService {
     }
 
     fn end_restrictions(&mut self, at: u64, now_ms: u64) {
-        for (account, row) in self.rows().accounts {
+        for (account, row) in self.current_rows().accounts {
             let Some(after) = model::after_restriction_end(&row.account) else {
                 continue;
             };
-            let mut rows = self.rows();
+            let mut rows = self.current_rows();
             let revision = row.revision + 1;
             let row = Row {
                 account: after,
@@ -161,7 +162,7 @@ impl MockService {
         self.versions.push((at, rows));
         if let Some((revision, kind)) = change {
             self.changes.push(Change {
-                position: self.index(),
+                position: self.last_log_index(),
                 time_ms: EPOCH_MS + at / 1_000_000,
                 account: account.to_owned(),
                 revision,
@@ -208,9 +209,9 @@ impl MockService {
             Ok((revision, _)) => Outcome::Ok {
                 output: Output::Changed {
                     revision,
-                    account: account_view(account, &self.rows().accounts[account]),
+                    account: account_view(account, &self.current_rows().accounts[account]),
                 },
-                position: Some(self.index()),
+                position: Some(self.last_log_index()),
             },
         }
     }
@@ -224,7 +225,7 @@ impl MockService {
         random: &mut Random,
     ) -> Result<(u64, ImportAction), Reason> {
         let now_ms = EPOCH_MS + at / 1_000_000;
-        let mut rows = self.rows();
+        let mut rows = self.current_rows();
         let row = rows.accounts.get(account);
         let before = row.map_or(Account::Absent, |row| row.account.clone());
         let purge_time_ms = row.and_then(|row| row.purge_time_ms);
@@ -280,7 +281,7 @@ impl MockService {
     }
 
     /// Draws the version of the rows that a read returns. Version 0 is the empty initial state.
-    fn draw_rows_version(&self, consistency: Consistency, at: u64, random: &mut Random) -> usize {
+    fn pick_version_to_read(&self, consistency: Consistency, at: u64, random: &mut Random) -> usize {
         let least = match consistency {
             Consistency::Linearizable if self.has_bug(Bug::StaleRead) => 0,
             Consistency::Linearizable => self.versions.len(),
@@ -297,10 +298,11 @@ impl MockService {
 
     fn read(&self, operation: &Operation, at: u64, random: &mut Random) -> Outcome {
         let consistency = operation.input.consistency().expect("a read");
-        let version = self.draw_rows_version(consistency, at, random);
+        let version = self.pick_version_to_read(consistency, at, random);
         let empty = ServiceRows::default();
         let rows = version.checked_sub(1).map_or(&empty, |at| &self.versions[at].1);
-        // With this bug, every second account in the answer is read from an older version.
+        // With the bug `TornAnswer`, every second account in the response is read from an older
+        // version.
         let torn = match self.has_bug(Bug::TornAnswer) {
             true => version.checked_sub(1 + random.below(4) as usize),
             false => None,
@@ -353,7 +355,7 @@ impl MockService {
         };
         let position = match output {
             Output::NotFound | Output::Purged => None,
-            _ if self.has_bug(Bug::TokenAhead) => Some(self.index()),
+            _ if self.has_bug(Bug::TokenAhead) => Some(self.last_log_index()),
             _ => Some(version as u64),
         };
         Outcome::Ok { output, position }
@@ -379,7 +381,7 @@ impl MockService {
         });
         EndState {
             node: 1,
-            applied: self.index(),
+            applied: self.last_log_index(),
             accounts: accounts.collect(),
             claims: claims.collect(),
             changes: self.changes.clone(),

@@ -41,18 +41,18 @@ use crate::history::{EndState, History, Rules};
 pub fn all(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
     let mut all = Verdict::default();
     for verdict in [
-        linearizability::judge(history, linearizability::SEARCH_STEPS_MAX),
-        order::judge(history),
-        serializability::judge(history),
-        uniqueness::judge(history, ends, rules),
-        exactly_once::judge(history, ends),
-        durability::judge(history, ends),
-        freshness::judge(history),
-        scans::judge(history),
-        feed::judge(history, ends),
-        logins::judge(&history.logins),
-        items::judge(&history.items, rules.clock_error_ms),
-        sessions::judge(&history.sessions),
+        linearizability::check_linearizability(history, linearizability::SEARCH_STEPS_MAX),
+        order::check_log_order(history),
+        serializability::check_serializability(history),
+        uniqueness::check_uniqueness(history, ends, rules),
+        exactly_once::check_exactly_once(history, ends),
+        durability::check_durability(history, ends),
+        freshness::check_freshness(history),
+        scans::check_scans(history),
+        feed::check_change_feed(history, ends),
+        logins::check_logins(&history.logins),
+        items::check_item_calls(&history.items, rules.clock_error_ms),
+        sessions::check_session_events(&history.sessions),
     ] {
         all.merge(verdict);
     }
@@ -64,7 +64,7 @@ pub fn all(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
 pub struct Verdict {
     /// The violations found.
     pub violations: Vec<Violation>,
-    /// The number of checks that could not be decided within the limits. They do not count as
+    /// The number of checks that reached their search limit without a result. They do not count as
     /// passed.
     pub undecided: u64,
     /// The number of checks that were decided.
@@ -83,7 +83,7 @@ pub struct Violation {
 }
 
 impl Violation {
-    /// A violation that no single operation shows.
+    /// Creates a violation that refers to no specific operation.
     pub fn new(judge: &str, message: String) -> Self {
         Violation {
             judge: judge.to_owned(),

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use super::evidence::{ObservedState, RequestOutcome};
 use crate::history::{
-    AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, fingerprint_restricts,
+    AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, is_restricting_fingerprint,
 };
 
 /// The state of an account in the model.
@@ -128,7 +128,7 @@ impl Present {
     pub(crate) fn state(&self) -> State {
         match (
             self.pending,
-            self.restricted || fingerprint_restricts(&self.fingerprint),
+            self.restricted || is_restricting_fingerprint(&self.fingerprint),
         ) {
             (true, _) => State::PendingDeletion,
             (false, true) => State::Suspended,
@@ -277,9 +277,9 @@ fn evaluate_lifecycle(present: &Present, change: LifecycleChange, if_etag: Optio
     Evaluation::Becomes(Account::Present(next))
 }
 
-/// The state after a request with this outcome, or `None` if the outcome is impossible in this
-/// state. For an unknown outcome, the state must change, because the search simply leaves out
-/// requests without an effect.
+/// The account's state after a request with the outcome `fate`, or `None` if that outcome is
+/// impossible in `state`. An unknown outcome must change the state, because the linearizability
+/// search omits requests without an effect.
 pub(crate) fn state_after(state: &Account, input: &Input, fate: &RequestOutcome<'_>) -> Option<Account> {
     let verdict = evaluate(state, input);
     match fate {
@@ -338,7 +338,8 @@ pub(crate) fn may_refuse(state: &Account, input: &Input, verdict: &Evaluation, r
         }
         Reason::IdentifierUnavailable { identifier } => {
             let Input::ChangeIdentifiers { add, .. } = input else {
-                // The identifier belongs to another account.
+                // Allow the refusal if the request is otherwise valid and adds an identifier,
+                // because another account may own that identifier.
                 return matches!(verdict, Evaluation::Becomes(_)) && !input.added_identifiers().is_empty();
             };
             let own = |one: &String| state.has_identifier(one);

@@ -32,12 +32,12 @@ use crate::history::{Consistency, History, Input, Operation, Outcome};
 const JUDGE: &str = "order";
 
 /// Checks the log positions in all answers.
-pub fn judge(history: &History) -> Verdict {
+pub fn check_log_order(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
-    check_real_time(&evidence, &mut verdict);
-    replay(&evidence, &mut verdict);
-    owners::judge(&evidence, &mut verdict);
+    check_real_time_order(&evidence, &mut verdict);
+    replay_in_log_order(&evidence, &mut verdict);
+    owners::check_identifier_owners(&evidence, &mut verdict);
     check_import_order(&evidence, &mut verdict);
     verdict
 }
@@ -49,7 +49,8 @@ fn log_position(operation: &Operation) -> Option<u64> {
     }
 }
 
-/// A later item of an import must make a later revision of its account.
+/// Checks that the items of an import change an account in order: a later item must create a later
+/// revision.
 fn check_import_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let items = evidence
         .requests
@@ -79,7 +80,7 @@ fn check_import_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
 }
 
 /// The log positions in answers must agree with the real-time order of the operations.
-fn check_real_time(evidence: &Evidence<'_>, verdict: &mut Verdict) {
+fn check_real_time_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let operations = &evidence.history.operations;
     let mut answers: Vec<(u64, u64, u64)> = operations
         .iter()
@@ -93,8 +94,8 @@ fn check_real_time(evidence: &Evidence<'_>, verdict: &mut Verdict) {
         linearizable.then_some((operation.invoked, log_position(operation)?, operation.id, false))
     });
     let changes = evidence.requests.iter().filter_map(|request| match request.fate {
-        // A retry may get the log position of the original call, which is below that of answers in
-        // between. So use the time of the request's first call.
+        // Use the time of the request's first call. A retry may return the original call's log
+        // position, which is lower than that of responses in between.
         RequestOutcome::Done { position, .. } => Some((
             request.invoked,
             position?,
@@ -131,7 +132,7 @@ enum ReplayStep<'h> {
     Answer(usize),
 }
 
-fn replay(evidence: &Evidence<'_>, verdict: &mut Verdict) {
+fn replay_in_log_order(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let mut steps: Vec<(u64, u64, ReplayStep<'_>)> = Vec::new();
     for (account, track) in &evidence.tracks {
         // The log position of a change is at most that of the account's next change. The two may be
@@ -152,7 +153,8 @@ fn replay(evidence: &Evidence<'_>, verdict: &mut Verdict) {
         if let Some(position) = log_position(operation)
             && operation.input.consistency().is_some()
         {
-            // `NEVER` sorts an answer after all changes at the same log position.
+            // Use `NEVER` as the second sort key, so that a response sorts after all changes at the
+            // same log position.
             steps.push((position, NEVER, ReplayStep::Answer(at)));
         }
     }
@@ -187,8 +189,8 @@ struct ReplayState<'e, 'h> {
     uncertain: BTreeSet<&'h str>,
     /// What each operation saw.
     observations: BTreeMap<u64, Vec<Observation<'h>>>,
-    /// Accounts for which a violation was reported. Further ones are not reported, because they may
-    /// only be consequences of the first.
+    /// Accounts that already have a reported violation. Their further violations are not reported,
+    /// because those may only be consequences of the first.
     broken: BTreeSet<&'h str>,
     verdict: &'e mut Verdict,
 }
@@ -198,7 +200,7 @@ impl<'h> ReplayState<'_, 'h> {
         self.accounts.get(account).cloned().unwrap_or(Account::Absent)
     }
 
-    fn report(&mut self, account: &'h str, message: String, by: impl IntoIterator<Item = u64>) {
+    fn report_violation(&mut self, account: &'h str, message: String, by: impl IntoIterator<Item = u64>) {
         if self.broken.insert(account) {
             self.verdict.report_violation(JUDGE, message, by);
         }
@@ -207,7 +209,7 @@ impl<'h> ReplayState<'_, 'h> {
     /// Replays an account's changes up to a revision, unless this has already happened.
     fn replay_to_revision(&mut self, account: &'h str, revision: u64, position: u64) {
         // An account without a revision is already purged, so there is nothing to replay. This is
-        // no violation: `position` is only an upper bound, and the change came before the purge.
+        // not a violation: `position` is only an upper bound, and the change came before the purge.
         let Some(now) = self.account(account).revision() else {
             return;
         };
@@ -216,13 +218,13 @@ impl<'h> ReplayState<'_, 'h> {
         }
     }
 
-    fn revision_creating_calls(&self, account: &str, revision: u64) -> Vec<u64> {
+    fn calls_that_created_revision(&self, account: &str, revision: u64) -> Vec<u64> {
         let at = self
             .evidence
             .tracks
             .get(account)
             .and_then(|track| track.makers.get(&revision));
-        at.map(|at| self.evidence.requests[*at].ids().collect())
+        at.map(|at| self.evidence.requests[*at].call_ids().collect())
             .unwrap_or_default()
     }
 
@@ -243,7 +245,7 @@ impl<'h> ReplayState<'_, 'h> {
                         "at position {position}, account {account} is {before:?}, where the request {:?} cannot have the outcome {:?}",
                         request.input, request.fate
                     );
-                    self.report(account, message, request.ids());
+                    self.report_violation(account, message, request.call_ids());
                 }
                 after
             }
@@ -307,13 +309,13 @@ impl<'h> ReplayState<'_, 'h> {
         if !now.allows_read_result(&observed.seen) {
             let by = now
                 .revision()
-                .map(|revision| self.revision_creating_calls(account, revision))
+                .map(|revision| self.calls_that_created_revision(account, revision))
                 .unwrap_or_default();
             let message = format!(
                 "at position {position}, account {account} is {now:?}, but an answer from that position shows {:?}",
                 observed.seen
             );
-            self.report(account, message, by.into_iter().chain([observed.by.id]));
+            self.report_violation(account, message, by.into_iter().chain([observed.by.id]));
         }
     }
 }
@@ -328,7 +330,7 @@ mod tests {
     use crate::judges::testing::*;
 
     fn rejects(history: &History) -> bool {
-        !judge(history).violations.is_empty()
+        !check_log_order(history).violations.is_empty()
     }
 
     fn base_history() -> History {
@@ -479,7 +481,7 @@ mod tests {
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
-            let verdict = judge(&run.history);
+            let verdict = check_log_order(&run.history);
             prop_assert!(verdict.violations.is_empty(), "{:#?}", verdict.violations);
         }
 

@@ -4,8 +4,8 @@
 //! their requests, and retries each until it has an answer. So only a purge at the end of the grace
 //! period happens without the model being told.
 //!
-//! Long-life runs (runs with restores) use [`Person::judge`]. The privacy workload uses
-//! [`Person::judge_erasure`].
+//! Long-life runs (runs with restores) use [`Person::check_and_update`]. The privacy workload uses
+//! [`Person::check_erasure`].
 
 use std::collections::BTreeSet;
 
@@ -45,8 +45,8 @@ pub enum ErasureStage {
     Gone,
 }
 
-/// The model of one account. While it is merged, the survivor's erasure stage and legal hold apply
-/// to it.
+/// The expected state of one account. While the account is merged into another, the surviving
+/// account's erasure stage and legal hold apply to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Account {
     /// The account's stage of erasure.
@@ -98,20 +98,20 @@ pub struct Person {
     /// Purpose keys (encryption keys tied to a consent) that an account merge may have destroyed. A
     /// restore need not bring them back.
     doubted_keys: BTreeSet<OwnedRecord>,
-    /// Whether the accounts may be either merged or separate after a restore. The model adopts what
+    /// Whether a restore has left it unknown if the accounts are merged. The model then adopts what
     /// the next read shows. `is_hold_open` does the same for each legal hold.
     is_merge_open: bool,
     is_hold_open: [bool; 2],
     /// How many restores went back to a time before a merge, or before a merge was undone.
     forks: u32,
-    /// Whether the second account's erasure stage is unknown. That happens if a restore re-applies
-    /// the erasures of two clusters, which disagree on whether it was erased with the first
-    /// account.
+    /// Whether the second account's erasure stage is unknown. This happens when a restore
+    /// re-applies the erasures of two clusters that disagree on whether the second account was
+    /// erased together with the first.
     is_second_open: bool,
     /// How many merges were undone.
     separations: u32,
-    /// Whether the accounts must be separate: the restored state has a merge that was undone later,
-    /// and the restore must repeat that undo.
+    /// Whether the accounts must be unmerged after a restore. This is the case if the restored
+    /// state contains a merge that was undone later, because the restore must repeat the undo.
     must_be_separate: bool,
 }
 
@@ -124,18 +124,20 @@ impl Person {
         }
     }
 
-    /// The index of the surviving account if the accounts are merged, and otherwise `side`.
+    /// The index of the surviving account if the two accounts are merged. Otherwise the given
+    /// account index, `side`.
     pub fn surviving_account_index(&self, side: usize) -> usize {
         if self.is_merged { FIRST_ACCOUNT } else { side }
     }
 
     /// The erasure stage of an account, or that of the survivor if the account is merged.
-    pub fn stage(&self, side: usize) -> ErasureStage {
+    pub fn erasure_stage(&self, side: usize) -> ErasureStage {
         self.accounts[self.surviving_account_index(side)].stage
     }
 
-    /// The possessions of an account, including those of an account that was merged into it.
-    pub fn possessions(&self, side: usize) -> BTreeSet<OwnedRecord> {
+    /// The credentials, items and keys of an account, including those of an account that was merged
+    /// into it.
+    pub fn owned_records(&self, side: usize) -> BTreeSet<OwnedRecord> {
         let parts = [FIRST_ACCOUNT, SECOND_ACCOUNT]
             .into_iter()
             .filter(|part| self.surviving_account_index(*part) == side);
@@ -159,14 +161,14 @@ impl Person {
         match deed {
             Effect::Activated => account.stage = ErasureStage::Active,
             Effect::Added(thing) => drop(account.things.insert(thing)),
-            Effect::Removed(thing) => self.remove_possessions(|one| *one == thing),
+            Effect::Removed(thing) => self.remove_owned_records(|one| *one == thing),
             Effect::Withdrew => {
                 let keys: Vec<_> = self
-                    .possessions(side)
+                    .owned_records(side)
                     .into_iter()
                     .filter(OwnedRecord::is_key)
                     .collect();
-                self.remove_possessions(|one| keys.contains(one));
+                self.remove_owned_records(|one| keys.contains(one));
                 self.destroyed_keys.extend(keys);
                 self.has_withdrawn = true;
             }
@@ -185,20 +187,20 @@ impl Person {
         }
     }
 
-    fn remove_possessions(&mut self, is_chosen: impl Fn(&OwnedRecord) -> bool) {
+    fn remove_owned_records(&mut self, is_chosen: impl Fn(&OwnedRecord) -> bool) {
         for account in &mut self.accounts {
             account.things.retain(|thing| !is_chosen(thing));
         }
     }
 
-    /// Stops expecting any purpose key (an encryption key tied to a consent) if consent was
-    /// withdrawn. While the accounts are merged, a withdrawal for one may destroy the other's key
-    /// too.
+    /// Makes all purpose keys (encryption keys tied to a consent) optional in the model, if consent
+    /// was withdrawn. While the accounts are merged, a withdrawal for one account may destroy the
+    /// other's key too.
     fn mark_keys_uncertain(&mut self) {
         if self.has_withdrawn {
             let all = self.accounts.iter().flat_map(|account| &account.things);
             self.doubted_keys.extend(all.filter(|one| one.is_key()).cloned());
-            self.remove_possessions(OwnedRecord::is_key);
+            self.remove_owned_records(OwnedRecord::is_key);
         }
     }
 
@@ -231,8 +233,8 @@ impl Person {
             self.due_ms[side] = end.due_ms[end.surviving_account_index(side)];
             self.is_hold_open[side] = self.is_second_open || (self.is_merge_open && !later.is_held);
         }
-        // A re-applied withdrawal of consent may destroy the second account's key too, even if the
-        // accounts were merged only in another cluster.
+        // When a restore re-applies a withdrawal of consent, it may destroy the second account's
+        // key too, even if the accounts were merged only in another cluster.
         if then.is_merged || self.is_second_open {
             self.mark_keys_uncertain();
         }
@@ -243,7 +245,7 @@ impl Person {
     ///
     /// # Errors
     /// The first difference.
-    pub fn judge(&mut self, read: &[Account; 2], is_merged: bool, now_ms: u64) -> Result<(), Violation> {
+    pub fn check_and_update(&mut self, read: &[Account; 2], is_merged: bool, now_ms: u64) -> Result<(), Violation> {
         let is_open = std::mem::take(&mut self.is_merge_open);
         if is_merged != self.is_merged && !is_open && read.iter().any(|one| one.stage != ErasureStage::Gone) {
             let message = format!(
@@ -277,27 +279,28 @@ impl Person {
         }
         for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
             let found = &read[self.surviving_account_index(side)];
-            let judged = self.judge_stage(expected[side], found, now_ms);
+            let judged = self.check_erasure_stage(expected[side], found, now_ms);
             self.accounts[side].stage = found.stage;
-            let judged = judged.and_then(|()| self.judge_possessions(side, &read[side]));
+            let judged = judged.and_then(|()| self.check_owned_records(side, &read[side]));
             judged.map_err(|(judge, what)| Violation::new(judge, format!("{} {what}", self.ids[side])))?;
         }
         Ok(())
     }
 
-    /// Checks an observed account against the model: whether it is purged (`is_gone`), and the ids
-    /// of the keys that it or its merge survivor has (`keys`). Only the account's own keys are
-    /// required, so the observation may be from before a merge. The model is not updated.
+    /// Checks an observed account against the model, without updating the model. `is_gone` says
+    /// whether the account is purged, and `keys` are the IDs of its keys, or those of the account
+    /// that it was merged into. Only the account's own keys are required, so the observation may be
+    /// from before a merge.
     ///
     /// # Errors
-    /// What is wrong with the account.
-    pub fn judge_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
+    /// A description of the mismatch.
+    pub fn check_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
         let found: BTreeSet<_> = keys.iter().map(|id| OwnedRecord::Key(id.to_vec())).collect();
         let has_lost_key = self.accounts[side]
             .things
             .difference(&found)
             .any(OwnedRecord::is_key);
-        match (self.stage(side) == ErasureStage::Gone, is_gone) {
+        match (self.erasure_stage(side) == ErasureStage::Gone, is_gone) {
             (true, false) => Err("is back"),
             (false, true) => Err("is purged"),
             // A purge destroys all keys, but does not list them in `destroyed_keys`.
@@ -308,7 +311,7 @@ impl Person {
         }
     }
 
-    fn judge_stage(&mut self, side: usize, found: &Account, now_ms: u64) -> Result<(), JudgeFinding> {
+    fn check_erasure_stage(&mut self, side: usize, found: &Account, now_ms: u64) -> Result<(), JudgeFinding> {
         let account = &mut self.accounts[side];
         if std::mem::take(&mut self.is_hold_open[side]) {
             account.is_held = found.is_held;
@@ -331,14 +334,14 @@ impl Person {
         ))
     }
 
-    fn judge_possessions(&mut self, side: usize, found: &Account) -> Result<(), JudgeFinding> {
+    fn check_owned_records(&mut self, side: usize, found: &Account) -> Result<(), JudgeFinding> {
         if let Some(key) = found.things.intersection(&self.destroyed_keys).next() {
             return Err(("nothing forgotten", format!("has {key:?}, which was withdrawn")));
         }
         if found.stage != ErasureStage::Active {
             return Ok(());
         }
-        let expected = self.possessions(side);
+        let expected = self.owned_records(side);
         if let Some(thing) = expected.difference(&found.things).next() {
             return Err(("nothing lost", format!("lacks {thing:?}")));
         }
@@ -384,7 +387,7 @@ mod tests {
         let mut read = person_after(&[]).accounts;
         read[FIRST_ACCOUNT].stage = stage;
         read[FIRST_ACCOUNT].things.extend(things.iter().cloned());
-        let judged = person.clone().judge(&read, false, 10);
+        let judged = person.clone().check_and_update(&read, false, 10);
         judged.err().map(|wrong| wrong.judge).unwrap_or_default()
     }
 
@@ -446,9 +449,9 @@ mod tests {
         let mut person = person_after(&[Effect::Merged(true), Effect::Merged(false)]);
         person.restore(&person_after(&[Effect::Merged(true)]));
         let read = person_after(&[]).accounts;
-        assert!(person.clone().judge(&read, false, 10).is_ok());
+        assert!(person.clone().check_and_update(&read, false, 10).is_ok());
         assert_eq!(
-            person.judge(&read, true, 10).unwrap_err().judge,
+            person.check_and_update(&read, true, 10).unwrap_err().judge,
             "nothing forgotten"
         );
     }
@@ -471,13 +474,13 @@ mod tests {
     fn a_merged_account_must_keep_its_own_key() {
         let person = person_with_keys(&[Effect::Merged(true)]);
         for (side, other) in [(FIRST_ACCOUNT, SECOND_ACCOUNT), (SECOND_ACCOUNT, FIRST_ACCOUNT)] {
-            assert_eq!(person.judge_erasure(side, false, &KEYS), Ok(()));
-            assert_eq!(person.judge_erasure(side, false, &[KEYS[side]]), Ok(()));
+            assert_eq!(person.check_erasure(side, false, &KEYS), Ok(()));
+            assert_eq!(person.check_erasure(side, false, &[KEYS[side]]), Ok(()));
             assert_eq!(
-                person.judge_erasure(side, false, &[KEYS[other]]),
+                person.check_erasure(side, false, &[KEYS[other]]),
                 Err("has lost its key")
             );
-            assert_eq!(person.judge_erasure(side, true, &[]), Err("is purged"));
+            assert_eq!(person.check_erasure(side, true, &[]), Err("is purged"));
         }
     }
 
@@ -485,10 +488,10 @@ mod tests {
     fn a_purged_account_stays_gone_and_has_no_key() {
         let person = person_with_keys(&[Effect::Merged(true), Effect::Purged]);
         for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
-            assert_eq!(person.judge_erasure(side, true, &[]), Ok(()));
-            assert_eq!(person.judge_erasure(side, false, &[]), Err("is back"));
+            assert_eq!(person.check_erasure(side, true, &[]), Ok(()));
+            assert_eq!(person.check_erasure(side, false, &[]), Err("is back"));
             assert_eq!(
-                person.judge_erasure(side, true, &[KEYS[side]]),
+                person.check_erasure(side, true, &[KEYS[side]]),
                 Err("has a key after its purge")
             );
         }
@@ -498,14 +501,14 @@ mod tests {
     fn a_withdrawal_destroys_the_second_key_only_during_a_merge() {
         let apart = person_with_keys(&[Effect::Withdrew]);
         assert_eq!(
-            apart.judge_erasure(SECOND_ACCOUNT, false, &[]),
+            apart.check_erasure(SECOND_ACCOUNT, false, &[]),
             Err("has lost its key")
         );
         let person = person_with_keys(&[Effect::Merged(true), Effect::Withdrew, Effect::Merged(false)]);
         for side in [FIRST_ACCOUNT, SECOND_ACCOUNT] {
-            assert_eq!(person.judge_erasure(side, false, &[]), Ok(()));
+            assert_eq!(person.check_erasure(side, false, &[]), Ok(()));
             assert_eq!(
-                person.judge_erasure(side, false, &[KEYS[side]]),
+                person.check_erasure(side, false, &[KEYS[side]]),
                 Err("has a key that was destroyed")
             );
         }

@@ -19,7 +19,7 @@ use crate::history::{Consistency, History, Input, Operation, Outcome, Output};
 const JUDGE: &str = "scans";
 
 /// Checks every scan.
-pub fn judge(history: &History) -> Verdict {
+pub fn check_scans(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
     let mut scans: BTreeMap<u64, BTreeMap<u32, &Operation>> = BTreeMap::new();
     for operation in &history.operations {
@@ -121,7 +121,7 @@ mod tests {
                 };
                 history.ok((from, from + 5), list, output);
             }
-            judge(&history).violations.len()
+            check_scans(&history).violations.len()
         };
         assert_eq!(judged(&[&["a"], &["b"]]), 0);
         assert_eq!(judged(&[&["b", "c"], &["d", "a"]]), 0);

@@ -106,7 +106,8 @@ struct Search<'c, M: Model> {
     /// The linearized calls, in order.
     order: Vec<usize>,
     entered: HashSet<(BitSet, M::State)>,
-    /// The dead end with the most linearized calls so far: their number, and the failure to report.
+    /// The deepest dead end of the search so far: the number of calls that it linearized, and the
+    /// failure to report.
     deepest: Option<(usize, SearchResult)>,
 }
 
@@ -136,7 +137,7 @@ impl<M: Model> Search<'_, M> {
                 return SearchResult::Undecided;
             }
             let candidates = match self.entered.insert((self.done.clone(), state.clone())) {
-                true => self.next_write_candidates(&state),
+                true => self.candidate_writes(&state),
                 false => Vec::new(),
             };
             if candidates.is_empty() {
@@ -225,15 +226,15 @@ impl<M: Model> Search<'_, M> {
                 open.push(*at);
             }
         }
-        // Removes calls that began after one of the others had returned. That other call may have
-        // been found later in the loop.
+        // Remove each call that began after another candidate had returned. The loop above may have
+        // found that candidate only later.
         open.retain(|at| self.calls[*at].invoked <= first_return);
         open
     }
 
     /// The calls that may come next, except reads, each with the state after it. Calls that
     /// returned are listed before those with an unknown outcome.
-    fn next_write_candidates(&mut self, state: &M::State) -> Vec<(usize, M::State)> {
+    fn candidate_writes(&mut self, state: &M::State) -> Vec<(usize, M::State)> {
         let mut open = self.eligible_calls();
         let first_return = open
             .iter()

@@ -35,7 +35,7 @@ use crate::history::{Consistency, History, Input, Outcome, Output};
 const JUDGE: &str = "serializability";
 
 /// Checks the whole history.
-pub fn judge(history: &History) -> Verdict {
+pub fn check_serializability(history: &History) -> Verdict {
     let evidence = Evidence::of(history);
     let mut graph = DependencyGraph::of(&evidence);
     graph.add_account_edges(&evidence);
@@ -89,7 +89,7 @@ struct DependencyGraph {
     /// times).
     nodes: Vec<Node>,
     edges: Vec<Vec<(usize, Edge)>>,
-    /// The node of each request that had an effect, by its index in the evidence.
+    /// Maps the index of each request that had an effect to its node in the graph.
     makers: BTreeMap<usize, usize>,
     /// The node of each read, by operation id.
     reads: BTreeMap<u64, usize>,
@@ -178,7 +178,7 @@ impl DependencyGraph {
     /// The request that removed an identifier comes before later requests that add it and later
     /// reads that do not find it.
     fn add_identifier_edges(&mut self, evidence: &Evidence<'_>) {
-        for (identifier, accounts) in evidence.identifiers() {
+        for (identifier, accounts) in evidence.accounts_by_identifier() {
             let mut ownerships: Vec<(&str, usize, Option<usize>)> = Vec::new();
             for account in accounts {
                 for (start, left) in self.ownerships(&evidence.tracks[account], identifier) {
@@ -228,8 +228,8 @@ impl DependencyGraph {
         }
     }
 
-    /// Each time that an account had an identifier: the request that added it, and the one that
-    /// removed it again.
+    /// The periods in which an account had an identifier. Each consists of the request that added
+    /// the identifier, and the request that removed it, if any.
     fn ownerships(&self, track: &AccountHistory<'_>, identifier: &str) -> Vec<(usize, Option<usize>)> {
         let holds = |revision: u64| {
             let state = track.states.get(&revision)?;
@@ -303,7 +303,7 @@ mod tests {
 
     /// The ids of the operations in the cycle, if there is one.
     fn cycle_operations(history: &History) -> Vec<u64> {
-        let verdict = judge(history);
+        let verdict = check_serializability(history);
         let mut ids: Vec<u64> = verdict
             .violations
             .into_iter()
@@ -340,7 +340,7 @@ mod tests {
         assert_eq!(cycle_operations(&history((2, 1), (1, 2))), [3, 4, 5, 6]);
         assert_eq!(cycle_operations(&history((2, 1), (2, 2))), [0; 0]);
         assert_eq!(cycle_operations(&history((2, 1), (1, 1))), [0; 0]);
-        let linearizable = super::super::linearizability::judge(&history((2, 1), (1, 2)), 10_000);
+        let linearizable = super::super::linearizability::check_linearizability(&history((2, 1), (1, 2)), 10_000);
         assert_eq!(linearizable.violations, []);
     }
 
@@ -422,7 +422,7 @@ mod tests {
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
-            let verdict = judge(&run.history);
+            let verdict = check_serializability(&run.history);
             prop_assert!(verdict.violations.is_empty(), "{:#?}", verdict.violations);
         }
     }

@@ -27,7 +27,7 @@ use crate::history::{EndScope, SessionEvent, SessionFact, SessionOrStamp};
 const JUDGE: &str = "sessions";
 
 /// Checks all events of one realm.
-pub fn judge(events: &[SessionEvent]) -> Verdict {
+pub fn check_session_events(events: &[SessionEvent]) -> Verdict {
     let mut verdict = Verdict::default();
     let mut by_account: BTreeMap<&str, Vec<&SessionEvent>> = BTreeMap::new();
     for event in events {
@@ -51,7 +51,8 @@ pub fn judge(events: &[SessionEvent]) -> Verdict {
             verdict.checked += 1;
             if let Some((what, other)) = wrong {
                 verdict.report_violation(JUDGE, format!("{what}: {event:?}, although {other:?}"), []);
-                // The account's later events would only repeat this violation.
+                // Stop at the account's first violation, because its later events would only repeat
+                // it.
                 break;
             }
         }
@@ -99,8 +100,8 @@ fn valid_observations<'e>(
     })
 }
 
-/// Finds an event before `event` that has certainly ended the session or stamp, or the session or
-/// stamp that it was created from.
+/// Finds an event before `event` that has certainly ended `ticket` (a session or session stamp), or
+/// the one that `ticket` was created from.
 fn find_earlier_end<'e>(
     event: &SessionEvent,
     ticket: &'e SessionOrStamp,
@@ -204,7 +205,7 @@ mod tests {
     fn may_find_and_may_miss(events: &[SessionEvent], ticket: &SessionOrStamp) -> [bool; 2] {
         [Valid(ticket.clone()), Invalid(ticket.clone())].map(|fact| {
             let events = [events, &[event("a", (20, 21), fact)]].concat();
-            judge(&events).violations.is_empty()
+            check_session_events(&events).violations.is_empty()
         })
     }
 
@@ -251,7 +252,7 @@ mod tests {
             ended("a", (6, 7), EndScope::All),
             created((8, 9), "late", stamp()),
         ]);
-        assert_eq!(judge(&late).violations.len(), 1);
+        assert_eq!(check_session_events(&late).violations.len(), 1);
         let missed = events_after_login(&[
             ended("a", (6, u64::MAX), EndScope::All),
             event("a", (8, 9), Invalid(session("k"))),

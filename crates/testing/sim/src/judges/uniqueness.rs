@@ -28,7 +28,7 @@ use crate::history::{AccountView, ChangeKind, EndState, History, Input, Outcome,
 const JUDGE: &str = "uniqueness";
 
 /// Checks every identifier in the answers, and in each replica's rows at the end.
-pub fn judge(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
+pub fn check_uniqueness(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
     let evidence = Evidence::of(history);
     let mut verdict = Verdict::default();
     check_unique_within_answers(history, &mut verdict);
@@ -61,7 +61,7 @@ pub fn judge(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
         check_grace_period(track, &evidence, rules, &mut verdict);
     }
     for end in ends {
-        check_claims(end, &mut verdict);
+        check_identifier_claims(end, &mut verdict);
         check_purge_times(end, &mut verdict);
         check_owners_in_log(&evidence, end, &mut verdict);
     }
@@ -119,13 +119,14 @@ fn find_shared_identifier(accounts: &[AccountView]) -> Option<(&str, &str, &str)
 struct Ownership<'h> {
     identifier: &'h str,
     account: &'h str,
-    /// The start and end of the simulated time in which the account certainly had the identifier,
-    /// and the call that shows the start.
+    /// The period in which the account certainly had the identifier: its start and end in simulated
+    /// time, and the ID of the call that proves the start.
     certain: Option<(u64, u64, u64)>,
-    /// When the account got the identifier, in milliseconds of log time. `None` if this is unknown.
+    /// When the account got the identifier, in milliseconds by the Raft log's timestamps. `None` if
+    /// this is unknown.
     taken_ms: Option<u64>,
-    /// When the account gave up the identifier, in milliseconds of log time. `None` if this is
-    /// unknown, or if the identifier may have had no quarantine.
+    /// When the account gave up the identifier, in milliseconds by the Raft log's timestamps.
+    /// `None` if this is unknown, or if the identifier may have had no quarantine.
     left_ms: Option<u64>,
 }
 
@@ -189,8 +190,9 @@ fn find_ownerships<'h>(
     found
 }
 
-/// Whether the identifier may have been moved away from the account, alone or in a merge, or
-/// released from its quarantine (the period in which other accounts cannot take it).
+/// Whether the identifier may have skipped its quarantine (the period in which other accounts
+/// cannot take it). That happens if it was moved to another account, alone or in a merge, or was
+/// released early.
 fn may_lack_quarantine(track: &AccountHistory<'_>, identifier: &str, evidence: &Evidence<'_>) -> bool {
     let requests = track.requests.iter().map(|at| &evidence.requests[*at]);
     requests
@@ -262,7 +264,7 @@ fn check_grace_period(
         if matches!(request.input, Input::Delete { .. }) && view.purge_time_ms.is_some_and(|told| told < due)
         {
             let message = format!("{view:?} is to be purged before its grace period ends at {due} ms");
-            verdict.report_violation(JUDGE, message, request.ids());
+            verdict.report_violation(JUDGE, message, request.call_ids());
         }
     }
 }
@@ -282,7 +284,7 @@ fn check_purge_times(end: &EndState, verdict: &mut Verdict) {
 
 /// Each identifier of each account must have a claim (a row that records its owner) naming that
 /// account. Each active claim must name an account that has the identifier.
-fn check_claims(end: &EndState, verdict: &mut Verdict) {
+fn check_identifier_claims(end: &EndState, verdict: &mut Verdict) {
     let mut violation = |what: String| {
         verdict.report_violation(JUDGE, format!("at the end on node {}, {what}", end.node), []);
     };
@@ -341,7 +343,7 @@ fn check_owners_in_log(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Ve
         };
         let state = track.states.get(&change.revision);
         if state.is_none() && change.kind != ChangeKind::Purged {
-            // The account's identifiers are unknown now, because it may have given up any of them.
+            // Forget which identifiers this account owns, because it may have given up any of them.
             owners.retain(|_, owner| owner != account);
             continue;
         }
@@ -358,7 +360,7 @@ fn check_owners_in_log(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Ve
                     change.position
                 );
                 let maker = track.makers.get(&change.revision);
-                let by = maker.into_iter().flat_map(|at| evidence.requests[*at].ids());
+                let by = maker.into_iter().flat_map(|at| evidence.requests[*at].call_ids());
                 verdict.report_violation(JUDGE, message, by);
             }
         }
@@ -375,7 +377,7 @@ mod tests {
     use crate::judges::testing::*;
 
     fn rejects(history: &History, ends: &[EndState]) -> bool {
-        !judge(history, ends, &RULES).violations.is_empty()
+        !check_uniqueness(history, ends, &RULES).violations.is_empty()
     }
 
     #[test]
@@ -543,7 +545,7 @@ mod tests {
         #[test]
         fn runs_of_a_correct_service_pass(seed: u64, calls in 1_usize..120) {
             let run = random_run(seed, calls);
-            let verdict = judge(&run.history, &[run.end], &RULES);
+            let verdict = check_uniqueness(&run.history, &[run.end], &RULES);
             prop_assert!(verdict.violations.is_empty(), "{:#?}", verdict.violations);
         }
 

@@ -12,15 +12,16 @@ use crate::cluster::{admin_address, member_addresses};
 use crate::config::Life;
 use crate::judges::Violation;
 use crate::one_run::RECOVERY_TIMEOUT;
-use crate::privacy::{PURPOSE, REALM, account_name, realm_with_config};
+use crate::privacy::{CONSENT_PURPOSE, REALM, account_name, realm_with_config};
 use crate::workload::convert::duration;
 use crate::workload::request::request_id;
 use crate::workload::sessions::{self, devices};
 
-/// The id of an account that exists in every state of every cluster.
+/// The ID of an account that always exists, in every cluster and at every point that can be
+/// restored.
 pub(super) const PROBE_ACCOUNT: &str = "witness";
 const COLLECTION: &str = "notes";
-/// The refusals that requests may get. They are final answers, so the request is not retried.
+/// The error reasons that count as a final response, so that the request is not retried.
 const FINAL_REFUSALS: [&str; 13] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
@@ -37,7 +38,8 @@ const FINAL_REFUSALS: [&str; 13] = [
     "VERIFICATION_CODE_EXPIRED",
 ];
 
-/// Sends a request with these fields until it has an answer. `None`: it was refused.
+/// Sends a request with these fields, and retries it until it gets a response. Yields `None` if the
+/// request was refused.
 macro_rules! call {
     ($world:expr, $method:ident, $request:ident { $($field:ident: $value:expr),* }) => {{
         #[allow(clippy::needless_update, reason = "only some callers name all fields")]
@@ -90,7 +92,7 @@ impl LifeContext<'_> {
         };
         loop {
             let client = self.client.borrow().clone();
-            match attempt(client, self.options()).await {
+            match attempt(client, self.call_options()).await {
                 Err(error) if !FINAL_REFUSALS.contains(&error.reason.as_str()) => {
                     count("unknown");
                     if Instant::now() >= give_up {
@@ -110,7 +112,7 @@ impl LifeContext<'_> {
         }
     }
 
-    pub(super) fn options(&self) -> CallOptions {
+    pub(super) fn call_options(&self) -> CallOptions {
         CallOptions::deadline(Duration::from_millis(self.configuration.workload.deadline_ms))
     }
 
@@ -143,7 +145,7 @@ impl LifeContext<'_> {
             .await?;
         }
         let mut config = v1::RealmConfig {
-            purposes: [(PURPOSE.into(), v1::Purpose::default())].into(),
+            purposes: [(CONSENT_PURPOSE.into(), v1::Purpose::default())].into(),
             collections: [(COLLECTION.into(), v1::Collection::default())].into(),
             deletion_grace: Some(duration(self.configuration.realm.deletion_grace_ms)),
             ..Default::default()
@@ -181,8 +183,8 @@ impl LifeContext<'_> {
         Ok(())
     }
 
-    /// Waits until all current entries of the erasure ledger have reached a stage, such as
-    /// "recorded".
+    /// Waits until all current entries of the erasure ledger (the record of erasures) have reached
+    /// `stage`, such as `recorded`.
     pub(super) async fn await_erasures(
         &self,
         stage: &str,

@@ -16,19 +16,20 @@ use crate::judges::person::FIRST_ACCOUNT;
 use crate::workload::convert::duration;
 
 const JUDGE: &str = "true time";
-/// An item lifetime that outlasts the wrong-clocks test, and is shorter than any clock jump.
+/// An item lifetime that is longer than the test step with wrong clocks, but shorter than any clock
+/// jump.
 const LONG_TTL_MS: u64 = 300_000;
-/// The remaining lifetime, once the clocks are corrected, of a session created while they were
-/// wrong.
+/// How much lifetime a session that was created under wrong clocks has left when the clocks are
+/// corrected.
 const TTL_AFTER_CORRECTION_MS: u64 = 12_000;
 /// For how long an item may still be read after its expiry.
-const LATE_EXPIRY_MAX: Duration = Duration::from_millis(1_500);
-/// How early an item may expire. While its clock is behind, a node cannot measure how long it was
-/// powered off. The cluster adds that downtime when the clocks are corrected, which brings expiries
-/// forward.
+const EXPIRY_DELAY_MAX: Duration = Duration::from_millis(1_500);
+/// The tolerance for an item that expires too early. While its clock is behind, a node cannot
+/// measure how long it was powered off. The cluster adds that downtime when the clocks are
+/// corrected, which makes items expire sooner.
 const EARLY_EXPIRY_MAX: Duration = Duration::from_secs(5);
-/// The longest time for which the cluster certainly ignores a clock jump. Clients run only during
-/// jumps up to this duration, because a longer jump would delay the purges that they expect.
+/// How long the cluster is certain to ignore a clock jump. Clients run only if the clocks stay
+/// wrong for at most this long, because a longer jump would delay the purges that they expect.
 const IGNORED_CLOCK_JUMP_MS_MAX: u64 = 20_000;
 
 impl LifeContext<'_> {
@@ -42,7 +43,7 @@ impl LifeContext<'_> {
         let who = self.sign_up("clocks-").await?;
         self.send_request(who, FIRST_ACCOUNT, RequestKind::Delete).await?;
 
-        let nodes = self.cluster.unretired_ids();
+        let nodes = self.cluster.active_node_ids();
         let set = |offset_ms| {
             nodes
                 .iter()
@@ -68,7 +69,7 @@ impl LifeContext<'_> {
         };
         let watch = async {
             while began.elapsed() < Duration::from_millis(for_ms) {
-                self.judge_person(who).await?;
+                self.check_person_against_model(who).await?;
                 sleep(POLL_INTERVAL * 4).await;
             }
             self.check_increment_applied_once(&counter, &request_id).await
@@ -88,9 +89,9 @@ impl LifeContext<'_> {
             ));
         }
         if let Some(key) = slider {
-            Box::pin(self.judge_session_after_skew(&key)).await?;
+            Box::pin(self.check_session_after_clock_skew(&key)).await?;
         }
-        sleep_until(answered + ttl + LATE_EXPIRY_MAX).await;
+        sleep_until(answered + ttl + EXPIRY_DELAY_MAX).await;
         if self.has_item("during").await? {
             return Err(Violation::new(
                 JUDGE,

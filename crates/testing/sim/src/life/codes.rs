@@ -6,7 +6,7 @@
 use holdfast_client::v1;
 
 use super::calls::change;
-use super::sessions::password;
+use super::sessions::password_credential;
 use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
 use crate::privacy::{REALM, account_name};
@@ -23,7 +23,8 @@ fn email(id: &str) -> String {
 }
 
 impl LifeContext<'_> {
-    /// Creates a login code and leaves it unused. Restoring the next checkpoint must invalidate it.
+    /// Creates a login code and leaves it unused, to check later that a restore of the next
+    /// checkpoint invalidates it.
     pub(super) async fn create_unused_login_code(&self) -> JudgeResult {
         if self.configuration.workload.sessions {
             let id = Box::pin(self.sign_up_by_mail()).await?;
@@ -35,7 +36,7 @@ impl LifeContext<'_> {
     }
 
     /// Checks that the restored cluster refuses all earlier login codes, and accepts a new one.
-    pub(super) async fn judge_login_codes(&self) -> JudgeResult {
+    pub(super) async fn check_login_codes_after_restore(&self) -> JudgeResult {
         let earlier = self.codes.borrow().clone();
         for mailed in &earlier {
             if Box::pin(self.redeem_code(mailed)).await? {
@@ -86,7 +87,7 @@ impl LifeContext<'_> {
             add_credential,
             AddCredentialRequest {
                 name: account_name(id),
-                credential: Some(password(2)),
+                credential: Some(password_credential(2)),
                 end_sessions: true
             }
         );
@@ -94,7 +95,7 @@ impl LifeContext<'_> {
             self.record_session_end(id, invoked, "first password".into());
         }
         if let Some(key) = session {
-            Box::pin(service.look_up(id, &key)).await;
+            Box::pin(service.look_up_session(id, &key)).await;
         }
         Ok(())
     }

@@ -20,8 +20,8 @@ use crate::workload::convert::duration;
 
 const SESSION_KEY: &str = "session";
 const SESSION_TTL_MS: u64 = 1_500;
-/// How long the outage lasts. It ends long after the test session has expired, even allowing for
-/// the second in which an expired item may still be read.
+/// How long the cluster has no quorum. The outage ends well after the test session has expired,
+/// even though an item may still be read for a second after its expiry.
 const OUTAGE_DURATION: Duration = Duration::from_secs(6);
 /// The delay before a retry. It is short, so that a caller gets the node's first answer after the
 /// outage.
@@ -45,7 +45,7 @@ impl LifeContext<'_> {
             }
         );
         let (nodes, stays) = (
-            self.cluster.unretired_ids(),
+            self.cluster.active_node_ids(),
             self.cluster.leader().filter(|_| leader_stays),
         );
         let down = || nodes.iter().copied().filter(|id| Some(*id) != stays);
@@ -69,7 +69,7 @@ impl LifeContext<'_> {
                 name: item_name(PROBE_ACCOUNT, SESSION_KEY),
                 consistency: None,
             };
-            match Box::pin(self.single_node_client(id).get_item(request, &self.options())).await {
+            match Box::pin(self.single_node_client(id).get_item(request, &self.call_options())).await {
                 Ok(_) => break "serves a session that has expired".to_owned(),
                 Err(error) if error.reason == "ITEM_NOT_FOUND" => return Ok(()),
                 Err(error) if Instant::now() >= give_up => break format!("keeps answering: {error}"),
@@ -82,7 +82,8 @@ impl LifeContext<'_> {
         ))
     }
 
-    /// The replica must catch up within twice the time that the link needs for the missed bytes.
+    /// Makes a read replica catch up over a slow link. It may take at most twice the time that the
+    /// link needs to transfer the missed bytes.
     pub(super) async fn catch_up_over_slow_link(&self, kbit_per_s: NonZeroU64, is_new: bool) -> JudgeResult {
         if is_new {
             self.write_large_items().await?;
@@ -101,7 +102,7 @@ impl LifeContext<'_> {
             self.cluster.links().uncut_all();
         }
         let limit = |kbit_per_s| {
-            for from in self.cluster.unretired_ids() {
+            for from in self.cluster.active_node_ids() {
                 bandwidth::limit(
                     self.cluster.machine_id(from),
                     self.cluster.machine_id(replica),
@@ -163,7 +164,7 @@ impl LifeContext<'_> {
     pub(super) fn isolate_node(&self, id: NodeId) {
         for other in self
             .cluster
-            .unretired_ids()
+            .active_node_ids()
             .into_iter()
             .filter(|other| *other != id)
         {

@@ -13,7 +13,7 @@ use holdfast_types::{NodeId, ShardId};
 use uuid::Uuid;
 
 use super::people::RequestKind;
-use super::{CLIENT_WORK_DURATION, JudgeResult, LifeContext, wait_until_or_report};
+use super::{DEFAULT_WORKLOAD_DURATION, JudgeResult, LifeContext, wait_until_or_report};
 use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person};
@@ -23,7 +23,8 @@ use crate::{faults, trace};
 
 const SHARD: ShardId = ShardId(0);
 
-/// A point in time that can be restored. No request of a person was in progress then.
+/// A point in time that the test can restore. No request of a simulated user was in progress at
+/// that time.
 #[derive(Clone)]
 pub(super) struct Checkpoint {
     cluster_id: Uuid,
@@ -40,7 +41,7 @@ impl Checkpoint {
         backup_origin(manifest.ok_or("the backup is gone")?, self.index)
     }
 
-    pub(super) async fn await_archive(&self) -> JudgeResult {
+    pub(super) async fn wait_until_archived(&self) -> JudgeResult {
         let is_archived = async || {
             Ok(last_archived_index(self.cluster_id)
                 .await
@@ -55,7 +56,7 @@ pub(super) fn restore_violation(error: BoxError) -> Violation {
     Violation::new("nothing lost", format!("no new cluster can be made: {error}"))
 }
 
-/// The newest full backup of a cluster that is not after this log entry.
+/// The cluster's newest full backup that was taken at or before the log index `index`.
 async fn backup_before(cluster_id: Uuid, index: u64) -> Result<Option<Manifest>, BoxError> {
     let backups = Place::open(BACKUP_LOCATION)?.list().await?.into_iter();
     for manifest in backups.rev().filter_map(|backup| backup.manifest) {
@@ -104,10 +105,10 @@ impl LifeContext<'_> {
         checkpoints[chosen].clone()
     }
 
-    pub(super) async fn restore(&self, back: usize) -> JudgeResult {
+    pub(super) async fn restore_earlier_checkpoint(&self, back: usize) -> JudgeResult {
         let then = self.rewind_to_checkpoint(back);
-        self.run_clients_for(CLIENT_WORK_DURATION).await?;
-        let options = self.lose_cluster(&then).await?;
+        self.run_clients_for(DEFAULT_WORKLOAD_DURATION).await?;
+        let options = self.destroy_cluster(&then).await?;
         let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
         self.count_fault("restore");
         self.start_restored_cluster(disk.map_err(restore_violation)?)
@@ -120,7 +121,7 @@ impl LifeContext<'_> {
         self.record_checkpoint().await?;
         let then = self.rewind_to_checkpoint(0);
         self.run_clients_during(self.await_purge(who)).await?;
-        let mut options = self.lose_cluster(&then).await?;
+        let mut options = self.destroy_cluster(&then).await?;
         self.people.borrow_mut()[who].apply(FIRST_ACCOUNT, Effect::Activated);
         options.spared = BTreeSet::from([account_name(&self.person(who).ids[FIRST_ACCOUNT])]);
         let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
@@ -129,16 +130,16 @@ impl LifeContext<'_> {
             .await
     }
 
-    pub(super) async fn recover(&self) -> JudgeResult {
+    pub(super) async fn recover_from_survivor(&self) -> JudgeResult {
         let then = self.rewind_to_checkpoint(0);
         // Do not isolate the leader: it would append uncommitted requests to its log, and the model
         // could not predict which of them the recovery keeps.
-        let mut members = self.cluster.unretired_ids();
+        let mut members = self.cluster.active_node_ids();
         members.retain(|id| Some(*id) != self.cluster.leader());
         let survivor = members[self.random_below(members.len())];
         self.isolate_node(survivor);
-        self.run_clients_for(CLIENT_WORK_DURATION).await?;
-        let options = self.lose_cluster(&then).await?;
+        self.run_clients_for(DEFAULT_WORKLOAD_DURATION).await?;
+        let options = self.destroy_cluster(&then).await?;
         let disk = Box::pin(self.recover_to_disk(survivor, &options)).await;
         self.count_fault("recover");
         self.start_restored_cluster(disk.map_err(restore_violation)?)
@@ -147,22 +148,23 @@ impl LifeContext<'_> {
 
     /// Switches all machines off permanently, and rewinds the model to `then`. Returns the options
     /// for the restore.
-    async fn lose_cluster(&self, then: &Checkpoint) -> JudgeResult<RestoreOptions> {
-        // Request a deletion now, so that it is still pending when the cluster is lost, despite the
-        // short grace period.
+    async fn destroy_cluster(&self, then: &Checkpoint) -> JudgeResult<RestoreOptions> {
+        // Request a deletion just before the cluster is lost, so that the short grace period has
+        // not ended yet and the deletion is still pending.
         if let Some(who) = self
-            .matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) == ErasureStage::Active)
+            .matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
             .first()
         {
             self.send_request(*who, FIRST_ACCOUNT, RequestKind::Delete)
                 .await?;
         }
-        // An erasure must survive a restore only once the cluster reports it as recorded in the
-        // erasure ledger. Waiting for that report also tests that it is true.
+        // Wait until the cluster reports all erasures as recorded in the erasure ledger, because
+        // only recorded erasures must survive a restore. The restore then also tests that this
+        // report is true.
         self.await_erasures("recorded", |status| status.recorded_number)
             .await?;
-        then.await_archive().await?;
-        for id in self.cluster.unretired_ids() {
+        then.wait_until_archived().await?;
+        for id in self.cluster.active_node_ids() {
             self.cluster.cut_power(id);
             self.cluster.retire_machine(id);
         }
@@ -214,9 +216,9 @@ impl LifeContext<'_> {
         self.monitor.reset_for_new_cluster();
         self.cluster.start_next_cluster(disk);
         self.client.replace(self.cluster.operators_client());
-        self.judge_all_people().await?;
+        self.check_all_people().await?;
         self.reread_sessions().await?;
-        self.judge_login_codes().await?;
+        self.check_login_codes_after_restore().await?;
         let grow = async {
             for _ in 1..self.configuration.nodes {
                 if !faults::add_voter(self.cluster).await {

@@ -11,8 +11,8 @@ use crate::workload::dice::Dice;
 /// modules.
 const RNG_STREAM: u64 = 501;
 
-/// Generates a long life (a run with restores) with the seed, latencies and disks of `run`. Its
-/// cluster is lost twice.
+/// Turns `run` into a run whose cluster is lost and restored twice. The seed, the latencies and the
+/// disks are kept.
 pub(crate) fn draw(mut run: Configuration) -> Configuration {
     let dice = &mut Dice::new(run.seed, RNG_STREAM);
     let mut chapters = vec![

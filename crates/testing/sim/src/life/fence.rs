@@ -27,11 +27,11 @@ use crate::privacy::restores::{BoxError, realm_rows, restore_cluster, test_resto
 use crate::privacy::{REALM, account_name};
 
 const JUDGE: &str = "fence";
-/// The number of accounts to purge, ban or revoke: enough to keep the old cluster busy until the
-/// restore's fence stops its writes.
+/// The number of accounts that the test purges, bans or revokes a credential of. It is enough to
+/// keep the old cluster busy until the restore blocks its writes.
 const TARGET_ACCOUNT_COUNT: usize = 45;
-/// The default interval for archiving the log, in seconds. The nodes shut down long before it has
-/// passed.
+/// The nodes' default interval for archiving the log, in seconds. It is so long that the test shuts
+/// the nodes down well before it has passed.
 const LONG_ARCHIVE_INTERVAL_S: u64 = 60;
 
 /// An account, and the id of its credential.
@@ -52,19 +52,19 @@ impl LifeContext<'_> {
             Box::pin(self.purge_ban_or_revoke_targets(&targets, &is_over))
         )?;
         self.count_fault("replacement of a living cluster");
-        require_restored_changes(&*engine, &targets, done)?;
-        self.require_writes_fenced().await?;
-        for id in self.cluster.unretired_ids() {
+        check_changes_restored(&*engine, &targets, done)?;
+        self.check_writes_fenced().await?;
+        for id in self.cluster.active_node_ids() {
             self.cluster.cut_power(id);
             self.cluster.restart(id);
         }
-        self.require_writes_fenced().await?;
+        self.check_writes_fenced().await?;
         self.lift_fence(&options).await
     }
 
     pub(super) async fn replace_stopped_cluster(&self) -> JudgeResult {
         let (targets, then, options) = self.prepare_restore().await?;
-        let mut nodes = self.cluster.unretired_ids();
+        let mut nodes = self.cluster.active_node_ids();
         for id in &nodes {
             self.set_archive_interval(*id, LONG_ARCHIVE_INTERVAL_S);
             self.cluster.restart(*id);
@@ -83,12 +83,12 @@ impl LifeContext<'_> {
         wait_until_or_report(JUDGE, "all nodes have stopped", has_stopped).await?;
         let engine = Box::pin(restore_to_engine(&options, &then)).await?;
         self.count_fault("replacement of a stopped cluster");
-        require_restored_changes(&*engine, &targets, done)?;
+        check_changes_restored(&*engine, &targets, done)?;
         for id in &nodes {
             self.set_archive_interval(*id, 1);
             self.cluster.unblock_restart(*id);
         }
-        self.require_writes_fenced().await?;
+        self.check_writes_fenced().await?;
         self.lift_fence(&options).await
     }
 
@@ -100,8 +100,8 @@ impl LifeContext<'_> {
         });
     }
 
-    /// Returns the accounts to change, an archived checkpoint that has them, and the options for
-    /// its restore.
+    /// Creates the test accounts and an archived checkpoint that contains them. Returns both, with
+    /// the options for restoring that checkpoint.
     async fn prepare_restore(
         &self,
     ) -> JudgeResult<(Vec<AccountAndCredentialId>, Checkpoint, RestoreOptions)> {
@@ -110,8 +110,8 @@ impl LifeContext<'_> {
         let password = self.create_with_password(&id).await?;
         self.record_checkpoint().await?;
         let then = self.rewind_to_checkpoint(0);
-        self.rehash(&id, password).await?;
-        then.await_archive().await?;
+        self.rehash_password(&id, password).await?;
+        then.wait_until_archived().await?;
         let options = RestoreOptions {
             purpose: Some(Purpose::Replace),
             relatives: self.other_cluster_ids(self.cluster.id()),
@@ -193,7 +193,7 @@ impl LifeContext<'_> {
         Ok(self.add_passkey_with_etag(PROBE_ACCOUNT, "").await?.is_some())
     }
 
-    async fn require_writes_fenced(&self) -> JudgeResult {
+    async fn check_writes_fenced(&self) -> JudgeResult {
         match self.accepts_write().await? {
             true => Err(Violation::new(
                 JUDGE,
@@ -227,7 +227,7 @@ async fn restore_to_engine(options: &RestoreOptions, then: &Checkpoint) -> Judge
     }
 }
 
-fn require_restored_changes(
+fn check_changes_restored(
     engine: &dyn Engine,
     targets: &[AccountAndCredentialId],
     done: usize,
@@ -241,8 +241,8 @@ fn require_restored_changes(
     }
 }
 
-/// Describes the first thing that the restored state lacks: a change of one of the first `done`
-/// accounts, or the rehashed password.
+/// Describes the first expected change that the restored state lacks, if any. It must have the
+/// changes to the first `done` target accounts, and the rehashed password.
 fn find_missing_change(
     engine: &dyn Engine,
     targets: &[AccountAndCredentialId],

@@ -4,7 +4,7 @@
 use holdfast_client::{ImportOptions, v1};
 
 use super::calls::{call, import_result};
-use super::{CLIENT_WORK_DURATION, JudgeResult, LifeContext};
+use super::{DEFAULT_WORKLOAD_DURATION, JudgeResult, LifeContext};
 use crate::config::Fault;
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord};
@@ -12,7 +12,7 @@ use crate::privacy::REALM;
 use crate::trace;
 use crate::workload::request::request_id;
 
-fn require(holds: bool, id: &str, otherwise: &str) -> JudgeResult {
+fn violation_unless(holds: bool, id: &str, otherwise: &str) -> JudgeResult {
     holds
         .then_some(())
         .ok_or_else(|| Violation::new("mirror", format!("{id} {otherwise}")))
@@ -25,31 +25,31 @@ impl LifeContext<'_> {
             .await?;
         let copy = async {
             let source = self.export_rows().await?;
-            for who in self.matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) == ErasureStage::Active) {
+            for who in self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active) {
                 let id = &self.person(who).ids[FIRST_ACCOUNT];
                 let row = source.iter().find(|row| row.account_id == *id);
-                require(row.is_some(), id, "is not in the export")?;
+                violation_unless(row.is_some(), id, "is not in the export")?;
                 Box::pin(self.copy_changed_row(who, row.cloned().unwrap_or_default())).await?;
-                self.judge_person(who).await?;
+                self.check_person_against_model(who).await?;
             }
             Ok(())
         };
-        futures::try_join!(Box::pin(self.inject(fault.clone(), for_ms)), Box::pin(copy))?;
+        futures::try_join!(Box::pin(self.inject_fault(fault.clone(), for_ms)), Box::pin(copy))?;
         self.set_mirror(false).await?;
-        self.run_clients_for(CLIENT_WORK_DURATION).await
+        self.run_clients_for(DEFAULT_WORKLOAD_DURATION).await
     }
 
-    /// A new mirroring process copies a changed row. The process that it has replaced then sends
-    /// the old row, which must be refused.
+    /// Copies a changed row as a new mirroring process. Then sends the old row as the previous
+    /// mirroring process, which the cluster must refuse.
     async fn copy_changed_row(&self, who: usize, old: v1::ImportItem) -> JudgeResult {
         use v1::ImportAction::{Rejected, Skipped, Updated};
         let (id, invoked) = (&old.account_id, trace::now());
-        require(
+        violation_unless(
             self.add_credential(id).await?.is_none(),
             id,
             "was changed in a mirrored realm",
         )?;
-        require(
+        violation_unless(
             self.import_row(&old, None).await? == Some(Skipped),
             id,
             "differs from its export",
@@ -74,12 +74,12 @@ impl LifeContext<'_> {
                 ..self.new_passkey()
             });
         }
-        require(
+        violation_unless(
             self.import_row(&new, None).await? == Some(Rejected),
             id,
             "equals a changed row",
         )?;
-        require(
+        violation_unless(
             self.import_row(&new, Some(current)).await? == Some(Updated),
             id,
             "was not copied",
@@ -87,7 +87,7 @@ impl LifeContext<'_> {
         for deed in deeds {
             self.record_effect(who, FIRST_ACCOUNT, invoked, deed);
         }
-        require(
+        violation_unless(
             self.import_row(&old, Some(replaced)).await?.is_none(),
             id,
             "was written by a replaced process",

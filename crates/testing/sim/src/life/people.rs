@@ -11,18 +11,19 @@ use super::calls::{change, item_name};
 use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};
-use crate::privacy::{PURPOSE, REALM, account_name, marker};
+use crate::privacy::{CONSENT_PURPOSE, REALM, account_marker, account_name};
 use crate::trace;
 
-/// The number of simulated users that a client sends requests for at a time. It is small, so that
-/// each person gets many requests.
+/// The number of simulated users that each client serves at a time. It is small, so that each user
+/// gets many requests.
 const PEOPLE_PER_CLIENT: usize = 2;
 /// An account with this many credentials, items and keys gets no more, so that it stays within the
 /// realm's limits.
-const POSSESSIONS_MAX: usize = 8;
-const LEGAL_CASE: &str = "case-1";
+const OWNED_RECORDS_MAX: usize = 8;
+const LEGAL_HOLD_CASE: &str = "case-1";
 
-/// A kind of request. `Hold` and `Merge` undo the hold or the merge if there is one.
+/// A kind of request. `Hold` and `Merge` are toggles: they lift an existing legal hold, or undo an
+/// existing merge.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum RequestKind {
     Create,
@@ -65,7 +66,7 @@ impl LifeContext<'_> {
         let prefix = format!("c{client}-");
         while !is_over.get() {
             let served = self.matching_people_indexes(|one| {
-                one.ids[FIRST_ACCOUNT].starts_with(&prefix) && one.stage(FIRST_ACCOUNT) != ErasureStage::Gone
+                one.ids[FIRST_ACCOUNT].starts_with(&prefix) && one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone
             });
             match served.get(self.random_below(PEOPLE_PER_CLIENT)) {
                 Some(who) => self.send_random_request(*who).await?,
@@ -104,14 +105,14 @@ impl LifeContext<'_> {
                 self.send_request(who, side, wish).await?;
             }
         }
-        self.judge_person(who).await.map(|()| who)
+        self.check_person_against_model(who).await.map(|()| who)
     }
 
     async fn send_random_request(&self, who: usize) -> JudgeResult {
         let person = self.person(who);
-        let side = Some(self.random_below(2)).filter(|side| person.stage(*side) != ErasureStage::Gone);
+        let side = Some(self.random_below(2)).filter(|side| person.erasure_stage(*side) != ErasureStage::Gone);
         let side = person.surviving_account_index(side.unwrap_or(FIRST_ACCOUNT));
-        let weights = if person.stage(side) == ErasureStage::Active {
+        let weights = if person.erasure_stage(side) == ErasureStage::Active {
             ACTIVE_ACCOUNT_WEIGHTS
         } else {
             PENDING_DELETION_WEIGHTS
@@ -122,14 +123,14 @@ impl LifeContext<'_> {
             .collect();
         let wish = match wishes[self.random_below(wishes.len())] {
             RequestKind::Item | RequestKind::Credential
-                if person.possessions(side).len() >= POSSESSIONS_MAX =>
+                if person.owned_records(side).len() >= OWNED_RECORDS_MAX =>
             {
                 RequestKind::Remove
             }
             wish => wish,
         };
         self.send_request(who, side, wish).await?;
-        self.judge_person(who).await
+        self.check_person_against_model(who).await
     }
 
     /// Makes a request, and records its effect in the model.
@@ -140,7 +141,7 @@ impl LifeContext<'_> {
             RequestKind::Create => self.create_account(id).await?,
             RequestKind::Item => self.put_item(id).await?,
             RequestKind::Credential => self.add_credential(id).await?,
-            RequestKind::Remove => self.remove_possession(&person, side).await?,
+            RequestKind::Remove => self.remove_owned_record(&person, side).await?,
             RequestKind::Grant => self.record_consent(id, v1::ConsentDecision::Granted).await?,
             RequestKind::Withdraw => self.record_consent(id, v1::ConsentDecision::Withdrawn).await?,
             RequestKind::Merge => self.toggle_merge(&person).await?,
@@ -190,7 +191,7 @@ impl LifeContext<'_> {
 
     async fn create_account(&self, id: &str) -> JudgeResult<Option<Effect>> {
         let account = v1::Account {
-            display_name: marker(id),
+            display_name: account_marker(id),
             ..Default::default()
         };
         let created = change!(
@@ -246,8 +247,8 @@ impl LifeContext<'_> {
         Ok(added.map(|added| Effect::Added(OwnedRecord::Credential(added.credential_id))))
     }
 
-    async fn remove_possession(&self, person: &Person, side: usize) -> JudgeResult<Option<Effect>> {
-        let (id, things) = (&person.ids[side], Vec::from_iter(person.possessions(side)));
+    async fn remove_owned_record(&self, person: &Person, side: usize) -> JudgeResult<Option<Effect>> {
+        let (id, things) = (&person.ids[side], Vec::from_iter(person.owned_records(side)));
         let thing = self.dice.borrow_mut().pick(&things).cloned();
         let is_done = match &thing {
             Some(OwnedRecord::Item(key)) => change!(
@@ -278,7 +279,7 @@ impl LifeContext<'_> {
             record_consent,
             RecordConsentRequest {
                 name: account_name(id),
-                purpose: PURPOSE.into(),
+                purpose: CONSENT_PURPOSE.into(),
                 decision: decision.into(),
                 text_version: "1".into()
             }
@@ -325,7 +326,7 @@ impl LifeContext<'_> {
                 place_legal_hold,
                 PlaceLegalHoldRequest {
                     name: account_name(id),
-                    case_reference: LEGAL_CASE.into()
+                    case_reference: LEGAL_HOLD_CASE.into()
                 }
             )
             .is_some()
@@ -335,7 +336,7 @@ impl LifeContext<'_> {
                 lift_legal_hold,
                 LiftLegalHoldRequest {
                     name: account_name(id),
-                    case_reference: LEGAL_CASE.into()
+                    case_reference: LEGAL_HOLD_CASE.into()
                 }
             )
             .is_some()

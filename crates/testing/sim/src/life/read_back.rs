@@ -6,23 +6,23 @@ use holdfast_client::v1;
 use super::calls::{call, collection_name};
 use super::{JudgeResult, LifeContext, wait_until_or_report};
 use crate::judges::person::{Account, ErasureStage, OwnedRecord, Person};
-use crate::privacy::{PURPOSE, REALM, account_name};
+use crate::privacy::{CONSENT_PURPOSE, REALM, account_name};
 use crate::trace;
 
 impl LifeContext<'_> {
-    pub(super) async fn judge_person(&self, who: usize) -> JudgeResult {
+    pub(super) async fn check_person_against_model(&self, who: usize) -> JudgeResult {
         let [first, second] = self.person(who).ids;
         let ((first, _), (second, is_merged)) = (
             self.read_account(&first).await?,
             self.read_account(&second).await?,
         );
         self.results.borrow_mut().checked += 1;
-        self.people.borrow_mut()[who].judge(&[first, second], is_merged, trace::now_ms())
+        self.people.borrow_mut()[who].check_and_update(&[first, second], is_merged, trace::now_ms())
     }
 
-    pub(super) async fn judge_all_people(&self) -> JudgeResult {
+    pub(super) async fn check_all_people(&self) -> JudgeResult {
         let everyone = self.matching_people_indexes(|_| true).into_iter();
-        try_join_all(everyone.map(|who| self.judge_person(who)))
+        try_join_all(everyone.map(|who| self.check_person_against_model(who)))
             .await
             .map(drop)
     }
@@ -38,7 +38,7 @@ impl LifeContext<'_> {
     pub(super) async fn await_purge(&self, who: usize) -> JudgeResult {
         let what = format!("the deletion of {:?} ends in a purge", self.person(who).ids);
         let is_purged = async || {
-            self.judge_person(who)
+            self.check_person_against_model(who)
                 .await
                 .map(|()| !self.person(who).has_pending_purge())
         };
@@ -119,7 +119,7 @@ impl LifeContext<'_> {
             BatchGetPurposeKeysRequest {
                 parent: REALM.into(),
                 names: vec![account_name(id)],
-                purpose: PURPOSE.into()
+                purpose: CONSENT_PURPOSE.into()
             }
         );
         Ok(found.unwrap_or_default().keys)

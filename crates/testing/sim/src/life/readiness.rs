@@ -17,7 +17,8 @@ use crate::privacy::account_name;
 
 /// The pause between two checks of all nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A node may fail this many checks in a row, because a fault may hit the call itself.
+/// The number of consecutive failed readiness checks that is tolerated for a node, because a fault
+/// may hit the checking call itself.
 const FAILED_CHECKS_MAX: u32 = 3;
 
 impl LifeContext<'_> {
@@ -32,7 +33,7 @@ impl LifeContext<'_> {
         let mut failures = BTreeMap::new();
         loop {
             sleep(CHECK_INTERVAL).await;
-            for id in self.cluster.unretired_ids() {
+            for id in self.cluster.active_node_ids() {
                 let before = failures.remove(&id).unwrap_or(0);
                 if !self.is_ready(id) {
                     continue;
@@ -61,7 +62,7 @@ impl LifeContext<'_> {
             ..Default::default()
         };
         self.single_node_client(id)
-            .get_account(request, &self.options())
+            .get_account(request, &self.call_options())
             .await
             .map(drop)
     }

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::{JudgeResult, LifeContext};
 use crate::judges::Violation;
 use crate::judges::person::{ErasureStage, FIRST_ACCOUNT};
-use crate::privacy::{REALM, account_name, marker};
+use crate::privacy::{REALM, account_marker, account_name};
 use crate::trace;
 
 /// The pause between two rounds of consuming changes and judging receipts.
@@ -73,7 +73,7 @@ impl Consumer {
         if self.habit == ConsumerKind::Filtering {
             request.kinds = vec![v1::ChangeKind::Created.into(), v1::ChangeKind::Updated.into()];
         }
-        let mut watch = Box::pin(client.watch_accounts(request, &world.options())).await?;
+        let mut watch = Box::pin(client.watch_accounts(request, &world.call_options())).await?;
         let read = async {
             loop {
                 match Box::pin(watch.next()).await {
@@ -109,7 +109,7 @@ impl Consumer {
             consumer: self.name(),
             cursor: self.cursor.clone(),
         };
-        Box::pin(client.acknowledge_changes(request, &world.options()))
+        Box::pin(client.acknowledge_changes(request, &world.call_options()))
             .await
             .map(drop)
     }
@@ -136,7 +136,7 @@ impl LifeContext<'_> {
                     }
                 }
                 let mut purged =
-                    self.matching_people_indexes(|person| person.stage(FIRST_ACCOUNT) == ErasureStage::Gone);
+                    self.matching_people_indexes(|person| person.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Gone);
                 self.dice.borrow_mut().shuffle(&mut purged);
                 for who in purged.into_iter().take(RECEIPTS_PER_ROUND) {
                     let [id, _] = self.person(who).ids;
@@ -144,9 +144,9 @@ impl LifeContext<'_> {
                         name: account_name(&id),
                         consistency: None,
                     };
-                    let receipt = Box::pin(client.get_erasure_receipt(request, &self.options())).await;
+                    let receipt = Box::pin(client.get_erasure_receipt(request, &self.call_options())).await;
                     if let (Ok(receipt), true) = (receipt, self.cluster.id() == cluster_id) {
-                        self.judge_receipt(&id, &receipt, &consumers)?;
+                        self.check_erasure_receipt(&id, &receipt, &consumers)?;
                     }
                 }
                 sleep(CHECK_INTERVAL).await;
@@ -154,7 +154,7 @@ impl LifeContext<'_> {
         }
     }
 
-    fn judge_receipt(
+    fn check_erasure_receipt(
         &self,
         id: &str,
         receipt: &v1::GetErasureReceiptResponse,
@@ -185,8 +185,8 @@ impl LifeContext<'_> {
                 .borrow_mut()
                 .insert((self.cluster.id(), id.to_owned()))
         {
-            for node in self.cluster.unretired_ids() {
-                if let Some(place) = self.cluster.disk(node).find(marker(id).as_bytes()) {
+            for node in self.cluster.active_node_ids() {
+                if let Some(place) = self.cluster.disk(node).find(account_marker(id).as_bytes()) {
                     return wrong(format!("says clean, but node {node} has the account in {place}"));
                 }
             }

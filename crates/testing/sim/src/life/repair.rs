@@ -27,7 +27,7 @@ impl LifeContext<'_> {
         let job = format!("job-{}", self.request_id());
         call!(self, stop_caller, StopCallerRequest { caller: job.clone() });
         let repairs = async {
-            for who in self.matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) == ErasureStage::Active) {
+            for who in self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active) {
                 let id = &self.person(who).ids[FIRST_ACCOUNT];
                 violation_if(
                     self.import_patch(id, &job, "").await?,
@@ -35,11 +35,11 @@ impl LifeContext<'_> {
                     "was changed by a stopped caller",
                 )?;
                 Box::pin(self.check_etag_conditions(who, id)).await?;
-                self.judge_person(who).await?;
+                self.check_person_against_model(who).await?;
             }
             Ok(())
         };
-        futures::try_join!(Box::pin(self.inject(fault.clone(), for_ms)), Box::pin(repairs)).map(drop)
+        futures::try_join!(Box::pin(self.inject_fault(fault.clone(), for_ms)), Box::pin(repairs)).map(drop)
     }
 
     async fn check_etag_conditions(&self, who: usize, id: &str) -> JudgeResult {
@@ -116,7 +116,7 @@ impl LifeContext<'_> {
         Ok(revoked.is_some())
     }
 
-    /// Whether this caller's import of a patch is accepted.
+    /// Imports a patch of the account as `caller`. Returns whether the import was accepted.
     async fn import_patch(&self, id: &str, caller: &str, etag: &str) -> JudgeResult<bool> {
         let import_id = request_id(&mut self.dice.borrow_mut(), 0);
         let item = &v1::ImportItem {

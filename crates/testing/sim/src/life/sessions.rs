@@ -27,7 +27,7 @@ impl LifeContext<'_> {
         let serve = async || {
             while self.configuration.workload.sessions && !is_over.get() {
                 let people =
-                    self.matching_people_indexes(|one| one.stage(FIRST_ACCOUNT) != ErasureStage::Gone);
+                    self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone);
                 let id = match people.get(self.random_below(people.len() + 1)) {
                     Some(who) => self.person(*who).ids[self.random_below(2)].clone(),
                     None => PROBE_ACCOUNT.into(),
@@ -44,7 +44,7 @@ impl LifeContext<'_> {
     pub(super) fn session_client(&self, seed: u64) -> SessionClient {
         SessionClient {
             client: self.client.borrow().clone(),
-            options: self.options(),
+            options: self.call_options(),
             recorder: self.recorder.clone(),
             realm: REALM,
             dice: Dice::new(seed, 0),
@@ -52,8 +52,8 @@ impl LifeContext<'_> {
         }
     }
 
-    /// Applies the effect of a request sent at `invoked` to the model, and records which of the
-    /// person's sessions it ends.
+    /// Applies the effect of a request to the model, and records which of the user's sessions the
+    /// request ends. `invoked` is the time at which it was sent.
     pub(super) fn record_effect(&self, who: usize, side: usize, invoked: u64, deed: Effect) {
         let ended: &[usize] = match deed {
             Effect::Removed(OwnedRecord::Credential(_)) | Effect::Deleted { .. } | Effect::Purged => &[side],
@@ -76,11 +76,12 @@ impl LifeContext<'_> {
         self.session_client(0).record_fact(id, invoked, ended);
     }
 
-    /// Decides whether the restore to the point in time `then` keeps sessions, and tells the judge.
+    /// Decides at random whether the restore to the point in time `then` keeps sessions. Updates
+    /// the recorded session events to match.
     pub(super) fn decide_if_restore_keeps_sessions(&self, then: u64) -> JudgeResult<bool> {
         let keeps = self.configuration.workload.sessions && self.random_below(3) == 0;
         if keeps {
-            self.judge_sessions()?;
+            self.check_recorded_sessions()?;
             self.codes.borrow_mut().clear();
             self.count_fault("restore that keeps sessions");
             let now = trace::now();
@@ -95,13 +96,13 @@ impl LifeContext<'_> {
     /// Reads the newest sessions again, and checks all session events so far.
     pub(super) async fn reread_sessions(&self) -> JudgeResult {
         Box::pin(self.session_client(0).reread_newest_sessions()).await;
-        self.judge_sessions()
+        self.check_recorded_sessions()
     }
 
-    fn judge_sessions(&self) -> JudgeResult {
+    fn check_recorded_sessions(&self) -> JudgeResult {
         let verdict = self
             .recorder
-            .with_session_events(|events| judges::sessions::judge(events));
+            .with_session_events(|events| judges::sessions::check_session_events(events));
         verdict.violations.into_iter().next().map_or(Ok(()), Err)
     }
 
@@ -121,21 +122,21 @@ impl LifeContext<'_> {
             add_credential,
             AddCredentialRequest {
                 name: account_name(id),
-                credential: Some(password(2))
+                credential: Some(password_credential(2))
             }
         );
         Ok(added.and_then(|added| added.credential).unwrap_or_default())
     }
 
     /// Replaces a password by a stronger hash of it.
-    pub(super) async fn rehash(&self, id: &str, old: v1::Credential) -> JudgeResult {
+    pub(super) async fn rehash_password(&self, id: &str, old: v1::Credential) -> JudgeResult {
         let replaced = change!(
             self,
             replace_credential,
             ReplaceCredentialRequest {
                 name: account_name(id),
                 credential_id: old.credential_id,
-                credential: Some(password(3)),
+                credential: Some(password_credential(3)),
                 etag: old.etag,
                 same_password: true
             }
@@ -145,7 +146,7 @@ impl LifeContext<'_> {
     }
 }
 
-pub(super) fn password(passes: u32) -> v1::Credential {
+pub(super) fn password_credential(passes: u32) -> v1::Credential {
     let hash = format!("$argon2id$v=19$m=19456,t={passes},p=1$c2FsdHNhbHRzYWx0$c3RhbmQtaW4gZm9yIGEgaGFzaA");
     v1::Credential {
         value: Some(Value::PasswordHash(v1::PasswordHash { hash })),

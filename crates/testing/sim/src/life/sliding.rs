@@ -22,7 +22,7 @@ use crate::workload::sessions::devices::millis;
 const JUDGE: &str = "sliding";
 /// The idle timeout of the session. It is shorter than any clock jump.
 const IDLE_TIMEOUT_MS: u64 = 300_000;
-/// How wrong a session's times may be after the clocks are corrected, in milliseconds.
+/// The tolerated error of a session's timestamps after the clocks are corrected, in milliseconds.
 const CLOCK_ERROR_MS_MAX: u64 = 10_000;
 
 fn violation<T>(what: &str) -> JudgeResult<T> {
@@ -81,7 +81,7 @@ impl LifeContext<'_> {
     }
 
     /// Checks the times of a session that was created and extended while the clocks were wrong.
-    pub(super) async fn judge_session_after_skew(&self, key: &str) -> JudgeResult {
+    pub(super) async fn check_session_after_clock_skew(&self, key: &str) -> JudgeResult {
         let found = self.check_and_slide_session(key).await?;
         let (item, latest) = (
             found.item.unwrap_or_default(),
@@ -97,7 +97,7 @@ impl LifeContext<'_> {
 
     /// Runs the test step about sliding session expiry, in which only timeouts and evictions end
     /// sessions.
-    pub(super) async fn run_sliding_chapter(&self) -> JudgeResult {
+    pub(super) async fn run_sliding_expiry_step(&self) -> JudgeResult {
         let id = format!("devices-{}", self.request_id());
         self.create_with_password(&id).await?;
         let mut service = self.session_client(self.random_below(usize::MAX) as u64);

@@ -29,11 +29,12 @@ pub(super) fn has_durable_entry(cluster: &Cluster, node: Node, entry: LogPositio
             None => durably_applied_index(&*disk) >= entry.index,
         }
     };
-    cluster.ids().contains(&machine_id_of_member(node)) && cluster.disks(node).into_iter().any(holds)
+    cluster.all_node_ids().contains(&machine_id_of_member(node)) && cluster.disks(node).into_iter().any(holds)
 }
 
-/// The shard's log entries on a disk. A key is the shard and the index. A value begins with the
-/// format, the checksum and the term. `holdfast_consensus` documents both.
+/// Reads the shard's log entries in this index range from a disk. A key consists of the shard and
+/// the index. A value begins with the format, the checksum and the term. `holdfast_consensus`
+/// documents both layouts.
 pub(super) fn read_log_entries(disk: &dyn View, from: u64, to: u64) -> Vec<(u64, EntryId)> {
     let (from, to) = (log_key(from), log_key(to));
     disk.scan(

@@ -16,12 +16,13 @@ use crate::history::{EndState, History, Input, Outcome, Output};
 use crate::judges::Violation;
 use crate::{end_state, index_rows, item_rows};
 
-/// Time for two rounds of the task that executes cleanups.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(12);
+/// How long to wait for due item cleanups. It allows for two passes of the background task that
+/// executes them.
+const ITEM_CLEANUP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Waits until all members have applied the same index. The members of any one set in `behind` may
 /// lag. Then compares their digests.
-pub(crate) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> Result<(), String> {
+pub(crate) async fn wait_for_convergence(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> Result<(), String> {
     let until = Instant::now() + RECOVERY_TIMEOUT;
     let mut last = String::from("there is no leader, or a membership change is in progress");
     while Instant::now() < until {
@@ -29,7 +30,7 @@ pub(crate) async fn converge(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> 
         if cluster.leader().is_none() || !cluster.is_membership_stable() {
             continue;
         }
-        let voters = [cluster.voters(), cluster.replicas()].concat();
+        let voters = [cluster.voters(), cluster.read_replica_ids()].concat();
         let seen: BTreeMap<_, _> = voters
             .iter()
             .filter_map(|id| {
@@ -71,7 +72,7 @@ pub(super) fn check_same_membership(cluster: &Cluster) -> Result<(), String> {
     let known: BTreeMap<_, _> = cluster
         .voters()
         .into_iter()
-        .chain(cluster.replicas())
+        .chain(cluster.read_replica_ids())
         .filter_map(|id| {
             let status = cluster.node(id)?.group().status();
             let members: Vec<_> = status
@@ -89,12 +90,13 @@ pub(super) fn check_same_membership(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// Waits until all members have applied the item cleanups that are due. A session's expiry can
-/// schedule one long after the last call, and the leader looks for them only every five seconds. A
-/// cleanup that outlasts this wait is left to the judge of item rows.
+/// schedule a cleanup long after the last call, and the leader looks for cleanups only every five
+/// seconds. A cleanup that takes longer than this wait is left to the checks in `item_rows`.
 pub(super) async fn wait_for_due_cleanups(cluster: &Cluster) {
     let is_due = |id: &NodeId| {
         let node = cluster.node(*id)?;
-        // A cleanup is delayed a little for each item of its account.
+        // Include cleanups that are due soon, because a cleanup is delayed a little for each item
+        // of its account.
         let (view, soon) = (
             node.group().view(),
             node.group().applied().1.stamp.millis().plus(1_000),
@@ -102,8 +104,8 @@ pub(super) async fn wait_for_due_cleanups(cluster: &Cluster) {
         let mut due = scheduled_actions_due_at(&*view, soon, Bucket(0));
         Some(due.any(|row| row.is_ok_and(|row| row.action.value == DueAction::TidyItems)))
     };
-    let until = Instant::now() + CLEANUP_TIMEOUT;
-    let members = [cluster.voters(), cluster.replicas()].concat();
+    let until = Instant::now() + ITEM_CLEANUP_TIMEOUT;
+    let members = [cluster.voters(), cluster.read_replica_ids()].concat();
     while Instant::now() < until && members.iter().any(|id| is_due(id) == Some(true)) {
         sleep(Duration::from_millis(200)).await;
     }
@@ -117,17 +119,17 @@ pub(super) fn read_end_states(
 ) -> Vec<EndState> {
     let identifiers = all_identifiers(history);
     let mut states: Vec<EndState> = Vec::new();
-    for id in [cluster.voters(), cluster.replicas()].concat() {
+    for id in [cluster.voters(), cluster.read_replica_ids()].concat() {
         let Some(node) = cluster.node(id) else { continue };
         let (applied, state) = node.group().applied();
         // Skip a read replica that still lags: the run's final reads wait only for voters.
-        if cluster.is_replica(id) && states.iter().all(|voter| voter.applied != applied) {
+        if cluster.is_read_replica(id) && states.iter().all(|voter| voter.applied != applied) {
             continue;
         }
         let view = node.group().view();
         for (judge, found) in [
-            ("search", index_rows::check(&*view)),
-            ("item rows", item_rows::check(&view, state.stamp.millis())),
+            ("search", index_rows::find_index_inconsistencies(&*view)),
+            ("item rows", item_rows::find_item_inconsistencies(&view, state.stamp.millis())),
         ] {
             match found {
                 Ok(problems) => {
@@ -137,7 +139,7 @@ pub(super) fn read_end_states(
                 Err(why) => wrong.push(violation(judge, format!("node {id} cannot be read: {why}"))),
             }
         }
-        match end_state::read(id, &*view, applied, state.change_floor, &identifiers) {
+        match end_state::read_end_state(id, &*view, applied, state.change_floor, &identifiers) {
             Ok(state) => states.push(state),
             Err(why) => wrong.push(violation(
                 "durability",
@@ -188,7 +190,8 @@ pub(super) fn task_counts() -> BTreeMap<String, usize> {
     tasks
 }
 
-/// The source locations with more tasks than in `later`, highest surplus first.
+/// The source locations that have more running tasks in `tasks` than in `later`, with the largest
+/// surplus first.
 pub(super) fn extra_tasks(
     tasks: &BTreeMap<String, usize>,
     later: &BTreeMap<String, usize>,

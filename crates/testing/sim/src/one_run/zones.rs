@@ -21,9 +21,10 @@ const WATCH_TIME_MIN: Duration = Duration::from_secs(22);
 /// failed transfer.
 const WATCH_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// Checks that leadership moves until each voter in a more preferred zone than the leader's has
-/// led. On a network that loses no messages, leadership must move only to more preferred zones.
-pub(super) async fn judge(cluster: Arc<Cluster>, configuration: Configuration) -> Result<(), String> {
+/// Checks that leadership moves towards the preferred zones: each voter in a better zone than the
+/// final leader's must have led at some point. On a network without message loss, leadership must
+/// move only to better zones.
+pub(super) async fn check_leader_zone(cluster: Arc<Cluster>, configuration: Configuration) -> Result<(), String> {
     let Some(regions) = &configuration.regions else {
         return Ok(());
     };

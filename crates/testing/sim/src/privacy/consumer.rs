@@ -21,7 +21,7 @@ pub(super) struct Consumer {
     cursor: Bytes,
     /// The names of the accounts whose purge the consumer has stored.
     purged: BTreeSet<String>,
-    /// Whether the consumer has had a cursor since before the first purge.
+    /// Whether the consumer has followed the change feed since before the first purge.
     has_all: bool,
 }
 
@@ -36,7 +36,7 @@ impl Consumer {
             start: (!is_new).then(|| Start::Cursor(self.cursor.clone())),
             ..Default::default()
         };
-        let (client, options) = (people.cluster.operators_client(), people.options());
+        let (client, options) = (people.cluster.operators_client(), people.call_options());
         let mut watch = Box::pin(client.watch_accounts(request, &options)).await?;
         while let Ok(message) = timeout(IDLE_TIMEOUT, Box::pin(watch.next())).await {
             let message = message?;
@@ -54,8 +54,8 @@ impl Consumer {
     }
 
     /// Acknowledges the consumer's cursor, and reads the receipt of a purged account.
-    pub(super) async fn judge_receipt(&self, people: &PrivacyWorkload, id: &str) -> Result<(), ClientError> {
-        let (client, options) = (people.cluster.operators_client(), people.options());
+    pub(super) async fn check_erasure_receipt(&self, people: &PrivacyWorkload, id: &str) -> Result<(), ClientError> {
+        let (client, options) = (people.cluster.operators_client(), people.call_options());
         let request = v1::AcknowledgeChangesRequest {
             parent: REALM.into(),
             consumer: CONSUMER_NAME.into(),
@@ -68,8 +68,9 @@ impl Consumer {
         };
         let receipt = Box::pin(client.get_erasure_receipt(request, &options)).await?;
         let has_it = self.purged.contains(&account_name(id));
-        // Check only that the consumer is not in the wrong list of the receipt. It is in neither
-        // list if it was registered after the purge.
+        // The receipt lists which consumers have the purge and which do not. Check only that this
+        // consumer is not in the wrong list, because it is in neither if it was registered after
+        // the purge.
         let wrong = if has_it {
             &receipt.pending_consumers
         } else {
@@ -77,7 +78,7 @@ impl Consumer {
         };
         if self.has_all && !wrong.is_empty() {
             let has = if has_it { "has" } else { "lacks" };
-            people.report(
+            people.report_violation(
                 "receipts",
                 format!(
                     "the consumer {has} the purge of {id}, but the receipt is {}",

@@ -29,7 +29,8 @@ const LAGGING_KEY_SOURCE: &str = "late-root";
 const ALL_VERSIONS_KEY_SOURCE: &str = "archived-root";
 
 thread_local! {
-    /// The newest version of the root key in the lagging node's source.
+    /// The newest version of the root key that `LAGGING_NODE` has. That node gets each new version
+    /// late.
     static LAGGING_ROOT_KEY_VERSION: Cell<u32> = const { Cell::new(1) };
 }
 
@@ -74,19 +75,19 @@ pub(crate) fn read_keyring(view: &dyn View) -> Result<Arc<Keyring>, EngineError>
     Ok(ring.into())
 }
 
-/// The version of the root key that wraps the keys in effect.
+/// The version of the root key that wraps (encrypts) the current data keys.
 fn root_key_version(status: &v1::GetPrivacyStatusResponse) -> Option<u32> {
     let text = &status.keys.as_ref()?.data_keys.last()?.root_key;
     text.split(' ').nth(1)?.parse().ok()
 }
 
 impl PrivacyWorkload {
-    pub(super) fn judge_keys(&self, status: &v1::GetPrivacyStatusResponse) {
+    pub(super) fn check_root_key_version(&self, status: &v1::GetPrivacyStatusResponse) {
         let is_member = status.members.iter().any(|member| member.node_id == LAGGING_NODE);
         if let Some(version) =
             root_key_version(status).filter(|version| is_member && *version > LAGGING_ROOT_KEY_VERSION.get())
         {
-            self.report(
+            self.report_violation(
                 "keys",
                 format!("version {version} of the root key is in use, but node {LAGGING_NODE} lacks it"),
             );
@@ -111,7 +112,7 @@ impl PrivacyWorkload {
                 ..Default::default()
             };
             let client = self.cluster.operators_client();
-            let rotated = Box::pin(client.rotate_keys(request, &self.options())).await;
+            let rotated = Box::pin(client.rotate_keys(request, &self.call_options())).await;
             trace::event("keys", &format!("version={version} rotated={}", rotated.is_ok()));
             simulated::set_outage(MAIN_KEY_SOURCE, dice.percent_chance(30));
             wait(dice.between(0, 4_000)).await;

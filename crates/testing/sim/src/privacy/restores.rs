@@ -60,7 +60,7 @@ pub(crate) fn test_restore_options(number: u64) -> RestoreOptions {
     })
 }
 
-/// The origin for a restore of this backup, with the log replayed up to `index`.
+/// The source for a restore: this backup, with the archived log replayed up to `index`.
 pub(crate) fn backup_origin(manifest: Manifest, index: u64) -> Result<Origin, BoxError> {
     Ok(Origin::Backup(Box::new(ChosenBackup {
         place: Place::open(BACKUP_LOCATION)?,
@@ -102,7 +102,7 @@ pub(crate) fn realm_rows(view: &Arc<dyn View>) -> Result<RowView, BoxError> {
 }
 
 impl PrivacyWorkload {
-    pub(super) async fn judge_restores(&self) -> Result<(), String> {
+    pub(super) async fn check_restores(&self) -> Result<(), String> {
         self.run_test_restores()
             .await
             .map_err(|error| format!("a restore has failed: {error}"))
@@ -110,7 +110,8 @@ impl PrivacyWorkload {
 
     async fn run_test_restores(&self) -> Result<(), BoxError> {
         let place = Place::open(BACKUP_LOCATION)?;
-        // There may be no full backup, because every attempt to make one may have been interrupted.
+        // Having no full backup is not a violation, because faults may have interrupted every
+        // backup attempt.
         let Some(manifest) = place.list().await?.into_iter().find_map(|backup| backup.manifest) else {
             return Ok(());
         };
@@ -138,7 +139,7 @@ impl PrivacyWorkload {
                 .gaps
                 .is_empty()
         {
-            self.report(
+            self.report_violation(
                 "restores",
                 "the ledger has lost an entry, but shows no gap".into(),
             );
@@ -167,8 +168,8 @@ impl PrivacyWorkload {
                 .unwrap_or_default();
             let key_ids: Vec<_> = consents.keys.iter().map(|key| &key.id[..]).collect();
             let is_gone = found.state() == AccountState::Deleted;
-            if let Err(why) = subject.judge_erasure(side, is_gone, &key_ids) {
-                self.report(
+            if let Err(why) = subject.check_erasure(side, is_gone, &key_ids) {
+                self.report_violation(
                     "restores",
                     format!("after a restore of entry {moment}, {id} {why}"),
                 );

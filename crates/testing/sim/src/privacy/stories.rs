@@ -8,13 +8,13 @@ use tokio::time::{Instant, sleep};
 
 use super::consumer::Consumer;
 use super::{
-    DataSubject, EXPIRING_ATTRIBUTE, ErasureProgress, PURPOSE, PrivacyWorkload, REALM, account_name, marker,
+    DataSubject, EXPIRING_ATTRIBUTE, ErasureProgress, CONSENT_PURPOSE, PrivacyWorkload, REALM, account_marker, account_name,
     purpose_keys, retry_until, set_retention,
 };
 use crate::history::PERSON_ID_PREFIX;
 use crate::judges::person::{Effect, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};
 use crate::trace;
-use crate::workload::convert::token_index;
+use crate::workload::convert::token_log_index;
 use crate::workload::dice::Dice;
 use crate::workload::request::request_id;
 
@@ -35,12 +35,12 @@ macro_rules! change {
         let request = v1::$request {
             $($field: $value,)*
             request_id: request_id(&mut $story.dice, 0).to_string(),
-            context: Some(v1::RequestContext { reason: marker($id), ..Default::default() }),
+            context: Some(v1::RequestContext { reason: account_marker($id), ..Default::default() }),
             ..Default::default()
         };
         let answer = retry_until!($story.people, $story.until, |client, options| client.$method(request.clone(), options))?;
         trace::event("person", &format!("account={} done={}", $id, stringify!($method)));
-        token_index(&answer.consistency_token).unwrap_or_default()
+        token_log_index(&answer.consistency_token).unwrap_or_default()
     }};
 }
 
@@ -78,9 +78,9 @@ impl ErasureScenario<'_> {
         let is_undone = self.dice.percent_chance(40);
         let merges = self.dice.percent_chance(70);
         if merges {
-            // The reason text of the merge is stored in the histories of both accounts. So it
-            // contains the marker (the string that disks are searched for) of the account that is
-            // kept.
+            // The merge's reason text is stored in the histories of both accounts. So put only the
+            // marker of the account that is kept into it. A marker is the unique string that the
+            // disks are searched for after an erasure.
             let about = if is_undone { other } else { id };
             moments.push(change!(
                 self,
@@ -110,7 +110,7 @@ impl ErasureScenario<'_> {
             self.record_effect(id, Effect::Merged(false));
         }
         self.people.notes.lock().moments.extend(&moments);
-        let (client, options) = (self.people.cluster.operators_client(), self.people.options());
+        let (client, options) = (self.people.cluster.operators_client(), self.people.call_options());
         if self.dice.percent_chance(60) {
             self.record_unanswered_request(id, Effect::Purged);
             change!(
@@ -128,7 +128,7 @@ impl ErasureScenario<'_> {
             if self.dice.percent_chance(50) {
                 drop(Box::pin(consumer.catch_up(self.people)).await);
             }
-            drop(Box::pin(consumer.judge_receipt(self.people, id)).await);
+            drop(Box::pin(consumer.check_erasure_receipt(self.people, id)).await);
             drop(Box::pin(self.people.request_compaction(&client, &options)).await);
         } else {
             drop(Box::pin(set_retention(&client, self.dice.between(1, 30), &options)).await);
@@ -136,7 +136,8 @@ impl ErasureScenario<'_> {
         Ok(())
     }
 
-    /// Records that a request about the first account, `id`, may take effect from now on.
+    /// Records that a request about the person's first account, `id`, is in progress, and may take
+    /// effect at any time.
     fn record_unanswered_request(&self, id: &str, deed: Effect) {
         if let Some(subject) = self.people.notes.lock().people.get_mut(id) {
             subject.pending = Some(deed);
@@ -178,7 +179,7 @@ impl ErasureScenario<'_> {
             ..Default::default()
         };
         let account = v1::Account {
-            display_name: marker(id),
+            display_name: account_marker(id),
             attributes: [(EXPIRING_ATTRIBUTE.into(), attribute)].into(),
             ..Default::default()
         };
@@ -194,7 +195,7 @@ impl ErasureScenario<'_> {
         );
         // Put the marker in the item's key, because a disk search cannot find it in the encrypted
         // value.
-        let item = format!("{}/collections/notes/items/{}", account_name(id), marker(id));
+        let item = format!("{}/collections/notes/items/{}", account_name(id), account_marker(id));
         let one = Some(v1::put_item_request::Value::Json("1".into()));
         change!(
             self,
@@ -221,7 +222,7 @@ impl ErasureScenario<'_> {
             record_consent,
             RecordConsentRequest {
                 name: account_name(id),
-                purpose: PURPOSE.into(),
+                purpose: CONSENT_PURPOSE.into(),
                 decision: decision.into(),
                 text_version: "1".into()
             }

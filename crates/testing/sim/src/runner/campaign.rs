@@ -21,7 +21,7 @@ pub struct Campaign {
     /// their seeds.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub done: BTreeSet<u64>,
-    /// The totals of each batch of runs (a swarm) that was started with this file as `--ledger`.
+    /// The totals of each invocation of the simulator that used this file as `--ledger`.
     pub sittings: Vec<Totals>,
 }
 
@@ -68,7 +68,7 @@ impl Campaign {
 
     /// A copy of this campaign with the results of one more batch of runs, which may be unfinished.
     #[must_use]
-    pub fn with_session(&self, sitting: &SwarmResults) -> Self {
+    pub fn with_batch_results(&self, sitting: &SwarmResults) -> Self {
         let mut campaign = self.clone();
         campaign.next_seed = sitting.next;
         campaign.done.clone_from(&sitting.done);

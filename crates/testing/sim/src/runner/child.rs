@@ -10,8 +10,8 @@ use crate::judges::Violation;
 use crate::stopwatch::Stopwatch;
 use crate::summary::Summary;
 
-/// A run that takes longer than this is considered hung, and reports what it was doing. Normal runs
-/// take seconds. Waiting for a core does not count.
+/// The real time after which a run is considered hung, and reports what it was doing. Normal runs
+/// take seconds. Time spent waiting for a CPU core does not count.
 pub const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a hung run may take to write its report.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(30);
@@ -28,8 +28,8 @@ pub enum RunSource<'a> {
 }
 
 impl<'a> RunSource<'a> {
-    /// The stored run `scenario` with this seed, or without a scenario the run that the seed
-    /// generates.
+    /// Selects the stored run `scenario` with this seed. Without a scenario, selects the random run
+    /// that the seed generates.
     pub fn of_seed(scenario: Option<&'a Path>, seed: u64) -> Self {
         scenario.map_or(RunSource::Seed(seed), |path| RunSource::Varied(path, seed))
     }
@@ -106,7 +106,7 @@ pub fn run(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Summary, ErrorM
     let mut stopwatch = Stopwatch::start(child.id());
     let mut ended = None;
     let mut memory_mib = 0;
-    while stopwatch.read() < RUN_TIMEOUT + REPORT_TIME_MAX && ended.is_none() {
+    while stopwatch.elapsed_without_cpu_wait() < RUN_TIMEOUT + REPORT_TIME_MAX && ended.is_none() {
         ended = child
             .try_wait()
             .map_err(|why| format!("cannot wait for a run: {why}"))?;
@@ -126,7 +126,7 @@ pub fn run(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Summary, ErrorM
         reader.and_then(|reader| reader.join().ok()).unwrap_or_default()
     };
     let (out, err) = (text(out), text(err));
-    let mut summary = Summary::find(&out).unwrap_or_else(|| {
+    let mut summary = Summary::parse_from_output(&out).unwrap_or_else(|| {
         let how_it_ended = ended.map_or_else(
             || {
                 format!(

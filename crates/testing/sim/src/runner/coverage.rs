@@ -169,8 +169,8 @@ fn coverage_marks_in(text: &str) -> impl Iterator<Item = &str> {
         })
 }
 
-/// The coverage marks (such as `reached!`) that no run reached, and the fault names in `varieties`
-/// that never happened. Each has one line, with the reason if there is one.
+/// Lists the coverage marks (such as `reached!`) that no run reached, and the faults in `varieties`
+/// that never happened. Each gets one line, with the known reason if there is one.
 ///
 /// # Errors
 /// If the sources cannot be read.

@@ -10,7 +10,7 @@ use super::{ErrorMessage, child};
 ///
 /// # Errors
 /// If the traces differ, with the first difference, or if a run cannot be started.
-pub fn check(seed: u64) -> Result<(), ErrorMessage> {
+pub fn check_determinism(seed: u64) -> Result<(), ErrorMessage> {
     let here = std::env::current_dir().map_err(|why| why.to_string())?;
     let first = run_seed(seed, &here, "one")?;
     let second = run_seed(seed, &std::env::temp_dir(), "another, much longer than the first")?;

@@ -6,8 +6,9 @@ use super::{ErrorMessage, child, regressions, swarm};
 use crate::planted::{PLANTED_BUGS, PlantedBug};
 use crate::summary::Summary;
 
-/// The number of bugs that [`pick_bugs`] chooses. The next constant limits the seeds that each may
-/// need, because catching a rarer bug can take longer than all other tests together.
+/// The number of bugs that [`pick_bugs`] chooses. It chooses only bugs that are caught within
+/// [`SEEDS_PER_PICKED_BUG_MAX`] seeds, because catching a rarer bug can take longer than all other
+/// tests together.
 const PICKED_BUG_COUNT: usize = 3;
 const SEEDS_PER_PICKED_BUG_MAX: u64 = 100;
 
@@ -18,7 +19,7 @@ pub struct PlantedBugResult {
     pub name: &'static str,
     /// The maximum number of seeds until the bug must be caught.
     pub within: u64,
-    /// The number of seeds until the bug was caught. `None` if the bug escaped.
+    /// The number of seeds until the bug was caught. `None` if it was not caught.
     pub seeds: Option<u64>,
     /// The judges that noticed the bug in the first run that failed because of it.
     pub by: String,
@@ -70,7 +71,7 @@ fn detect_bug(bug: &PlantedBug, first: u64) -> Result<PlantedBugResult, ErrorMes
         })?;
         from = swarm.next;
         for run in swarm.failures {
-            // A seed that also fails without the bug proves nothing.
+            // Rerun the seed without the bug, because a seed that fails anyway proves nothing.
             let what = child::RunSource::of_seed(scenario.as_deref(), run.seed);
             let healthy = child::run(&what, &child::RunOptions::default())?;
             if healthy.violations.is_empty() {

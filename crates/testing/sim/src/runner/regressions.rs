@@ -43,7 +43,7 @@ impl StoredRun {
 ///
 /// # Errors
 /// If the directory cannot be read.
-pub fn all() -> Result<Vec<PathBuf>, ErrorMessage> {
+pub fn stored_run_paths() -> Result<Vec<PathBuf>, ErrorMessage> {
     let directory = regressions_dir();
     let mut files: Vec<PathBuf> = fs::read_dir(&directory)
         .map_err(|why| format!("cannot read {}: {why}", directory.display()))?

@@ -57,7 +57,7 @@ pub fn shrink(configuration: Configuration, path: &Path) -> Result<Configuration
 
 struct Shrinker<'a> {
     path: &'a Path,
-    /// The file that contains the candidate while it runs.
+    /// The file that holds the candidate configuration while it is being tried.
     trial: PathBuf,
     judge: String,
     runs: u32,
@@ -85,7 +85,7 @@ impl Shrinker<'_> {
         Ok(smallest)
     }
 
-    /// Removes the steps of a long life (a run with restores) one by one, from the last.
+    /// Removes the test steps (chapters) of a run with restores one by one, starting with the last.
     fn shrink_chapters(&mut self, mut smallest: Configuration) -> Result<Configuration, ErrorMessage> {
         for at in (0..smallest.life.as_ref().map_or(0, |life| life.chapters.len())).rev() {
             let mut smaller = smallest.clone();

@@ -23,7 +23,7 @@ pub struct SwarmPlan {
     pub first: u64,
     /// Seeds to skip, because they have already been run.
     pub done: BTreeSet<u64>,
-    /// Whether to run only the seeds that give a long life (a run with restores).
+    /// Whether to run only the seeds in whose runs the cluster is lost and restored.
     pub lives_only: bool,
     /// The maximum number of seeds.
     pub count: Option<u64>,

@@ -23,8 +23,8 @@ pub struct Totals {
     /// Operations that clients began while faults happened.
     #[serde(default)]
     pub safety_operations: u64,
-    /// The run in which clients began the fewest operations per simulated second while faults
-    /// happened: its seed, and that number.
+    /// The seed and the operation rate of the run with the lowest rate. The rate is the number of
+    /// operations that clients began per simulated second while faults happened.
     #[serde(default)]
     pub idlest: Option<(u64, f64)>,
     /// The highest memory use of a single run, in MiB.
@@ -42,9 +42,9 @@ pub struct Totals {
     pub faults: BTreeMap<String, u64>,
     /// The number of terms with a leader.
     pub elections: u64,
-    /// Checks that the judges decided.
+    /// The number of correctness checks that reached a result.
     pub checked: u64,
-    /// Checks that the judges could not decide within their limits.
+    /// The number of correctness checks that reached their search limit without a result.
     pub undecided: u64,
     /// How often each coverage mark (such as `reached!`) was passed.
     pub reached: BTreeMap<String, u64>,
@@ -109,12 +109,12 @@ impl Totals {
         per_second(self.safety_operations, self.safety_ms)
     }
 
-    /// The fraction of the judges' checks that stayed undecided.
-    pub fn undecided_share(&self) -> f64 {
+    /// The fraction of correctness checks that reached their search limit without a result.
+    pub fn undecided_check_fraction(&self) -> f64 {
         self.undecided as f64 / (self.checked + self.undecided).max(1) as f64
     }
 
-    fn per_wall_minute(&self, count: u64) -> f64 {
+    fn rate_per_real_minute(&self, count: u64) -> f64 {
         let minutes = Duration::from_millis(self.wall_ms).as_secs_f64() / 60.0;
         if minutes > 0.0 {
             count as f64 / minutes
@@ -157,7 +157,7 @@ impl fmt::Display for Totals {
                 name,
                 format!(
                     "{count}, {:.0} per minute of real time",
-                    self.per_wall_minute(count)
+                    self.rate_per_real_minute(count)
                 ),
             )?;
         }
@@ -190,7 +190,7 @@ impl fmt::Display for Totals {
         row("checks", self.checked.to_string())?;
         row(
             "undecided",
-            format!("{} ({:.4} %)", self.undecided, self.undecided_share() * 100.0),
+            format!("{} ({:.4} %)", self.undecided, self.undecided_check_fraction() * 100.0),
         )?;
         row("failed", format!("{} {:?}", self.failed.len(), self.failed))
     }

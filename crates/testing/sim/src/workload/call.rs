@@ -23,7 +23,7 @@ use tonic::transport::{Channel, Endpoint as Address};
 use tonic::{Code, Request, Response, Status};
 
 use super::Endpoint;
-use super::convert::{self, failed_mutation_outcome, token_index};
+use super::convert::{self, failed_mutation_outcome, token_log_index};
 use super::pool::{AccountPool, Token};
 use super::record::{CallId, Recorder};
 use super::request::{Message, Mutation};
@@ -43,7 +43,8 @@ pub(super) enum Route {
     Node(Endpoint),
 }
 
-/// One client's connections.
+/// A simulated client's connections to the cluster. It makes calls, and records them in the
+/// history.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) number: u32,
@@ -57,7 +58,7 @@ pub(super) struct Caller {
     services: Arc<Mutex<BTreeMap<String, AccountStub>>>,
 }
 
-/// The required freshness of a read, as recorded and as sent.
+/// The required freshness of a read, both in the form of the history and in the form of the API.
 #[derive(Debug, Clone)]
 pub(super) struct Freshness {
     pub(super) recorded: Consistency,
@@ -108,7 +109,7 @@ fn stale(max_ms: Option<u64>) -> v1::consistency::Mode {
 /// always sent in this way, because a `Caller` has no stubs for them.
 macro_rules! send_via_client {
     ($caller:expr, $method:ident, $message:expr) => {{
-        let options = $caller.options();
+        let options = $caller.call_options();
         $caller
             .with_hang_check(Box::pin($caller.client.$method($message, &options)))
             .await
@@ -123,7 +124,7 @@ macro_rules! send {
             Route::Client => send_via_client!($caller, $method, $message),
             Route::Node(node) => match $caller.stub(node) {
                 Ok(mut service) => {
-                    let request = $caller.request($message);
+                    let request = $caller.grpc_request($message);
                     $caller.attempt_once(Box::pin(service.$method(request))).await
                 }
                 Err(error) => Err(error),
@@ -132,7 +133,8 @@ macro_rules! send {
     };
 }
 
-// Declared here and not above, because a macro can be used only in the code that follows it.
+// These modules are declared after the macros, because a macro can be used only in the code that
+// follows it.
 mod batches;
 mod reads;
 
@@ -209,8 +211,8 @@ impl Caller {
         self.finish_call(call, Some(&mutation.account), outcome)
     }
 
-    /// Reuses the id of a successful request with different content, which must not succeed. The
-    /// call must have no effect, so it is not recorded in the history.
+    /// Resends the request ID of a successful mutation with different content, which the service
+    /// must refuse. The call must have no effect, so it is not recorded in the history.
     pub(super) async fn reuse_request_id(&self, mutation: &Mutation, via: &Route) {
         let (id, account) = (mutation.request_id, mutation.account.clone());
         let other = Mutation::update(id, account, format!("reused-{id}"), None);
@@ -227,7 +229,7 @@ impl Caller {
 
     /// Records a success, and keeps the consistency token.
     pub(super) fn record_success(&self, call: CallId, output: Output, token: &[u8]) -> Outcome {
-        let position = token_index(token);
+        let position = token_log_index(token);
         if let Some(position) = position {
             let account = match &output {
                 Output::Changed { account, .. } | Output::Account(account) => Some(account.account.clone()),
@@ -248,7 +250,7 @@ impl Caller {
         Outcome::Ok { output, position }
     }
 
-    pub(super) fn invalid_answer(&self, call: CallId) -> Outcome {
+    pub(super) fn record_invalid_answer(&self, call: CallId) -> Outcome {
         self.recorder.record_violation(format!(
             "operation {} was answered with an invalid account",
             call.0
@@ -277,7 +279,7 @@ impl Caller {
         self.answered.load(Ordering::Relaxed)
     }
 
-    pub(super) fn options(&self) -> CallOptions {
+    pub(super) fn call_options(&self) -> CallOptions {
         CallOptions::deadline(self.deadline)
     }
 
@@ -330,7 +332,7 @@ impl Caller {
         ));
     }
 
-    fn request<M>(&self, message: M) -> Request<M> {
+    fn grpc_request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
         request.set_timeout(self.deadline);
         if let Ok(caller) = caller_name(self.number).parse() {

@@ -18,10 +18,10 @@ use tonic::Code;
 use super::dice::Dice;
 use super::request::REALM;
 use super::retries::DeferredRetry;
-use super::{Recorder, convert, endpoints_of, probe};
+use super::{Recorder, convert, endpoints_of, probe_until_serving};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
-use crate::history::{FeedMessage, FeedStart, has_dedicated_judge};
+use crate::history::{FeedMessage, FeedStart, has_workload_specific_checker};
 use crate::trace;
 
 /// The id of this module's random number stream, which keeps its choices independent of other
@@ -29,7 +29,7 @@ use crate::trace;
 const RNG_STREAM: u64 = 900;
 /// The pause after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Most restarts of a consumer resume after one of its newest messages, chosen among this many.
+/// A restarted consumer usually resumes after a random one of this many most recent messages.
 const RECENT_MESSAGE_COUNT: usize = 5;
 
 /// A change-feed consumer. It keeps its messages and cursors in the recorder.
@@ -55,7 +55,7 @@ pub async fn catch_up(
     if configuration.workload.consumers == 0 {
         return Ok(());
     }
-    let newest = probe(cluster, recorder, limit).await?;
+    let newest = probe_until_serving(cluster, recorder, limit).await?;
     let consumers: Vec<Consumer> = (1..=configuration.workload.consumers)
         .map(|number| Consumer::new(number, configuration, cluster, recorder))
         .collect();
@@ -95,8 +95,8 @@ impl Consumer {
         }
     }
 
-    /// Follows the changes until the given time. Returns the requests to retry at the end of the
-    /// run, which here are always none.
+    /// Follows the change feed until the given time. Always returns an empty list, because
+    /// consumers have no requests to retry at the end of the run.
     pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
@@ -126,8 +126,8 @@ impl Consumer {
         }
     }
 
-    /// Records all messages from `start` on, in as many streams as necessary, until one has a
-    /// change of the account `last`.
+    /// Records all change-feed messages from `start` on, and reconnects as often as necessary.
+    /// Returns once a message has a change of the account with the ID `last`.
     async fn follow_feed(&mut self, mut start: FeedStart, last: Option<&str>) {
         while let Err(error) = self.read_stream(&mut start, last).await {
             if !error.is_retryable() {
@@ -164,7 +164,7 @@ impl Consumer {
                 !change
                     .account
                     .as_ref()
-                    .is_some_and(|account| has_dedicated_judge(&account.account_id))
+                    .is_some_and(|account| has_workload_specific_checker(&account.account_id))
             });
             let changes: Option<Vec<_>> = judged.map(convert::feed_change).collect();
             let changes = changes.unwrap_or_else(|| {

@@ -10,8 +10,8 @@ use crate::history::{
     AccountView, ChangeKind, FeedChange, Outcome, Output, Reason, SUPPORT_RESTRICTION_CODE, State,
 };
 
-/// The identifiers in one element of a request's list of changes. A refusal contains only the
-/// element's index, so the identifier is looked up here.
+/// The identifiers in one element of a request's list of identifier changes. An error response
+/// names only the element's index, so this maps that index back to the identifier.
 #[derive(Debug, Clone, Default)]
 pub(super) struct IdentifierEdit {
     /// The identifier to add.
@@ -20,14 +20,14 @@ pub(super) struct IdentifierEdit {
     pub(super) remove: Option<String>,
 }
 
-/// Whether the account was merged into another one. For the judges, such an account is purged.
+/// Whether the account was merged into another one. The checks treat such an account as purged.
 pub(super) fn is_merged(account: &v1::Account) -> bool {
     account.state() == v1::AccountState::Merged
 }
 
-/// Converts an account. Returns `None` if it is invalid, or if its fields come from more than one
-/// request.
-pub(super) fn view(account: &v1::Account) -> Option<AccountView> {
+/// Converts an account to the form used in the history. Returns `None` if it is invalid, or if it
+/// mixes fields that different requests wrote.
+pub(super) fn account_view(account: &v1::Account) -> Option<AccountView> {
     let state = match account.state() {
         v1::AccountState::Active => State::Active,
         v1::AccountState::Suspended => State::Suspended,
@@ -81,7 +81,7 @@ pub(super) fn feed_change(change: &v1::AccountChange) -> Option<FeedChange> {
         revision: change.revision,
         kind,
         has_reason: context.is_some_and(|context| !context.reason.is_empty()),
-        image: change.account.as_ref().and_then(view)?,
+        image: change.account.as_ref().and_then(account_view)?,
     })
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn duration(ms: u64) -> prost_types::Duration {
 }
 
 /// The log index in a consistency token, or `None` if the token is invalid.
-pub(crate) fn token_index(token: &[u8]) -> Option<u64> {
+pub(crate) fn token_log_index(token: &[u8]) -> Option<u64> {
     ConsistencyToken::decode(token).ok().map(|token| token.index)
 }
 

@@ -8,8 +8,8 @@ use holdfast_types::SplitMix64;
 
 use crate::config::{Action, RealmRules, Workload};
 
-/// The minimum number of calls per second in a run. It is a little above 30, because a batch of
-/// random runs fails if it averages fewer than 30.
+/// The minimum number of calls per second in a run. It is a little above 30, because the simulator
+/// fails a batch of runs that averages fewer than 30 calls per second.
 const CALLS_PER_SECOND_MIN: u32 = 32;
 
 /// The number of consumers in every run.
@@ -96,7 +96,8 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
     (workload, rules)
 }
 
-/// The pause with which the clients reach this number of calls per second without faults.
+/// The pause between a client's actions at which all clients together make `calls_per_second` calls
+/// without faults.
 fn pause_ms_for_rate(weights: &BTreeMap<Action, u32>, clients: u64, calls_per_second: u64) -> u64 {
     let weight = |usual: &ActionProfile| u64::from(weights.get(&usual.action).copied().unwrap_or_default());
     let sum = |of: fn(&ActionProfile) -> u64| -> u64 {

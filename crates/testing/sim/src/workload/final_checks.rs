@@ -31,9 +31,11 @@ const READERS_PER_NODE: usize = 4;
 const BATCH_SIZE: usize = 50;
 /// The number of accounts on one page.
 const PAGE_SIZE: i32 = 500;
-/// The client number of the probe.
+/// The client number that is recorded for the calls that test whether the cluster serves requests
+/// again.
 const PROBE_CLIENT_NUMBER: u32 = 999;
-/// The first client number of the final readers. The others follow, by node and reader.
+/// The client number of the first reader at the end of the run. The other readers get the following
+/// numbers, ordered by node and reader.
 const FIRST_READER_CLIENT_NUMBER: u32 = 1_000;
 
 /// Waits until the cluster creates an account and returns it in a linearizable read. Returns the
@@ -41,7 +43,7 @@ const FIRST_READER_CLIENT_NUMBER: u32 = 1_000;
 ///
 /// # Errors
 /// The last outcome, if that did not happen in time.
-pub async fn probe(cluster: &Arc<Cluster>, recorder: &Recorder, timeout: Duration) -> Result<String, String> {
+pub async fn probe_until_serving(cluster: &Arc<Cluster>, recorder: &Recorder, timeout: Duration) -> Result<String, String> {
     let endpoints = endpoints_of(cluster)
         .into_iter()
         .map(|node| node.client)
@@ -105,7 +107,7 @@ async fn read_from_all_nodes(live: Vec<Endpoint>, recorder: Recorder, search: bo
             Err(why) => problems.push(why),
         }
     }
-    let (accounts, identifiers) = keys_in_history(&recorder);
+    let (accounts, identifiers) = accounts_and_identifiers_in_history(&recorder);
     let batches: Vec<Vec<String>> = accounts.chunks(BATCH_SIZE).map(<[String]>::to_vec).collect();
     let mut readers = Vec::new();
     for node in live {
@@ -199,8 +201,8 @@ async fn run_reader(caller: Caller, node: Endpoint, part: FinalReadPlan) -> Vec<
                 output: Output::Batch { not_found, .. },
                 ..
             } => {
-                // A batch does not distinguish purged accounts from those that never existed, so
-                // each is read separately.
+                // A batch read does not distinguish purged accounts from those that never existed,
+                // so read each missing account separately.
                 todo.extend(not_found.into_iter().map(FinalRead::Get));
             }
             Outcome::Ok { .. } => {}
@@ -258,7 +260,7 @@ async fn read_once(caller: &Caller, read: &FinalRead, via: &Route) -> (Outcome, 
 }
 
 /// Every account and identifier in the history.
-fn keys_in_history(recorder: &Recorder) -> (Vec<String>, Vec<String>) {
+fn accounts_and_identifiers_in_history(recorder: &Recorder) -> (Vec<String>, Vec<String>) {
     let (mut accounts, mut identifiers) = (BTreeSet::new(), BTreeSet::new());
     for operation in recorder.history().operations {
         match operation.input {

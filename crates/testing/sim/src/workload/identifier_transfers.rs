@@ -27,23 +27,23 @@ impl Worker {
         } = holder
         else {
             // No account has the identifier, so it can be added.
-            return self.take_identifier(&identifier, to).await;
+            return self.add_identifier(&identifier, to).await;
         };
         if from.account == to {
             return false;
         }
         let id = request_id(&mut self.dice, 0);
-        let done = self.caller.transfer(id, &from.account, &to, &typed).await;
-        // The answer does not contain the account that lost the identifier.
+        let done = self.caller.transfer_identifier(id, &from.account, &to, &typed).await;
+        // Read the account that lost the identifier, because the response does not contain it.
         self.caller
             .get(&from.account, &Freshness::linearizable(), &Route::Client)
             .await;
         done
     }
 
-    /// Verifies the identifier of a new account with a code that is redeemed twice at once. Then
-    /// the account gives up the identifier, which is released so that another account can take it.
-    /// No other client knows these accounts.
+    /// Verifies a new account's identifier, and redeems the verification code twice concurrently.
+    /// Then removes the identifier and ends its quarantine, so that another account can take it. No
+    /// other client knows these accounts.
     pub(super) async fn verify_identifier(&mut self) -> bool {
         let fingerprint = self.caller.recorder.next_fingerprint(self.caller.number);
         let (account, heir) = (format!("v-{fingerprint}"), format!("w-{fingerprint}"));
@@ -60,7 +60,7 @@ impl Worker {
         };
         let is_verified = self.redeem_code_twice(&account, &code).await;
         let id = request_id(&mut self.dice, 0);
-        let removal = Mutation::change(id, account.clone(), &[Change::Remove(email[0].clone())], None);
+        let removal = Mutation::change_identifiers(id, account.clone(), &[Change::Remove(email[0].clone())], None);
         if is_found(&self.caller.mutate(&removal, &Route::Client).await) {
             let id = request_id(&mut self.dice, 0);
             let is_released = self.caller.release_identifier(id, &account, &email[0]).await;
@@ -105,7 +105,7 @@ impl Worker {
 
 impl Caller {
     /// Moves an identifier, and records what this does to each of the two accounts.
-    async fn transfer(&self, id: RequestId, from: &str, to: &str, typed: &TypedIdentifier) -> bool {
+    async fn transfer_identifier(&self, id: RequestId, from: &str, to: &str, typed: &TypedIdentifier) -> bool {
         let identifier = typed.canonical.clone();
         let lose = Input::Lose {
             account: from.to_owned(),
@@ -131,7 +131,7 @@ impl Caller {
             context: context_with_reason(id),
             ..v1::ChangeIdentifiersRequest::default()
         };
-        let options = self.options();
+        let options = self.call_options();
         let answer = self
             .with_hang_check(Box::pin(self.client.change_identifiers(request, &options)))
             .await;
@@ -155,9 +155,9 @@ impl Caller {
 
     /// Creates a code to verify an identifier.
     async fn create_code(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> Option<String> {
-        // The verification code is derived from the request id, so the change log stores a
-        // different id for this request. Record the call under that id.
-        let call = self.record_revision_bump(recorded_id(id), account, ChangeKind::VerificationRequested);
+        // The change log stores a different ID for this request, because the verification code is
+        // derived from the real request ID. Record the call under the stored ID.
+        let call = self.begin_revision_only_call(recorded_id(id), account, ChangeKind::VerificationRequested);
         let request = v1::CreateVerificationCodeRequest {
             name: account_name(account),
             identifier: Some(typed.to_reference()),
@@ -166,7 +166,7 @@ impl Caller {
             context: context_with_reason(id),
             ..v1::CreateVerificationCodeRequest::default()
         };
-        let options = self.options();
+        let options = self.call_options();
         let answer = self
             .with_hang_check(Box::pin(self.client.create_verification_code(request, &options)))
             .await;
@@ -188,7 +188,7 @@ impl Caller {
 
     /// Redeems a code.
     async fn redeem_code(&self, id: RequestId, account: &str, code: String) -> bool {
-        let call = self.record_revision_bump(id, account, ChangeKind::IdentifiersChanged);
+        let call = self.begin_revision_only_call(id, account, ChangeKind::IdentifiersChanged);
         let request = v1::RedeemVerificationCodeRequest {
             name: account_name(account),
             code,
@@ -196,7 +196,7 @@ impl Caller {
             context: context_with_reason(id),
             ..v1::RedeemVerificationCodeRequest::default()
         };
-        let options = self.options();
+        let options = self.call_options();
         let answer = self
             .with_hang_check(Box::pin(self.client.redeem_verification_code(request, &options)))
             .await;
@@ -212,14 +212,14 @@ impl Caller {
     /// Ends the quarantine of an identifier that this account has removed, so that others can take
     /// it.
     async fn release_identifier(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> bool {
-        let call = self.record_revision_bump(id, account, ChangeKind::IdentifierReleased);
+        let call = self.begin_revision_only_call(id, account, ChangeKind::IdentifierReleased);
         let request = v1::ReleaseIdentifierRequest {
             name: account_name(account),
             identifier: Some(typed.to_reference()),
             request_id: id.to_string(),
             context: context_with_reason(id),
         };
-        let options = self.options();
+        let options = self.call_options();
         let answer = self
             .with_hang_check(Box::pin(self.client.release_identifier(request, &options)))
             .await;
@@ -235,7 +235,7 @@ impl Caller {
         is_found(&self.finish_call(call, Some(account), outcome))
     }
 
-    fn record_revision_bump(&self, id: RequestId, account: &str, kind: ChangeKind) -> CallId {
+    fn begin_revision_only_call(&self, id: RequestId, account: &str, kind: ChangeKind) -> CallId {
         let account = account.to_owned();
         self.recorder
             .begin_call(self.number, Some(id), Input::Touch { account, kind })
@@ -249,15 +249,15 @@ impl Caller {
         revision: u64,
         token: &[u8],
     ) -> Outcome {
-        match account.as_ref().and_then(convert::view) {
+        match account.as_ref().and_then(convert::account_view) {
             Some(account) => self.record_success(call, Output::Changed { revision, account }, token),
-            None => self.invalid_answer(call),
+            None => self.record_invalid_answer(call),
         }
     }
 }
 
-/// What a failed move or merge means for the account that would have lost the identifier, and for
-/// the one that would have got it. Each refusal is about one of them.
+/// Splits the outcome of a failed identifier move or merge into one outcome for the source account
+/// and one for the target account. Each refusal reason concerns only one of them.
 pub(super) fn outcomes_for_both_accounts(outcome: Outcome) -> (Outcome, Outcome) {
     let other = |reason: &str| Outcome::DefinitelyNot(Reason::Other(reason.to_owned()));
     match outcome {

@@ -31,7 +31,7 @@ impl Worker {
             _ => vec![Change::Remove(old), Change::Add(new)],
         };
         let if_etag = self.maybe_etag(&account);
-        let mutation = Mutation::change(request_id(&mut self.dice, 0), account, &changes, if_etag);
+        let mutation = Mutation::change_identifiers(request_id(&mut self.dice, 0), account, &changes, if_etag);
         self.send(&mutation).await
     }
 
@@ -49,18 +49,19 @@ impl Worker {
         else {
             // No account has the identifier, so it can be added.
             let account = self.likely_existing_account().await;
-            return self.take_identifier(&identifier, account).await;
+            return self.add_identifier(&identifier, account).await;
         };
         let id = request_id(&mut self.dice, 0);
-        let mutation = Mutation::change(id, holder.account.clone(), &[Change::Remove(typed)], None);
+        let mutation = Mutation::change_identifiers(id, holder.account.clone(), &[Change::Remove(typed)], None);
         let removed = self.send(&mutation).await;
         let taker = self.random_account();
         let quarantine_ms = self.rules.quarantine_ms;
         let after_ms = match self.dice.below(4) {
-            // Within the quarantine, so only the previous owner can add the identifier again.
+            // Add the identifier during its quarantine, when only the previous owner may add it
+            // again.
             0 => self.dice.between(0, quarantine_ms),
             1 => quarantine_ms + self.dice.between(0, 2_000),
-            // Around the end of the quarantine.
+            // Add the identifier around the end of its quarantine.
             _ => quarantine_ms.saturating_sub(50) + self.dice.between(0, 150),
         };
         let account = if self.dice.percent_chance(15) {
@@ -73,10 +74,10 @@ impl Worker {
     }
 
     /// Adds an identifier to an account.
-    pub(super) async fn take_identifier(&mut self, identifier: &str, account: String) -> bool {
+    pub(super) async fn add_identifier(&mut self, identifier: &str, account: String) -> bool {
         let typed = TypedIdentifier::new(identifier, &mut self.dice);
         let id = request_id(&mut self.dice, 0);
-        let mutation = Mutation::change(id, account, &[Change::Add(typed)], None);
+        let mutation = Mutation::change_identifiers(id, account, &[Change::Add(typed)], None);
         self.send(&mutation).await
     }
 }

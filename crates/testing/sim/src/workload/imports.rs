@@ -40,7 +40,7 @@ struct Item {
     deletion: Option<(Millis, Millis)>,
 }
 
-/// The calls of one stream that have no result yet.
+/// The items of one import stream that have no result yet. The history records each item as a call.
 #[derive(Default)]
 struct UnansweredCalls {
     calls: BTreeMap<u64, CallId>,
@@ -74,8 +74,8 @@ impl Worker {
             // outcome.
             drop(twin.await);
         }
-        // A complete import is sometimes sent again too. The service must then know the result of
-        // every item.
+        // Keep an incomplete import to resume it later. Sometimes resend a complete one too, for
+        // which the service must know the result of every item.
         if !complete || self.dice.percent_chance(20) {
             self.import_to_resend = Some(batch);
         }
@@ -141,8 +141,8 @@ async fn run_import_stream(
     options.window = window;
     options.stall_timeout = caller.deadline.min(Duration::from_secs(3));
     options.patience = caller.deadline;
-    // An attempt that begins just before the end of `patience` can last for another
-    // `stall_timeout`.
+    // Allow for one more `stall_timeout`, because the last attempt can begin just before
+    // `options.patience` runs out.
     let limit = options.patience + options.stall_timeout + HANG_GRACE_PERIOD;
     let source = item_stream(caller.clone(), batch.clone(), Arc::clone(&open), pace);
     let mut import = caller.client.import_accounts(options, source);
@@ -206,7 +206,7 @@ fn item_stream(
                     mode,
                     account: item.account.clone(),
                     fingerprint: item.fingerprint.clone(),
-                    identifiers: request::canonical(&item.identifiers),
+                    identifiers: request::canonical_identifiers(&item.identifiers),
                     pending: item.deletion.is_some(),
                 };
                 let call = caller.recorder.begin_call(caller.number, None, input);
@@ -225,7 +225,7 @@ fn item_stream(
 /// The item's account, pending deletion if the item says so.
 fn item_account(mode: ImportMode, item: &Item) -> v1::Account {
     if mode == ImportMode::Patch {
-        return request::patch_account(&item.fingerprint, &item.identifiers);
+        return request::account_for_patch_import(&item.fingerprint, &item.identifiers);
     }
     let account = request::new_account(&item.fingerprint, &item.identifiers);
     let Some((asked, due)) = item.deletion else {

@@ -16,7 +16,7 @@ use holdfast_client::CallOptions;
 use tokio::time::{Instant, sleep};
 
 use self::calls::{
-    BRIEF_COLLECTION_TTL_MS, COLLECTIONS, KEYS, PairClient, UNIQUE_COLLECTIONS, all_items, items_of_account,
+    BRIEF_COLLECTION_TTL_MS, COLLECTIONS, KEYS, AccountPairClient, UNIQUE_COLLECTIONS, all_items, items_of_account,
     key_count,
 };
 pub(super) use self::realms::declare_collections;
@@ -34,15 +34,15 @@ use crate::history::{
 /// The id of this module's random number stream, which keeps its choices independent of other
 /// modules.
 const RNG_STREAM: u64 = 600;
-/// The number of steps that each client takes with one pair of accounts. Only the last steps may
-/// purge an account.
-const STEPS_PER_PAIR: u64 = 60;
+/// The number of steps that each client takes with one pair of accounts. Only the steps after
+/// `STEPS_WITHOUT_PURGE` may purge an account.
+const STEPS_PER_ACCOUNT_PAIR: u64 = 60;
 const STEPS_WITHOUT_PURGE: u64 = 48;
 /// The pause before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// Runs the item clients in all three test realms until the given time. Returns the requests to
-/// retry at the end of the run, which here are always none.
+/// Runs the item clients in all three test realms until the given time. Always returns an empty
+/// list, because these clients leave no requests to retry at the end of the run.
 pub(super) fn run(
     configuration: &Configuration,
     cluster: &Arc<Cluster>,
@@ -56,7 +56,7 @@ pub(super) fn run(
         (2, realms::TEMPORARY_REALM),
     ]
     .map(|(whose, realm)| ItemClient {
-        pair: PairClient {
+        pair: AccountPairClient {
             client: cluster.operators_client(),
             options: options.clone(),
             realm: realm.into(),
@@ -73,7 +73,7 @@ pub(super) fn run(
         futures::join!(
             Box::pin(first.run_account_pairs(&cluster)),
             Box::pin(second.run_account_pairs(&cluster)),
-            Box::pin(third.cycle_temporary_realm(&cluster))
+            Box::pin(third.create_and_delete_realm_repeatedly(&cluster))
         );
         Vec::new()
     }
@@ -90,7 +90,7 @@ pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
         {
             let (client, options) = (client.clone(), CallOptions::deadline(Duration::from_secs(30)));
             let (pair, invoked) = (
-                PairClient {
+                AccountPairClient {
                     client,
                     options,
                     realm,
@@ -122,7 +122,7 @@ fn now_ns() -> u64 {
 /// Records a call that has just ended.
 fn record_call(
     recorder: &Recorder,
-    pair: &PairClient,
+    pair: &AccountPairClient,
     invoked: u64,
     call: ItemCall,
     answer: Option<ItemAnswer>,
@@ -140,14 +140,14 @@ fn record_call(
 
 /// A client waits this long at most for an item to expire.
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long before and after its expiry an item is looked up. In this time, one write can complete,
-/// but writes do not invalidate every cached lookup.
-const EXPIRY_MARGIN: Duration = Duration::from_millis(80);
+/// How long before and after its expiry an item is looked up. The time is long enough for one write
+/// to complete, but too short for writes to invalidate every cached lookup.
+const EXPIRY_LOOKUP_OFFSET: Duration = Duration::from_millis(80);
 
 /// A client that reads and writes the items of a pair of accounts.
 #[derive(Clone)]
 struct ItemClient {
-    pair: PairClient,
+    pair: AccountPairClient,
     recorder: Recorder,
     dice: Dice,
     /// The etags as this client last saw them. They may be out of date.
@@ -162,7 +162,7 @@ impl ItemClient {
         while Instant::now() < self.until {
             self.pair.number += 1;
             self.pair.client = cluster.operators_client();
-            if self.pair.create(0).await.is_err() || self.pair.create(1).await.is_err() {
+            if self.pair.create_account(0).await.is_err() || self.pair.create_account(1).await.is_err() {
                 sleep(RETRY_DELAY).await;
                 continue;
             }
@@ -174,10 +174,10 @@ impl ItemClient {
         }
     }
 
-    /// Runs this client's steps on the current pair of accounts. `None`: the time is over, or the
-    /// outcome of a change stays unknown.
+    /// Runs this client's steps on the current pair of accounts. Returns `None` if the time is
+    /// over, or if the outcome of a change stays unknown.
     async fn run_steps(mut self) -> Option<()> {
-        for step in 0..STEPS_PER_PAIR {
+        for step in 0..STEPS_PER_ACCOUNT_PAIR {
             (Instant::now() < self.until).then_some(())?;
             let side = self.dice.below(2) as AccountIndex;
             match self.dice.below(25) {
@@ -186,7 +186,7 @@ impl ItemClient {
                     let call = self.draw_realm_change(side);
                     Box::pin(self.send_changes(&[call])).await?;
                 }
-                0..=5 => Box::pin(self.read(side)).await,
+                0..=5 => Box::pin(self.read_random_items(side)).await,
                 6 => Box::pin(self.put_and_look_up_item(side)).await?,
                 7 => {
                     let batch = [side, 0].map(|side| self.draw_transaction(side));
@@ -277,7 +277,7 @@ impl ItemClient {
         );
         let answer = calls::definite_answer(self.pair.get(place).await);
         self.record_read(invoked, ItemCall::Read(None, vec![place]), answer);
-        self.list(place).await;
+        self.list_items(place).await;
     }
 
     fn draw_update(&mut self, place: ItemAddress) -> ItemCall {
@@ -289,8 +289,8 @@ impl ItemClient {
         ItemCall::Update(place, value, ttl_ms)
     }
 
-    /// Draws a transfer of credit. The receiver may also get a unique key of the sender, and a
-    /// display name.
+    /// Generates a random transfer of credit between the accounts. The same transaction may also
+    /// move a unique key from the sender to the receiver, and set the receiver's display name.
     fn draw_transfer(&mut self, from: AccountIndex) -> ItemCall {
         let mut values = Vec::new();
         if self.dice.percent_chance(50) {
@@ -306,8 +306,8 @@ impl ItemClient {
         ItemCall::Transfer(from, self.dice.between(1, 100) as i64, values)
     }
 
-    /// Draws a transaction. Its items have no expiry, because the answer would not include that
-    /// time.
+    /// Generates a random transaction. Its items never expire, because the response would not
+    /// include their expiry time.
     fn draw_transaction(&mut self, side: AccountIndex) -> ItemCall {
         let [put, other] = [(); 2].map(|()| self.draw_item(side, &[Collection::Aside, Collection::Moved]));
         let checked = self.draw_item(side, &COLLECTIONS);
@@ -359,9 +359,9 @@ impl ItemClient {
 
     fn draw_ttl_ms(&mut self, place: ItemAddress) -> Option<u64> {
         match place {
-            // Items of the merge's surviving account never expire in this collection. A merge may
-            // still be moving items after its answer. If they expired, the judge could not tell
-            // whether a moved item collided with an existing key.
+            // The surviving account's items in `Moved` never expire. A merge may still be moving
+            // items after its response. If these items expired, the check could not tell whether a
+            // moved item collided with an existing key.
             ItemAddress(0, Collection::Moved, _) => None,
             _ if self.dice.percent_chance(40) => Some(self.dice.between(1, 2_000)),
             ItemAddress(_, collection, _) => {
@@ -400,8 +400,8 @@ impl ItemClient {
                     .as_ref()
                     .is_some_and(|again| call.is_take_retry_after_purge(again))
                 {
-                    // Record the retry's answer too, because only the judge can tell whether an
-                    // account purge explains why it differs from the first answer.
+                    // Record the retry's response too. An account purge may explain why it differs
+                    // from the first response, and only the final check of the history can tell.
                     record_call(&self.recorder, &self.pair, invoked, call.clone(), again);
                 } else if again.is_some() && again != first {
                     self.recorder.record_violation(format!(
@@ -413,7 +413,7 @@ impl ItemClient {
         Some(())
     }
 
-    async fn read(&mut self, side: AccountIndex) {
+    async fn read_random_items(&mut self, side: AccountIndex) {
         let (invoked, place) = (now_ns(), self.draw_item(side, &COLLECTIONS));
         let (call, result) = match self.dice.below(13) {
             0..=3 => (
@@ -435,7 +435,7 @@ impl ItemClient {
                 let place = self.draw_item(side, &UNIQUE_COLLECTIONS);
                 return Box::pin(self.look_up_key(place)).await;
             }
-            _ => return self.list(place).await,
+            _ => return self.list_items(place).await,
         };
         self.record_read(invoked, call, calls::definite_answer(result));
     }
@@ -466,8 +466,8 @@ impl ItemClient {
             self.record_read(invoked, call, calls::definite_answer(result));
             let now = Duration::from_nanos(now_ns());
             match expire_ms.and_then(|time| Duration::from_millis(time).checked_sub(now)) {
-                Some(left) if left < EXPIRY_MARGIN => sleep(left + EXPIRY_MARGIN).await,
-                Some(left) if left < EXPIRY_WAIT_MAX => sleep(left.saturating_sub(EXPIRY_MARGIN / 2)).await,
+                Some(left) if left < EXPIRY_LOOKUP_OFFSET => sleep(left + EXPIRY_LOOKUP_OFFSET).await,
+                Some(left) if left < EXPIRY_WAIT_MAX => sleep(left.saturating_sub(EXPIRY_LOOKUP_OFFSET / 2)).await,
                 _ => return,
             }
         }
@@ -475,7 +475,7 @@ impl ItemClient {
 
     /// Lists the given item's collection, or all collections. Each page is recorded as a read of
     /// all keys in its range.
-    async fn list(&mut self, ItemAddress(side, collection, _): ItemAddress) {
+    async fn list_items(&mut self, ItemAddress(side, collection, _): ItemAddress) {
         let collection = (side == REALM_ITEMS_INDEX || self.dice.percent_chance(60)).then_some(collection);
         // A list across all collections supports no key prefix, no start key and no descending
         // order.

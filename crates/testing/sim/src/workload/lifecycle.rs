@@ -11,7 +11,7 @@ use super::worker::Worker;
 use crate::history::{Input, LifecycleChange, SUPPORT_RESTRICTION_CODE};
 
 /// The case reference of every legal hold.
-const LEGAL_CASE: &str = "case 1";
+const LEGAL_HOLD_CASE: &str = "case 1";
 
 impl Worker {
     /// Restricts an account temporarily, places a legal hold on it, or purges it immediately.
@@ -21,8 +21,8 @@ impl Worker {
         self.send(&mutation).await
     }
 
-    /// A change of any kind, whose request id was created `age_ms` ago. The change is usually valid
-    /// in the account's last known state.
+    /// Builds a random change of a restriction or legal hold, or a purge. Its request ID is
+    /// backdated by `age_ms`. The change is usually valid in the account's last known state.
     pub(super) fn lifecycle_mutation(&mut self, account: String, age_ms: u64) -> Mutation {
         let seen = self.caller.pool.last_seen(&account);
         let (restricted, held) = seen.map_or((false, false), |seen| (seen.restricted, seen.held));
@@ -69,7 +69,7 @@ impl Mutation {
                 name,
                 code: SUPPORT_RESTRICTION_CODE.into(),
                 end: Some(End::Duration(duration(lasts_ms))),
-                case_reference: LEGAL_CASE.into(),
+                case_reference: LEGAL_HOLD_CASE.into(),
                 request_id,
                 context,
                 read_mask: None,
@@ -85,14 +85,14 @@ impl Mutation {
             }),
             LifecycleChange::Hold => Message::Hold(v1::PlaceLegalHoldRequest {
                 name,
-                case_reference: LEGAL_CASE.into(),
+                case_reference: LEGAL_HOLD_CASE.into(),
                 request_id,
                 context,
                 read_mask: None,
             }),
             LifecycleChange::Lift => Message::Lift(v1::LiftLegalHoldRequest {
                 name,
-                case_reference: LEGAL_CASE.into(),
+                case_reference: LEGAL_HOLD_CASE.into(),
                 request_id,
                 context,
                 read_mask: None,

@@ -15,7 +15,7 @@ impl Worker {
             true => ListOrder::CreateTime,
             false => ListOrder::Any,
         };
-        let fresh = self.freshness_of_scan();
+        let fresh = self.draw_scan_freshness();
         let scan = self.caller.recorder.next_scan_id();
         let accounts = u64::from(self.workload.hot_accounts + self.workload.tail_accounts);
         // Choose a page size that gives between one page and several small pages.
@@ -38,11 +38,11 @@ impl Worker {
 
     /// Reads all accounts as a stream.
     pub(super) async fn export(&mut self) -> bool {
-        let fresh = self.freshness_of_scan();
+        let fresh = self.draw_scan_freshness();
         is_found(&self.caller.export(&fresh).await)
     }
 
-    fn freshness_of_scan(&mut self) -> Freshness {
+    fn draw_scan_freshness(&mut self) -> Freshness {
         match (self.dice.below(10), self.random_token()) {
             (0, _) => Freshness::stale(None),
             (1, _) => Freshness::stale(Some(self.dice.between(100, 3_000))),

@@ -40,7 +40,7 @@ use crate::trace;
 /// modules.
 const RNG_STREAM: u64 = 700;
 /// The number of steps that each client takes with one pair of accounts.
-const STEPS_PER_PAIR: u64 = 50;
+const STEPS_PER_ACCOUNT_PAIR: u64 = 50;
 /// The number of failed logins in a row after which the realm restricts an account.
 pub(crate) const LOGIN_FAILURES_MAX: u32 = 2;
 /// The restriction code of the realm's lockout after failed logins.
@@ -49,10 +49,10 @@ const LOCKOUT_CODE: &str = "login_failures";
 const RESTRICTION_CODES: [&str; 2] = ["fraud", LOCKOUT_CODE];
 /// The unit of restriction durations. It is longer than a lockout and than any clock jump, so these
 /// restrictions never expire during a run.
-const RESTRICTION_MS: u64 = 10 * 3_600_000;
+const RESTRICTION_DURATION_UNIT_MS: u64 = 10 * 3_600_000;
 
-/// Runs the login clients on successive pairs of accounts until the given time. Returns the
-/// requests to retry at the end of the run, which here are always none.
+/// Runs the login clients on successive pairs of accounts until the given time. Always returns an
+/// empty list, because these clients leave no requests to retry at the end of the run.
 pub(super) fn run(
     configuration: &Configuration,
     cluster: &Arc<Cluster>,
@@ -79,7 +79,7 @@ pub(super) fn run(
             }
             let pair = Arc::new(AccountPair {
                 number,
-                first_step: totp_step() - 2 * STEPS_PER_PAIR,
+                first_step: totp_step() - 2 * STEPS_PER_ACCOUNT_PAIR,
                 is_restricted: AtomicBool::new(false),
                 may_end_realm: !configuration.may_duplicate_requests(),
                 codes: Mutex::default(),
@@ -142,8 +142,8 @@ struct AccountPair {
     first_step: u64,
     /// Whether the pair may have restrictions that last for the whole run.
     is_restricted: AtomicBool,
-    /// Whether clients may call `EndRealmSessions`. It has no request id, so a duplicate would end
-    /// sessions again.
+    /// Whether clients may call `EndRealmSessions`. That call has no request ID, so a duplicate
+    /// from the network would end sessions a second time.
     may_end_realm: bool,
     /// The verification codes of both accounts, oldest first.
     codes: Mutex<Vec<SentCode>>,
@@ -151,12 +151,12 @@ struct AccountPair {
 }
 
 impl AccountPair {
-    fn account(&self, side: AccountIndex) -> String {
+    fn account_id(&self, side: AccountIndex) -> String {
         format!("{LOGIN_ACCOUNT_PREFIX}{}-{side}", self.number)
     }
 
     fn email(&self, side: AccountIndex) -> String {
-        format!("{}@example.net", self.account(side))
+        format!("{}@example.net", self.account_id(side))
     }
 }
 
@@ -214,7 +214,7 @@ impl LoginClient {
             };
             let request = v1::CreateAccountRequest {
                 parent: REALM.into(),
-                account_id: self.pair.account(side),
+                account_id: self.pair.account_id(side),
                 account: Some(v1::Account {
                     identifiers: vec![email],
                     ..v1::Account::default()
@@ -235,7 +235,7 @@ impl LoginClient {
     }
 
     async fn run_steps(mut self, until: Instant) {
-        for step in 0..STEPS_PER_PAIR {
+        for step in 0..STEPS_PER_ACCOUNT_PAIR {
             if Instant::now() >= until {
                 return;
             }
@@ -256,9 +256,9 @@ impl LoginClient {
     }
 
     async fn restrict(&mut self, side: AccountIndex, code: &str) -> Option<()> {
-        let lasts_ms = self.dice.below(5) * RESTRICTION_MS;
+        let lasts_ms = self.dice.below(5) * RESTRICTION_DURATION_UNIT_MS;
         let request = v1::AddRestrictionRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             code: code.into(),
             end: (lasts_ms > 0).then(|| End::Duration(convert::duration(lasts_ms))),
             request_id: self.request_id(),
@@ -278,7 +278,7 @@ impl LoginClient {
     async fn cause_lockout(&mut self, side: AccountIndex) -> Option<()> {
         for _ in 0..LOGIN_FAILURES_MAX {
             let request = v1::RecordLoginRequest {
-                name: self.name(side),
+                name: self.account_name(side),
                 result: v1::LoginResult::Failure.into(),
                 method: "password".into(),
                 request_id: self.request_id(),
@@ -289,11 +289,12 @@ impl LoginClient {
         self.read_login_record(side).await
     }
 
-    /// Undoes the merge of the accounts, or merges them if that is refused. A retry's answer shows
-    /// the account's current state, in which the other client may already have reversed the change.
+    /// Tries to undo the merge of the two accounts, and merges them if the undo is refused. The
+    /// response to a retry shows the account's current state, in which the other client may already
+    /// have reversed the change.
     async fn merge_or_undo(&mut self) -> Option<()> {
         let undo = v1::UndoMergeRequest {
-            name: self.name(1),
+            name: self.account_name(1),
             request_id: self.request_id(),
             context: None,
             read_mask: None,
@@ -313,8 +314,8 @@ impl LoginClient {
             return self.read_login_record(0).await;
         }
         let merge = v1::MergeAccountsRequest {
-            name: self.name(0),
-            merged_account: self.name(1),
+            name: self.account_name(0),
+            merged_account: self.account_name(1),
             request_id: self.request_id(),
             context: None,
             read_mask: None,
@@ -329,7 +330,7 @@ impl LoginClient {
         let account = answer.account.filter(|now| now.revision == answer.revision);
         self.record_ban_from_merge(invoked, account.as_ref().map(|now| &now.restrictions[..]));
         let merged = LoginFact::Merged {
-            other: self.pair.account(1),
+            other: self.pair.account_id(1),
             restrictions: restriction_end_times(&account?.restrictions),
         };
         self.record_fact(invoked, 0, merged);
@@ -343,7 +344,7 @@ impl LoginClient {
             credential_kinds: [PasswordHash, Passkey, Totp, RecoveryCodes]
                 .map(Into::into)
                 .into(),
-            name: self.name(side),
+            name: self.account_name(side),
             ..v1::GetLoginRecordRequest::default()
         };
         let invoked = trace::now();
@@ -364,13 +365,13 @@ impl LoginClient {
         self.recorder.record_login(LoginEvent {
             invoked,
             returned: trace::now(),
-            account: self.pair.account(side),
+            account: self.pair.account_id(side),
             fact,
         });
     }
 
-    fn name(&self, side: AccountIndex) -> String {
-        account_name(&self.pair.account(side))
+    fn account_name(&self, side: AccountIndex) -> String {
+        account_name(&self.pair.account_id(side))
     }
 
     fn request_id(&mut self) -> String {

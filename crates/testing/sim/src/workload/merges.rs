@@ -8,7 +8,7 @@ use super::convert::failed_mutation_outcome;
 use super::identifier_transfers::outcomes_for_both_accounts;
 use super::request::{Mutation, TypedIdentifier, account_name, context_with_reason, request_id};
 use super::worker::{Worker, is_found};
-use crate::history::{Input, Outcome, fingerprint_restricts};
+use crate::history::{Input, Outcome, is_restricting_fingerprint};
 
 impl Worker {
     /// Creates two accounts with an identifier each, and merges them. The request is sent twice. No
@@ -22,8 +22,8 @@ impl Worker {
         let id = request_id(&mut self.dice, 0);
         let done = self.caller.merge(id, &survivor, &merged, &email).await;
         self.caller.merge(id, &survivor, &merged, &email).await;
-        // The identifier now leads to the survivor. The answer to the merge does not contain the
-        // account that has disappeared.
+        // Read both accounts back. The identifier must now resolve to the surviving account, and
+        // the merge's response does not contain the absorbed account.
         let fresh = Freshness::linearizable();
         self.caller.lookup(&email, &fresh, &Route::Client).await;
         self.caller.get(&merged, &fresh, &Route::Client).await;
@@ -35,9 +35,9 @@ impl Worker {
         let recorder = &self.caller.recorder;
         let mut fingerprint = recorder.next_fingerprint(self.caller.number);
         // Skip display names that also restrict the account. A merge would move the restriction to
-        // the survivor, whose fields would then come from two requests and fail the fingerprint
-        // check.
-        while fingerprint_restricts(&fingerprint) {
+        // the surviving account. Its fields would then come from two requests, which the checks
+        // report as a violation.
+        while is_restricting_fingerprint(&fingerprint) {
             fingerprint = recorder.next_fingerprint(self.caller.number);
         }
         let account = format!("{kind}-{fingerprint}");
@@ -71,7 +71,7 @@ impl Caller {
             context: context_with_reason(id),
             read_mask: None,
         };
-        let options = self.options();
+        let options = self.call_options();
         let answer = self
             .with_hang_check(Box::pin(self.client.merge_accounts(request, &options)))
             .await;

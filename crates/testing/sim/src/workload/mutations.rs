@@ -9,8 +9,9 @@ use super::request::{Change, Mutation, TypedIdentifier, request_id};
 use super::worker::{Worker, is_found};
 use crate::history::{Outcome, Output, State};
 
-/// The longest deletion grace period whose end a client waits for.
-const AWAITED_DELETION_GRACE_MS_MAX: u64 = 2_000;
+/// A client waits for the end of the deletion grace period only if that period is at most this
+/// long.
+const DELETION_GRACE_WAIT_MS_MAX: u64 = 2_000;
 
 impl Worker {
     /// Creates an account with identifiers that other clients want too. Sometimes the account
@@ -69,7 +70,7 @@ impl Worker {
         let mutation = self.delete_mutation(account.clone(), 0);
         let done = self.send(&mutation).await;
         let grace_ms = self.rules.deletion_grace_ms;
-        if done && (1..=AWAITED_DELETION_GRACE_MS_MAX).contains(&grace_ms) && self.dice.percent_chance(40) {
+        if done && (1..=DELETION_GRACE_WAIT_MS_MAX).contains(&grace_ms) && self.dice.percent_chance(40) {
             let early_ms = self.dice.between(0, 80).min(grace_ms);
             sleep(Duration::from_millis(grace_ms - early_ms)).await;
             let id = request_id(&mut self.dice, 0);
@@ -108,7 +109,7 @@ impl Worker {
         is_found(&self.caller.mutate(mutation, &via).await)
     }
 
-    /// A mutation of any kind, whose request id was created `age_ms` ago.
+    /// Builds a random mutation, whose request ID is backdated by `age_ms`.
     pub(super) async fn random_mutation(&mut self, age_ms: u64) -> Mutation {
         let account = self.likely_existing_account().await;
         match self.dice.below(11) {
@@ -138,7 +139,7 @@ impl Worker {
                 } else {
                     Change::Add(typed)
                 };
-                Mutation::change(id, account, &[change], None)
+                Mutation::change_identifiers(id, account, &[change], None)
             }
             9 => self.delete_mutation(account, age_ms),
             _ => self.lifecycle_mutation(account, age_ms),
@@ -157,8 +158,8 @@ impl Worker {
         Mutation::create(id, account, fingerprint, &identifiers)
     }
 
-    /// Identifiers for a new account: often a private one, and sometimes some that all clients
-    /// compete for.
+    /// Chooses the identifiers of a new account: often one that no other account uses, and
+    /// sometimes some that all clients compete for.
     pub(super) fn draw_initial_identifiers(&mut self, account: &str) -> Vec<TypedIdentifier> {
         let mut wanted = Vec::new();
         if self.dice.percent_chance(60) {

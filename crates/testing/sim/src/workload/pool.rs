@@ -14,8 +14,9 @@ use crate::config::Action;
 use crate::history::{AccountView, Output, Reason, State};
 
 /// The number of consistency tokens that are kept for reads from other nodes.
-const TOKENS_MAX: usize = 32;
-/// How many entries of the pool are checked to find an account of a certain kind.
+const CONSISTENCY_TOKENS_MAX: usize = 32;
+/// The maximum number of pool entries that are tried when searching for an account in a certain
+/// state.
 const SEARCH_ATTEMPTS_MAX: usize = 24;
 
 /// The accounts, identifiers and consistency tokens that all clients share.
@@ -76,8 +77,8 @@ impl AccountPool {
         })))
     }
 
-    /// A random account id. Sometimes it is that of a purged account, which a newer one has
-    /// replaced.
+    /// A random account ID from the pool. Sometimes it is the ID of a purged account that a newer
+    /// account has replaced.
     pub(super) fn random_account(&self, dice: &mut Dice, hot_share: f64) -> String {
         let inner = self.lock();
         let at = inner.draw_index(dice, hot_share);
@@ -129,7 +130,7 @@ impl AccountPool {
     /// Stores a consistency token, so that any client can use it for a read.
     pub(super) fn store_token(&self, token: Token) {
         let mut inner = self.lock();
-        if inner.tokens.len() == TOKENS_MAX {
+        if inner.tokens.len() == CONSISTENCY_TOKENS_MAX {
             inner.tokens.pop_front();
         }
         inner.tokens.push_back(token);
@@ -155,7 +156,7 @@ impl AccountPool {
             (Output::Batch { accounts, .. } | Output::Page { accounts, .. }, _) => {
                 accounts.iter().for_each(|account| inner.update_view(account));
             }
-            (Output::Purged, Some(account)) => inner.next_generation(account),
+            (Output::Purged, Some(account)) => inner.advance_to_next_account_id(account),
             (Output::Touched { .. } | Output::Imported { .. } | Output::NotFound | Output::Purged, _) => {}
         }
     }
@@ -163,7 +164,7 @@ impl AccountPool {
     /// Updates the known state from a refusal.
     pub(super) fn record_refusal(&self, account: &str, reason: &Reason) {
         if *reason == Reason::AccountPurged {
-            self.lock().next_generation(account);
+            self.lock().advance_to_next_account_id(account);
         }
     }
 
@@ -176,7 +177,7 @@ impl AccountPool {
     }
 
     /// How often each action was tried and succeeded.
-    pub(super) fn tallies(&self) -> BTreeMap<Action, ActionCounts> {
+    pub(super) fn action_counts(&self) -> BTreeMap<Action, ActionCounts> {
         self.lock().tallies.clone()
     }
 
@@ -212,7 +213,7 @@ impl PoolState {
             return;
         };
         if account.state == State::Deleted {
-            return self.next_generation(&account.account);
+            return self.advance_to_next_account_id(&account.account);
         }
         let seen = &mut self.entries[at].seen;
         if seen.as_ref().is_none_or(|seen| seen.revision <= account.revision) {
@@ -220,7 +221,7 @@ impl PoolState {
         }
     }
 
-    fn next_generation(&mut self, account: &str) {
+    fn advance_to_next_account_id(&mut self, account: &str) {
         if let Some(at) = self.index_of(account) {
             let entry = &mut self.entries[at];
             entry.generation += 1;

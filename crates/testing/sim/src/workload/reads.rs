@@ -29,7 +29,7 @@ impl Worker {
         self.caller.deadline = usual;
     }
 
-    /// Reads several accounts from one view, by id or by identifier.
+    /// Reads several accounts from one consistent snapshot, by ID or by identifier.
     pub(super) async fn batch_get(&mut self) -> bool {
         let via = self.choose_route();
         if self.dice.percent_chance(40) {
@@ -67,7 +67,8 @@ impl Worker {
     /// Reads from another node with the consistency token of an earlier answer.
     pub(super) async fn get_with_token(&mut self) -> bool {
         let Some(token) = self.random_token() else {
-            // There is no token yet. The answer to this read contains one.
+            // No consistency token is known yet, so make a normal read, whose response contains
+            // one.
             return self.get().await;
         };
         let via = self.any_node_route();

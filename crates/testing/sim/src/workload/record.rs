@@ -79,7 +79,8 @@ impl Recorder {
         CallId(id)
     }
 
-    /// Lowers the recorded staleness bound of a read to the staleness that its answer reports.
+    /// Lowers the recorded staleness bound of a read to `age_ms`, the staleness that its response
+    /// reports.
     pub(super) fn tighten_staleness_bound(&self, call: CallId, age_ms: u64) {
         if let Input::Get {
             consistency: Consistency::Stale { max_ms },
@@ -164,7 +165,8 @@ impl Recorder {
         self.lock().violations.push(what);
     }
 
-    /// A display name that no other request writes. Every third one also restricts the account.
+    /// Generates a display name that no other request writes, so that it identifies its request.
+    /// Every third name also marks its request as one that restricts the account.
     pub(super) fn next_fingerprint(&self, client: u32) -> String {
         let mut inner = self.lock();
         inner.fingerprints += 1;

@@ -8,13 +8,13 @@ use holdfast_types::{Millis, RequestId};
 
 use super::convert::IdentifierEdit;
 use super::dice::Dice;
-use crate::history::{Input, SUPPORT_RESTRICTION_CODE, fingerprint_restricts};
+use crate::history::{Input, SUPPORT_RESTRICTION_CODE, is_restricting_fingerprint};
 
-/// The name of the label and of the attribute that contain the request's fingerprint, a string that
-/// no other request writes.
+/// The name of the label and of the attribute that hold a request's fingerprint (a string that no
+/// other request writes).
 const FINGERPRINT_FIELD: &str = "attempt";
-/// The attribute that a patch sets. It is ignored when the fingerprint is checked, because a patch
-/// leaves the account's other fields as they are.
+/// The attribute that an import in patch mode sets. The check that all fields come from one request
+/// ignores it, because a patch leaves the account's other fields as they are.
 const PATCH_ATTRIBUTE: &str = "patched";
 /// The realm that all runs use.
 pub(crate) const REALM: &str = "realms/default";
@@ -24,7 +24,7 @@ pub(super) fn account_name(account: &str) -> String {
     format!("{REALM}/accounts/{account}")
 }
 
-/// A request id that was created `age_ms` ago.
+/// Creates a request ID whose timestamp is `age_ms` in the past.
 pub(crate) fn request_id(dice: &mut Dice, age_ms: u64) -> RequestId {
     let now_ms = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
@@ -100,7 +100,7 @@ fn fingerprinted_account(fingerprint: &str) -> v1::Account {
         display_name: fingerprint.to_owned(),
         labels: BTreeMap::from([label]),
         attributes: attributes(fingerprint),
-        restrictions: fingerprint_restricts(fingerprint)
+        restrictions: is_restricting_fingerprint(fingerprint)
             .then_some(restriction)
             .into_iter()
             .collect(),
@@ -153,9 +153,9 @@ pub(super) fn new_account(fingerprint: &str, identifiers: &[TypedIdentifier]) ->
     }
 }
 
-/// The account in an item of an import that patches accounts. The value of its attribute is unique
-/// to the item, so the item always changes its account.
-pub(super) fn patch_account(item: &str, identifiers: &[TypedIdentifier]) -> v1::Account {
+/// Builds the account of one item in an import in patch mode. Its attribute value is unique to the
+/// item, so the item always changes the stored account.
+pub(super) fn account_for_patch_import(item: &str, identifiers: &[TypedIdentifier]) -> v1::Account {
     let attribute = v1::Attribute {
         value: Some(v1::attribute::Value::StringValue(item.to_owned())),
         ..v1::Attribute::default()
@@ -168,7 +168,7 @@ pub(super) fn patch_account(item: &str, identifiers: &[TypedIdentifier]) -> v1::
 }
 
 /// The canonical forms, as recorded in the history.
-pub(super) fn canonical(identifiers: &[TypedIdentifier]) -> Vec<String> {
+pub(super) fn canonical_identifiers(identifiers: &[TypedIdentifier]) -> Vec<String> {
     identifiers.iter().map(|typed| typed.canonical.clone()).collect()
 }
 
@@ -211,7 +211,8 @@ pub(super) enum Message {
 }
 
 impl Message {
-    /// The message as one change of a batch. `None`: batches have no such changes.
+    /// Converts the message to one change of a batch. Returns `None` if batches do not support this
+    /// kind of change.
     pub(super) fn to_batched(&self) -> Option<v1::BatchedChange> {
         use v1::batched_change::Change;
         let change = match self {
@@ -254,7 +255,7 @@ impl Mutation {
             input: Input::Create {
                 account: account.clone(),
                 fingerprint,
-                identifiers: canonical(identifiers),
+                identifiers: canonical_identifiers(identifiers),
             },
             account,
             edits: identifiers.iter().map(edit).collect(),
@@ -291,7 +292,7 @@ impl Mutation {
         }
     }
 
-    pub(super) fn change(id: RequestId, account: String, changes: &[Change], if_etag: Option<u64>) -> Self {
+    pub(super) fn change_identifiers(id: RequestId, account: String, changes: &[Change], if_etag: Option<u64>) -> Self {
         use v1::identifier_change::Change as Wire;
         let (mut add, mut remove) = (Vec::new(), Vec::new());
         let (mut edits, mut wire) = (Vec::new(), Vec::new());
@@ -431,7 +432,7 @@ mod tests {
             free.restrictions.clear();
             assert_eq!(
                 fingerprint_of(&free).is_none(),
-                fingerprint_restricts(fingerprint)
+                is_restricting_fingerprint(fingerprint)
             );
         }
         let mut tombstone = v1::Account::default();

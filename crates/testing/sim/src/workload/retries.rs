@@ -52,9 +52,9 @@ impl Worker {
         done
     }
 
-    /// Sends a request, and retries it seconds after its answer, either while the service remembers
-    /// the request id or when the id may have expired. Sometimes the id is also reused with
-    /// different content, and sometimes an id from the future is sent.
+    /// Sends a request, and retries it seconds after its response: either while the service still
+    /// remembers the request ID, or when the ID may have expired. Sometimes it also reuses the ID
+    /// with different content, or sends an ID with a future timestamp.
     pub(super) async fn send_late_duplicate(&mut self) -> bool {
         // The service remembers request IDs for at least a minute. So backdate the ID's timestamp,
         // to make it expire within the run.

@@ -29,9 +29,9 @@ const ROLE_CHANGE_DEADLINE: Duration = Duration::from_secs(3);
 /// The pause after a failed role change.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// The initial access rules, which allow all calls of the operators and the clients. `clients`: the
-/// number of clients that change accounts. They also place legal holds, so they get the operator
-/// role.
+/// The initial access rules, which allow all calls of the operators and the clients. `clients` is
+/// the number of clients that change accounts. Those clients get the operator role, because they
+/// also place legal holds.
 pub(super) fn initial_rules(clients: u32) -> Vec<v1::AccessRule> {
     use v1::Role::{Application, Login, Operator, Pipeline, Reader, Support};
     let clients = (1..=clients).map(|number| rule(&caller_name(number), &[Operator]));
@@ -70,7 +70,8 @@ pub(super) async fn set_access_rules(
     client.update_access(request, options).await.map(|_| ())
 }
 
-/// The caller whose role changes, and its operator.
+/// A workload in which an operator repeatedly changes a caller's role, and the caller tests its
+/// access.
 pub(super) struct RoleWorkload {
     deadline: Duration,
     cluster: Arc<Cluster>,
@@ -88,8 +89,8 @@ impl RoleWorkload {
         }
     }
 
-    /// Changes the caller's role until the given time, and tests each role with calls. Returns the
-    /// requests to retry at the end of the run, which here are always none.
+    /// Changes the caller's role until the given time, and tests each role with calls. Always
+    /// returns an empty list, because it leaves no requests to retry at the end of the run.
     pub(super) async fn run(mut self, until: Instant) -> Vec<DeferredRetry> {
         let mut may = false;
         while Instant::now() < until {
@@ -107,7 +108,7 @@ impl RoleWorkload {
         Vec::new()
     }
 
-    /// Gives the caller this role alone. Returns false if time runs out.
+    /// Replaces the caller's roles by `role`. Returns `false` if time runs out.
     async fn assign_role(&self, role: v1::Role, until: Instant) -> bool {
         let options = CallOptions::deadline(ROLE_CHANGE_DEADLINE);
         let wanted = [rule(TESTED_CALLER, &[role])];
@@ -144,7 +145,8 @@ impl RoleWorkload {
             Ok(client) => Box::pin(failure_reason(&client, reads, self.deadline)).await,
             Err(error) => error.to_string(),
         };
-        // All other answers say nothing about the role, for example if there is no leader.
+        // Only this error contradicts the expected role. All other responses, such as a missing
+        // leader, say nothing about it.
         let wrong = if may { "ROLE_MISSING" } else { "ACCOUNT_NOT_FOUND" };
         if reason == wrong {
             let (call, has) = (

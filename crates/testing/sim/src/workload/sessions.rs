@@ -90,8 +90,8 @@ pub(crate) struct SessionClient {
 }
 
 impl SessionClient {
-    /// Takes one random action with the sessions of an account. Returns the key if that was a login
-    /// with a stamp.
+    /// Takes one random action with the sessions of an account. Returns the new session's key if
+    /// the action was a login with a session stamp.
     pub(crate) async fn random_action(&mut self, id: &str) -> Option<String> {
         if self.dice.percent_chance(50) {
             Box::pin(self.act_on_device_sessions(id)).await;
@@ -101,7 +101,7 @@ impl SessionClient {
             return Box::pin(self.log_in(id)).await;
         };
         match choice {
-            ..=9 => Box::pin(self.look_up(id, &key)).await.map(drop),
+            ..=9 => Box::pin(self.look_up_session(id, &key)).await.map(drop),
             10 | 11 => Box::pin(self.extend_session(id, key)).await,
             12 | 13 => Box::pin(self.put_without_stamp(id, key)).await,
             14 | 15 => Box::pin(self.rotate_session(id, key)).await,
@@ -113,15 +113,17 @@ impl SessionClient {
         None
     }
 
-    /// Reads one of the account's sessions, or its stamp.
+    /// Reads one of the account's sessions, or its session stamp (a value that changes when all its
+    /// sessions end).
     pub(super) async fn check_session(&mut self, id: &str) {
         match self.recent_session(id) {
-            Some(key) if self.dice.percent_chance(70) => drop(Box::pin(self.look_up(id, &key)).await),
-            _ => drop(Box::pin(self.read_stamp(id)).await),
+            Some(key) if self.dice.percent_chance(70) => drop(Box::pin(self.look_up_session(id, &key)).await),
+            _ => drop(Box::pin(self.read_session_stamp(id)).await),
         }
     }
 
-    /// Looks up the newest sessions of all accounts, except the sessions of devices, which expire.
+    /// Looks up the newest sessions of all accounts. Skips device sessions, because those expire
+    /// during the run.
     pub(crate) async fn reread_newest_sessions(&self) {
         let events = self.recorder.with_session_events(|events| events.clone());
         let devices = events.iter().filter_map(|event| match &event.fact {
@@ -137,7 +139,7 @@ impl SessionClient {
             _ => None,
         });
         for (id, key) in sessions.take(REREAD_SESSIONS_MAX).collect::<Vec<_>>() {
-            Box::pin(self.look_up(&id, &key)).await;
+            Box::pin(self.look_up_session(&id, &key)).await;
         }
     }
 
@@ -150,13 +152,13 @@ impl SessionClient {
     /// Returns its key.
     async fn log_in(&mut self, id: &str) -> Option<String> {
         let stamp = match self.dice.percent_chance(65) {
-            true => self.read_stamp(id).await?,
+            true => self.read_session_stamp(id).await?,
             false => pick_recent(&mut self.dice, &self.known.lock().get(id)?.stamps)?,
         };
         let (invoked, key) = (trace::now(), self.request_id());
         let answer = match self.dice.below(3) {
             0 => self.complete_login(id, &key, &stamp).await,
-            1 => self.put(id, &key, &stamp).await,
+            1 => self.put_session(id, &key, &stamp).await,
             _ => self.transact(id, vec![session_write(&key, &stamp)]).await,
         };
         let stamp = SessionOrStamp::Stamp(stamp);
@@ -166,9 +168,9 @@ impl SessionClient {
         Some(key)
     }
 
-    async fn read_stamp(&self, id: &str) -> Option<String> {
+    async fn read_session_stamp(&self, id: &str) -> Option<String> {
         let request = v1::GetLoginRecordRequest {
-            name: self.name(id),
+            name: self.account_name(id),
             ..Default::default()
         };
         let newest = |known: &BTreeMap<String, AccountSessions>| known.get(id)?.stamps.last().cloned();
@@ -191,7 +193,7 @@ impl SessionClient {
     }
 
     /// Looks up a session, and records the result. Returns `Some` if the session was found.
-    pub(crate) async fn look_up(&self, id: &str, key: &str) -> Option<()> {
+    pub(crate) async fn look_up_session(&self, id: &str, key: &str) -> Option<()> {
         let request = v1::LookupItemRequest {
             parent: self.realm.into(),
             collection: COLLECTION.into(),
@@ -214,7 +216,7 @@ impl SessionClient {
     async fn extend_session(&mut self, id: &str, key: String) -> Option<()> {
         let account = if self.dice.percent_chance(50) { id } else { "-" };
         let request = v1::UpdateItemRequest {
-            name: self.item(account, &key),
+            name: self.session_name(account, &key),
             ttl: Some(duration(SESSION_TTL_MS)),
             request_id: self.request_id(),
             ..Default::default()
@@ -233,7 +235,7 @@ impl SessionClient {
 
     async fn put_without_stamp(&mut self, id: &str, key: String) -> Option<()> {
         let invoked = trace::now();
-        let answer = self.put(id, &key, "").await;
+        let answer = self.put_session(id, &key, "").await;
         self.record_session_or_stamp_use(
             id,
             invoked,
@@ -263,7 +265,7 @@ impl SessionClient {
 
     async fn log_out(&mut self, id: &str, key: String) -> Option<()> {
         let request = v1::DeleteItemRequest {
-            name: self.item(id, &key),
+            name: self.session_name(id, &key),
             request_id: self.request_id(),
             ..Default::default()
         };
@@ -276,7 +278,7 @@ impl SessionClient {
 
     async fn complete_login(&mut self, id: &str, key: &str, stamp: &str) -> Result<(), ClientError> {
         let request = v1::CompleteLoginRequest {
-            name: self.name(id),
+            name: self.account_name(id),
             result: v1::LoginResult::Success.into(),
             method: "email_link".into(),
             session: Some(v1::LoginSession {
@@ -292,9 +294,9 @@ impl SessionClient {
         self.client.complete_login(request, &self.options).await.map(drop)
     }
 
-    async fn put(&mut self, id: &str, key: &str, stamp: &str) -> Result<(), ClientError> {
+    async fn put_session(&mut self, id: &str, key: &str, stamp: &str) -> Result<(), ClientError> {
         let request = v1::PutItemRequest {
-            name: self.item(id, key),
+            name: self.session_name(id, key),
             value: Some(v1::put_item_request::Value::Json("1".into())),
             session_stamp: stamp.into(),
             request_id: self.request_id(),
@@ -305,7 +307,7 @@ impl SessionClient {
 
     async fn transact(&mut self, id: &str, writes: Vec<v1::ItemWrite>) -> Result<(), ClientError> {
         let request = v1::TransactRequest {
-            name: self.name(id),
+            name: self.account_name(id),
             writes,
             request_id: self.request_id(),
             ..Default::default()
@@ -339,8 +341,8 @@ impl SessionClient {
         });
     }
 
-    /// If a change of credentials required a valid session, records what the answer shows about
-    /// that session.
+    /// If a change of credentials required the session `kept` to be valid, records whether the
+    /// response shows it as valid or ended.
     pub(super) fn record_required_session<T>(
         &self,
         id: &str,
@@ -394,12 +396,12 @@ impl SessionClient {
         });
     }
 
-    fn name(&self, id: &str) -> String {
+    fn account_name(&self, id: &str) -> String {
         format!("{}/accounts/{id}", self.realm)
     }
 
-    fn item(&self, id: &str, key: &str) -> String {
-        format!("{}/collections/{COLLECTION}/items/{key}", self.name(id))
+    fn session_name(&self, id: &str, key: &str) -> String {
+        format!("{}/collections/{COLLECTION}/items/{key}", self.account_name(id))
     }
 
     fn request_id(&mut self) -> String {

@@ -85,8 +85,8 @@ impl Worker {
             if let Some(step) = self.pop_due_step() {
                 self.run_postponed_action(step).await;
             } else if !self.caller.was_answered() && self.dice.percent_chance(75) {
-                // While the cluster does not answer, users retry reads several times before they
-                // write again.
+                // While the cluster does not answer, retry reads several times before the next
+                // write, as real users do.
                 self.read_with_short_deadline().await;
             } else if let Some(action) = self.choose_action() {
                 self.choose_deadline();
@@ -106,10 +106,10 @@ impl Worker {
         rest.collect()
     }
 
-    /// Reads accounts until the given time, whenever all clients together have made fewer calls
-    /// than they should have by now. Returns the requests to retry at the end of the run, which
-    /// here are always none.
-    pub(super) async fn top_up_call_rate(mut self, until: Instant) -> Vec<DeferredRetry> {
+    /// Makes extra account reads until the given time, whenever all clients together are below the
+    /// minimum call rate. Always returns an empty list, because it leaves no requests to retry at
+    /// the end of the run.
+    pub(super) async fn maintain_minimum_call_rate(mut self, until: Instant) -> Vec<DeferredRetry> {
         let (began, before) = (Instant::now(), self.caller.recorder.call_count());
         let calls_max = self.workload.calls_max.unwrap_or(u64::MAX);
         let calls_per_second_min = self.workload.calls_per_second_min.unwrap_or(0);
@@ -215,7 +215,7 @@ impl Worker {
                 self.caller.mutate(&mutation, &via).await;
             }
             PostponedAction::Take { identifier, account } => {
-                let done = Box::pin(self.take_identifier(&identifier, account)).await;
+                let done = Box::pin(self.add_identifier(&identifier, account)).await;
                 self.caller.pool.count_action(Action::MoveIdentifier, done);
             }
         }
@@ -249,12 +249,12 @@ impl Worker {
         }
     }
 
-    /// A single attempt at any node.
+    /// Chooses a route that sends a call to a random node, without retries.
     pub(super) fn any_node_route(&mut self) -> Route {
         self.random_node().map_or(Route::Client, Route::Node)
     }
 
-    /// Any node.
+    /// Picks a random node.
     pub(super) fn random_node(&mut self) -> Option<Endpoint> {
         let nodes = endpoints_of(&self.cluster);
         self.dice.pick(&nodes).cloned()

@@ -20,8 +20,8 @@ use super::Subject;
 use super::requirements::{ingest, scan, write};
 use holdfast_storage::engine::{Batch, Direction, Engine, Op, Row, View};
 
-/// Enough families to notice if they are mixed up. They include each use that engines treat
-/// differently: permanent rows, queues, logs and single rows.
+/// The column families under test: enough to notice if an engine mixes them up. They cover each
+/// usage pattern that engines treat differently: permanent rows, queues, logs and single rows.
 const FAMILIES: [Family; 5] = [
     Family::Account,
     Family::Claim,
@@ -46,7 +46,7 @@ pub enum Step {
     Flush,
     /// Ingest sorted rows of some families.
     Ingest(Vec<(Family, Vec<Row>)>),
-    /// Take a view and keep it. If there are too many, the oldest is dropped.
+    /// Take a view (a read snapshot) and keep it open. If too many are open, the oldest is dropped.
     Pin,
     /// Read one of the kept views.
     Look(usize),
@@ -70,7 +70,7 @@ pub struct ReadChecks {
     pub from: Bound<Bytes>,
     /// The upper bound.
     pub to: Bound<Bytes>,
-    /// The scans are run a second time, and then stop after this many rows.
+    /// The row limit for a second run of the scans, which tests stopping early.
     pub enough: usize,
 }
 
@@ -87,10 +87,10 @@ impl Turn {
     /// Generates the next random turn.
     pub fn draw(random: &mut SplitMix64) -> Self {
         let step = match random.below(100) {
-            0..58 => Step::Write(batch(random)),
+            0..58 => Step::Write(random_batch(random)),
             58..68 => Step::Sync,
             68..72 => Step::Flush,
-            72..78 => Step::Ingest(rows(random)),
+            72..78 => Step::Ingest(random_rows(random)),
             78..86 => Step::Pin,
             86..90 => Step::Look(random.below(OPEN_VIEWS_MAX as u64) as usize),
             90..92 => Step::Checkpoint,
@@ -98,10 +98,10 @@ impl Turn {
             _ => Step::Crash,
         };
         let reads = ReadChecks {
-            family: family(random),
-            keys: (0..4).map(|_| key(random)).collect(),
-            from: bound(random),
-            to: bound(random),
+            family: random_family(random),
+            keys: (0..4).map(|_| random_key(random)).collect(),
+            from: random_bound(random),
+            to: random_bound(random),
             enough: random.below(4) as usize,
         };
         Turn { step, reads }
@@ -143,7 +143,8 @@ pub async fn play(subjects: &mut [&mut dyn Subject], turns: &[Turn], context: &s
 #[derive(Default)]
 struct ExpectedState {
     model: Model,
-    /// The model after each batch since the last durable point, except the last batch.
+    /// The states that a crash may fall back to: the model after each batch since the last durable
+    /// point, except the last batch.
     earlier: Vec<Model>,
     pinned: Vec<(Box<dyn View>, Model)>,
 }
@@ -163,8 +164,8 @@ impl ExpectedState {
                 self.earlier.clear();
             }
             Step::Ingest(rows) => {
-                // Synced first, because an ingest is durable at once but does not wait for earlier
-                // batches.
+                // Sync first, because an ingest is durable at once but does not make earlier
+                // batches durable.
                 self.sync(&*engine).await;
                 for (family, rows) in rows {
                     let rows = rows.iter().cloned();
@@ -184,7 +185,7 @@ impl ExpectedState {
                     compare_with_model(&**view, model, &turn.reads, &format!("{context}, kept view"));
                 }
             }
-            Step::Checkpoint => self.checkpoint(subject, &engine, turn, context).await,
+            Step::Checkpoint => self.check_checkpoint(subject, &engine, turn, context).await,
             Step::Reopen => {
                 self.check_and_drop_views(turn, context);
                 drop(engine);
@@ -195,7 +196,7 @@ impl ExpectedState {
                 self.check_and_drop_views(turn, context);
                 drop(engine);
                 if subject.crash().await {
-                    self.resume_after_crash(contents(&*subject.engine().view()), context);
+                    self.resume_after_crash(read_all_rows(&*subject.engine().view()), context);
                 }
             }
         }
@@ -207,7 +208,7 @@ impl ExpectedState {
         self.earlier.clear();
     }
 
-    async fn checkpoint(&self, subject: &dyn Subject, engine: &Arc<dyn Engine>, turn: &Turn, context: &str) {
+    async fn check_checkpoint(&self, subject: &dyn Subject, engine: &Arc<dyn Engine>, turn: &Turn, context: &str) {
         let Some(directory) = subject.checkpoint_directory() else {
             return;
         };
@@ -245,7 +246,7 @@ impl ExpectedState {
 /// Compares all rows, some lookups and some scans.
 fn compare_with_model(view: &dyn View, model: &Model, reads: &ReadChecks, context: &str) {
     assert!(
-        contents(view) == *model,
+        read_all_rows(view) == *model,
         "{context}: the rows differ from the model"
     );
     let ReadChecks {
@@ -291,7 +292,7 @@ fn compare_with_model(view: &dyn View, model: &Model, reads: &ReadChecks, contex
     }
 }
 
-fn contents(view: &dyn View) -> Model {
+fn read_all_rows(view: &dyn View) -> Model {
     let mut all = Model::new();
     for family in FAMILIES {
         let rows = scan(
@@ -322,25 +323,25 @@ fn apply(model: &mut Model, batch: &Batch) {
     }
 }
 
-fn batch(random: &mut SplitMix64) -> Batch {
+fn random_batch(random: &mut SplitMix64) -> Batch {
     let mut batch = Batch::default();
     for _ in 0..random.below(6) {
         match random.below(10) {
-            0..6 => batch.put(family(random), key(random), value(random)),
-            6..8 => batch.delete(family(random), key(random)),
-            _ => batch.delete_range(family(random), key(random), key(random)),
+            0..6 => batch.put(random_family(random), random_key(random), random_value(random)),
+            6..8 => batch.delete(random_family(random), random_key(random)),
+            _ => batch.delete_range(random_family(random), random_key(random), random_key(random)),
         }
     }
     batch
 }
 
 /// Sorted rows for some families.
-fn rows(random: &mut SplitMix64) -> Vec<(Family, Vec<Row>)> {
+fn random_rows(random: &mut SplitMix64) -> Vec<(Family, Vec<Row>)> {
     let mut all = Vec::new();
     for family in FAMILIES {
         if random.below(2) == 0 {
             let rows: BTreeMap<Bytes, Bytes> = (0..random.below(5))
-                .map(|_| (key(random), value(random)))
+                .map(|_| (random_key(random), random_value(random)))
                 .collect();
             all.push((family, rows.into_iter().collect()));
         }
@@ -348,13 +349,14 @@ fn rows(random: &mut SplitMix64) -> Vec<(Family, Vec<Row>)> {
     all
 }
 
-fn family(random: &mut SplitMix64) -> Family {
+fn random_family(random: &mut SplitMix64) -> Family {
     FAMILIES[random.below(FAMILIES.len() as u64) as usize]
 }
 
-/// A random key. Either it has one to three bytes, each one of three values that are likely to be
-/// ordered wrongly (39 keys), or it is one of three keys with a long common prefix.
-fn key(random: &mut SplitMix64) -> Bytes {
+/// Generates a random key. It is either one of 39 short keys, or one of three keys with a long
+/// common prefix. A short key has one to three bytes, each from three values that an engine is
+/// likely to order wrongly.
+fn random_key(random: &mut SplitMix64) -> Bytes {
     let mut key = Vec::new();
     if random.below(10) == 0 {
         key.resize(40, 0x7f);
@@ -365,8 +367,9 @@ fn key(random: &mut SplitMix64) -> Bytes {
     key.into()
 }
 
-/// A short value, which may be empty. Sometimes one that fills a block of a file.
-fn value(random: &mut SplitMix64) -> Bytes {
+/// Generates a random value. It is usually short and may be empty, but sometimes it fills a whole
+/// block of a file.
+fn random_value(random: &mut SplitMix64) -> Bytes {
     let length = if random.below(20) == 0 {
         6000
     } else {
@@ -375,11 +378,11 @@ fn value(random: &mut SplitMix64) -> Bytes {
     vec![random.below(256) as u8; length as usize].into()
 }
 
-fn bound(random: &mut SplitMix64) -> Bound<Bytes> {
+fn random_bound(random: &mut SplitMix64) -> Bound<Bytes> {
     match random.below(5) {
         0 => Bound::Unbounded,
-        1 | 2 => Bound::Included(key(random)),
-        _ => Bound::Excluded(key(random)),
+        1 | 2 => Bound::Included(random_key(random)),
+        _ => Bound::Excluded(random_key(random)),
     }
 }
 

@@ -8,7 +8,8 @@ use super::Subject;
 use super::requirements::{get, pairs, put, rows, scan, write};
 use holdfast_storage::engine::{Batch, Direction, EngineError};
 
-/// A kept view has the same rows after later writes, a restart and a crash.
+/// A kept view (a named snapshot that is stored on disk) has the same rows after later writes, a
+/// restart and a crash.
 pub async fn a_kept_view_outlives_the_process<S: Subject>(mut subject: S) {
     let expected = pairs(&[("a", "1"), ("b", "1"), ("c", "1")]);
     let engine = subject.engine();
@@ -41,7 +42,7 @@ pub async fn a_kept_view_outlives_the_process<S: Subject>(mut subject: S) {
     }
 }
 
-/// A view that was replaced or released is gone for its readers, and the engine continues.
+/// Once a kept view is replaced or released, it can no longer be read. The engine keeps working.
 pub async fn a_released_view_is_gone<S: Subject>(mut subject: S) {
     let engine = subject.engine();
     let kept = engine.kept_views();

@@ -35,7 +35,8 @@ pub trait Factory: Sync {
     async fn fresh(&self) -> Self::Subject;
 }
 
-/// A store under test, with the operations that only its environment can perform.
+/// A store under test, with the operations that happen outside the engine, such as a restart, a
+/// crash or damage.
 #[async_trait]
 pub trait Subject: Send + Sync {
     /// The current engine. Callers must drop all references to it before they reopen or crash.

@@ -14,7 +14,8 @@ use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactionPass, Prog
 /// The prefix of the texts that these tests search for.
 pub const SEARCH_TEXT_PREFIX: &str = "personal-";
 
-/// Runs steps until the compaction is complete or is blocked indefinitely. Returns the obstacle.
+/// Runs the compaction's steps until it is complete or blocked indefinitely. Returns what blocks
+/// it, or `None` if it is complete.
 pub async fn run(pass: &mut ErasureCompactionPass) -> Option<CompactionBlocker> {
     let mut done_before = 0;
     for _ in 0..3_000 {
@@ -92,8 +93,8 @@ pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
     }
 }
 
-/// An erasure compaction waits for every earlier copy of a row and leaves it readable. Later views
-/// do not delay it.
+/// An erasure compaction waits while any earlier view or copy still holds a deleted row, and leaves
+/// that copy readable. Views that are taken later do not delay it.
 pub async fn a_pass_waits_for_earlier_copies<S: Subject>(subject: S) {
     let engine = subject.engine();
     let (kept, staging) = (engine.kept_views(), engine.staging());

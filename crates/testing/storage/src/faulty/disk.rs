@@ -92,8 +92,8 @@ type FailureCallback = Box<dyn Fn(&EngineError) + Send + Sync>;
 /// Pauses the caller of a stalled write, in place of blocking its thread.
 type StallCallback = Box<dyn Fn() + Send + Sync>;
 
-/// The contents, as two images and the log between them: `durable` + every record of `log`, in
-/// order = `current`.
+/// The state of a simulated disk: two images of the data, and the write-ahead log between them.
+/// Applying every record of `log` to `durable`, in order, gives `current`.
 pub(super) struct Disk {
     /// The data that survives any failure.
     durable: Image,
@@ -112,10 +112,11 @@ pub(super) struct Disk {
     pub(super) faults: Faults,
     /// The number of writes that are blocked because writes are stopped.
     held_up: usize,
-    /// Increases whenever an engine is opened or the power fails. Engines of earlier generations
-    /// are dead.
+    /// A counter that increases whenever an engine is opened or the power fails. Engines that were
+    /// opened at an earlier value can no longer use the disk.
     pub(super) generation: u64,
-    /// A sync has failed, so even a restart without power failure may lose unsynced data.
+    /// Whether a sync has failed. If so, even a restart without power failure may lose unsynced
+    /// data.
     pub(super) unsynced_undefined: bool,
     pub(super) checkpoints: BTreeMap<PathBuf, Image>,
     pub(super) kept: KeptViewMap,
@@ -247,7 +248,8 @@ impl FaultyDisk {
         self.crash_keeping(keep)
     }
 
-    /// Cuts the power so that batches up to `keep` survive: at least the synced ones, at most all.
+    /// Cuts the power, and keeps the batches up to the sequence number `keep`. Synced batches
+    /// always survive, and `keep` may exceed the last batch.
     pub fn crash_keeping(&self, keep: Seq) -> Seq {
         let kept = self.lock().lose_power(keep);
         self.shared.wake_waiters();
@@ -288,8 +290,8 @@ impl FaultyDisk {
         let _ = self.shared.witness.set(Box::new(witness));
     }
 
-    /// Sets a function that pauses the caller of a write that has to wait. By default the write
-    /// blocks its thread, but a simulation has only one. The write itself takes effect at once,
+    /// Sets the callback that pauses the caller of a stalled write. By default such a write blocks
+    /// its thread, but a simulation has only one thread. The write itself takes effect at once,
     /// which nothing can observe before its caller continues. Only the first call of this method
     /// has an effect.
     pub fn set_stall_callback(&self, holder: impl Fn() + Send + Sync + 'static) {
@@ -478,7 +480,7 @@ impl Disk {
     }
 
     /// Fails if this many more bytes do not fit.
-    pub(super) fn check_room(&self, bytes: u64) -> Result<(), EngineError> {
+    pub(super) fn check_free_space(&self, bytes: u64) -> Result<(), EngineError> {
         match self.faults.capacity_bytes {
             Some(capacity) if self.used_bytes().saturating_add(bytes) > capacity => Err(EngineError::Io {
                 operation: "write",
@@ -491,7 +493,7 @@ impl Disk {
     /// Writes a batch, if there is enough space.
     pub(super) fn write(&mut self, batch: Batch) -> Result<Seq, EngineError> {
         let bytes = batch.byte_len() as u64;
-        self.check_room(bytes)?;
+        self.check_free_space(bytes)?;
         self.last.0 += 1;
         self.wal_bytes += bytes;
         self.clear_overwritten_damage(&batch);
@@ -522,7 +524,7 @@ impl Disk {
     /// Loads rows into one family.
     pub(super) fn ingest(&mut self, family: Family, rows: Vec<Row>) {
         for (key, value) in &rows {
-            self.remnants.note(family, key, value);
+            self.remnants.track_row(family, key, value);
         }
         self.current.ingest(family, &rows);
         self.log.push_back(WalRecord::Ingest(family, rows));

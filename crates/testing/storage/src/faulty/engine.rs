@@ -55,9 +55,9 @@ impl FaultyEngine {
         }
     }
 
-    /// The disk, if this engine may still use it.
+    /// Locks the disk. Fails if this engine has stopped, or may no longer use the disk.
     pub(super) fn disk(&self) -> Result<MutexGuard<'_, Disk>, EngineError> {
-        if let Some(message) = self.stopped().clone() {
+        if let Some(message) = self.stop_reason().clone() {
             return Err(EngineError::Stopped { message });
         }
         let disk = self.shared.lock();
@@ -78,13 +78,13 @@ impl FaultyEngine {
         }
     }
 
-    fn stopped(&self) -> MutexGuard<'_, Option<String>> {
+    fn stop_reason(&self) -> MutexGuard<'_, Option<String>> {
         self.stopped.lock()
     }
 
     /// Stops this engine.
-    pub(super) fn fail(&self, error: EngineError) -> EngineError {
-        *self.stopped() = Some(error.to_string());
+    pub(super) fn stop_with_error(&self, error: EngineError) -> EngineError {
+        *self.stop_reason() = Some(error.to_string());
         self.shared.report_error(error)
     }
 
@@ -110,7 +110,7 @@ impl FaultyEngine {
         if !std::mem::take(&mut self.disk()?.faults.fail_next_sync) {
             return Ok(());
         }
-        Err(self.fail(EngineError::Io {
+        Err(self.stop_with_error(EngineError::Io {
             operation: "sync",
             message: "input/output error".into(),
         }))
@@ -130,12 +130,12 @@ impl FaultyEngine {
                 operation: "sync",
                 message: "input/output error".into(),
             };
-            // The planted bug keeps the engine running after a failed sync. That can go unnoticed,
-            // because real disks accept another sync.
+            // This deliberate bug keeps the engine running after a failed sync. In production that
+            // could go unnoticed, because real disks accept another sync.
             if planted!("retry-after-failed-sync") {
                 return Err(self.shared.report_error(error));
             }
-            return Err(self.fail(error));
+            return Err(self.stop_with_error(error));
         }
         if disk.unsynced_undefined {
             // After a failed sync, the next one reports success, although the data is lost.
@@ -160,7 +160,7 @@ impl Engine for FaultyEngine {
         }
         let written = disk.write(batch);
         drop(disk);
-        written.map_err(|error| self.fail(error))
+        written.map_err(|error| self.stop_with_error(error))
     }
 
     async fn sync(&self) -> Result<Seq, EngineError> {
@@ -209,7 +209,7 @@ impl Engine for FaultyEngine {
     }
 
     fn condemn(&self, message: String) -> EngineError {
-        self.fail(EngineError::Damaged { message })
+        self.stop_with_error(EngineError::Damaged { message })
     }
 
     fn usage(&self) -> Result<Usage, EngineError> {
@@ -228,20 +228,21 @@ impl Engine for FaultyEngine {
                 .map(|capacity| capacity.saturating_sub(disk.used_bytes())),
             disk_total_bytes: disk.faults.capacity_bytes,
         };
-        // This engine has no housekeeping thread, so it releases views here: nodes poll the usage
-        // regularly.
+        // Release kept views that pin too much space. This engine has no housekeeping thread, so it
+        // does that here, where nodes poll the usage regularly.
         disk.kept.release_costly_views(&usage);
         Ok(usage)
     }
 
     fn stall(&self) -> WriteStallState {
-        // A dead engine does not block writes, but rejects them.
+        // An engine that has lost its disk reports no stall, because it rejects writes instead of
+        // blocking them.
         self.disk()
             .map_or(WriteStallState::None, |disk| disk.faults.stall)
     }
 }
 
-/// A frozen view.
+/// A read-only snapshot of a simulated disk, whose reads the disk's faults can make fail.
 pub(super) struct FaultyView {
     image: Image,
     /// The disk whose faults apply. `None` for a view without faults.
@@ -263,7 +264,7 @@ impl FaultyView {
         }
     }
 
-    fn check(&self) -> Result<(), EngineError> {
+    fn check_readable(&self) -> Result<(), EngineError> {
         if self.shared.as_ref().is_some_and(|shared| shared.fail_reads()) {
             return Err(self.report_error(EngineError::Io {
                 operation: "read",
@@ -282,7 +283,7 @@ impl FaultyView {
 
     /// Fails if this row has a flipped bit.
     fn check_row(&self, family: Family, key: &Bytes) -> Result<(), EngineError> {
-        self.check()?;
+        self.check_readable()?;
         if !self.flipped.is_empty() && self.flipped.contains(&(family, key.clone())) {
             return Err(self.report_error(EngineError::Damaged {
                 message: format!("block checksum mismatch in {}", family.name()),
@@ -295,7 +296,7 @@ impl FaultyView {
 #[async_trait]
 impl View for FaultyView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.check()?;
+        self.check_readable()?;
         let Some((key, value)) = self.image.table(family).rows.get_key_value(key) else {
             return Ok(None);
         };
@@ -325,7 +326,7 @@ impl View for FaultyView {
         to: Bound<&[u8]>,
         direction: Direction,
     ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
-        if is_empty(from, to) {
+        if is_empty_range(from, to) {
             return Box::new(std::iter::empty());
         }
         let range = (from.map(Bytes::copy_from_slice), to.map(Bytes::copy_from_slice));
@@ -341,8 +342,9 @@ impl View for FaultyView {
     }
 }
 
-/// Whether no key can be between the bounds. The trees panic if they are asked for such a range.
-fn is_empty(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
+/// Whether the range contains no possible key. Callers must check this, because the trees panic on
+/// such a range.
+fn is_empty_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
     match (from, to) {
         (Bound::Included(from), Bound::Included(to)) => from > to,
         (Bound::Included(from) | Bound::Excluded(from), Bound::Included(to) | Bound::Excluded(to)) => {
@@ -352,7 +354,7 @@ fn is_empty(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
     }
 }
 
-/// The view of a dead engine.
+/// The view that a stopped engine returns.
 struct StoppedEngineView {
     error: EngineError,
 }

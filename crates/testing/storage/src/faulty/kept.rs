@@ -23,11 +23,12 @@ pub(super) struct KeptViewMap(BTreeMap<String, KeptViewEntry>);
 
 struct KeptViewEntry {
     image: Image,
-    /// The deleted rows that the store's files still contained when the view was created, and the
-    /// tracking round (see `remnants`) at that time.
+    /// The deleted rows that the store's files still contained when the view was created. `round`
+    /// is the period between erasure compactions in which it was created (see `remnants`).
     remnants: Vec<RowVersion>,
     round: u64,
-    /// Set on release. Readers hold clones, so its reference count shows whether there are any.
+    /// Set when the view is released. Each reader holds a clone of the `Arc`, so the reference
+    /// count shows whether the view has readers.
     is_released: Arc<AtomicBool>,
     last_open: Instant,
 }
@@ -39,8 +40,9 @@ impl Drop for KeptViewEntry {
 }
 
 impl KeptViewMap {
-    /// The name of a kept view that was created in this tracking round (see `remnants`) or earlier.
-    pub(super) fn view_kept_through_round(&self, round: u64) -> Option<String> {
+    /// The name of a kept view that was created in `round` or earlier. Rounds are the periods
+    /// between erasure compactions (see `remnants`).
+    pub(super) fn view_created_by_round(&self, round: u64) -> Option<String> {
         let found = self.0.iter().find(|(_, entry)| entry.round <= round);
         found.map(|(name, _)| name.clone())
     }

@@ -26,7 +26,8 @@ pub(super) struct OldRowTracker {
     /// Each tracked row version, and the round (period between compactions) of its last write.
     versions: BTreeMap<RowVersion, u64>,
     round: u64,
-    /// Each open view of the current round holds a clone, so the reference count tracks them.
+    /// Each view that was opened in the current round (period between compactions) holds a clone,
+    /// so the reference count shows whether any is still open.
     viewers: Arc<()>,
     /// For each earlier round, a weak reference that shows whether one of its views is still open.
     earlier_viewers: Vec<(u64, Weak<()>)>,
@@ -37,11 +38,11 @@ impl OldRowTracker {
     pub(super) fn track_rows_with(&mut self, text: &'static [u8], stored: &Image) {
         self.text = Some(text);
         for (family, key, value) in stored.rows() {
-            self.note(family, key, value);
+            self.track_row(family, key, value);
         }
     }
 
-    pub(super) fn note(&mut self, family: Family, key: &Bytes, value: &Bytes) {
+    pub(super) fn track_row(&mut self, family: Family, key: &Bytes, value: &Bytes) {
         if self.text.is_some_and(|text| row_contains(key, value, text)) {
             self.versions
                 .insert((family, key.clone(), value.clone()), self.round);
@@ -52,9 +53,9 @@ impl OldRowTracker {
     pub(super) fn track_batch(&mut self, batch: &Batch) {
         for op in &batch.ops {
             match op {
-                Op::Put(family, key, value) => self.note(*family, key, value),
-                Op::Delete(family, key) => self.note(*family, key, &Bytes::new()),
-                Op::DeleteRange(family, from, to) => self.note(*family, from, to),
+                Op::Put(family, key, value) => self.track_row(*family, key, value),
+                Op::Delete(family, key) => self.track_row(*family, key, &Bytes::new()),
+                Op::DeleteRange(family, from, to) => self.track_row(*family, from, to),
             }
         }
     }
@@ -69,7 +70,7 @@ impl OldRowTracker {
         self.versions().filter(is_gone).cloned().collect()
     }
 
-    /// Forgets a version, unless it was written again after `round`.
+    /// Stops tracking a row version, unless it was written again after `round`.
     pub(super) fn remove(&mut self, version: &RowVersion, round: u64) {
         if self
             .versions
@@ -84,7 +85,8 @@ impl OldRowTracker {
         self.round
     }
 
-    /// Begins a new tracking round, and returns the number of the one that has ended.
+    /// Ends the current round (period between compactions) and begins the next. Returns the number
+    /// of the round that has ended.
     pub(super) fn end_round(&mut self) -> u64 {
         let viewers = Arc::downgrade(&std::mem::take(&mut self.viewers));
         self.earlier_viewers.push((self.round, viewers));
@@ -99,7 +101,8 @@ impl OldRowTracker {
         self.viewers.clone()
     }
 
-    /// Whether a view is open that was taken in this round or before. The round must have ended.
+    /// Whether a view that was taken in `round` or earlier is still open. That round must have
+    /// ended.
     pub(super) fn has_view_from_round(&self, round: u64) -> bool {
         let mut earlier = self.earlier_viewers.iter();
         earlier.any(|(of, viewers)| *of <= round && viewers.strong_count() > 0)

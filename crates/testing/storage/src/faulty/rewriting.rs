@@ -16,19 +16,20 @@ use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactor, Progress,
 
 /// How long a compaction step takes, in addition to its flush.
 const STEP_DURATION: Duration = Duration::from_millis(10);
-/// The free space that a step needs, unless its family is smaller.
+/// The free disk space that a compaction step needs, unless its column family is smaller than this.
 const STEP_BYTES_MAX: u64 = 64 << 10;
 
 struct FaultyRewrite {
     engine: FaultyEngine,
-    /// The tracking round (see `remnants`) that ended when the compaction began, and the row
-    /// versions that were deleted or replaced by then.
+    /// The round (period between compactions, see `remnants`) that ended when this compaction
+    /// began. `gone` has the row versions that were deleted or replaced by then.
     began: u64,
     gone: Vec<RowVersion>,
     /// The families that are still to be rewritten, with their sizes at the beginning.
     families: Vec<(Family, u64)>,
     total_bytes: u64,
-    /// The tracking round (see `remnants`) that ended with the compaction's last step.
+    /// The round (period between compactions, see `remnants`) that ended with this compaction's
+    /// last step.
     ended: u64,
 }
 
@@ -57,7 +58,7 @@ impl Rewrite for FaultyRewrite {
         let Some(&(family, bytes)) = self.families.last() else {
             return Ok(None);
         };
-        if self.engine.disk()?.check_room(bytes.min(STEP_BYTES_MAX)).is_err() {
+        if self.engine.disk()?.check_free_space(bytes.min(STEP_BYTES_MAX)).is_err() {
             return Ok(Some(Progress::Waiting(CompactionBlocker::NoRoom)));
         }
         self.engine.flush().await?;
@@ -85,7 +86,7 @@ impl Rewrite for FaultyRewrite {
     }
 
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
-        Ok(self.engine.disk()?.kept.view_kept_through_round(self.ended))
+        Ok(self.engine.disk()?.kept.view_created_by_round(self.ended))
     }
 
     async fn leftover(&self) -> Result<Option<CompactionBlocker>, EngineError> {

@@ -16,7 +16,7 @@ use holdfast_storage::staging::{StagedTable, StagingLimits, TableStaging};
 pub(super) struct StoredTable {
     table: StagedTable,
     rows: Vec<Row>,
-    /// An ingested table shares its space with the store.
+    /// Whether the table was ingested. If so, it shares its disk space with the store.
     is_ingested: bool,
 }
 
@@ -76,8 +76,8 @@ impl TableStaging for FaultyEngine {
             disk_bytes: bytes.sum::<usize>() as u64,
             note,
         };
-        let room = self.disk()?.check_room(table.disk_bytes);
-        room.map_err(|error| self.fail(error))?;
+        let room = self.disk()?.check_free_space(table.disk_bytes);
+        room.map_err(|error| self.stop_with_error(error))?;
         let stored = StoredTable {
             table,
             rows,

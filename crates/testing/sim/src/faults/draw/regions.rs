@@ -2,24 +2,24 @@
 
 use holdfast_types::SplitMix64;
 
-use super::{FaultKind, WARM_UP_MS, is_client_link_fault, kind, schedule_fault, target};
+use super::{FaultKind, WARM_UP_MS, draw_target, fault_kind, is_client_link_fault, schedule_fault};
 use crate::cluster::ZONES;
 use crate::config::{Configuration, Fault, Regions, ScheduledFault, Target};
 
 /// The faults that only a run with regions has. The first region always has a replica.
 pub(super) const KINDS: &[FaultKind] = &[
-    kind(|c, n| Fault::LoseZone { target: target(c, n) }, (500, 8_000), 2),
-    kind(|_, _| Fault::LoseRegion { region: 0 }, (500, 8_000), 2),
-    kind(|_, _| Fault::IsolateRegion { region: 0 }, (2_000, 10_000), 3),
-    kind(draw_replica_fault, (500, 8_000), 3),
-    kind(|_, _| Fault::PromoteReplica, (100, 100), 2),
+    fault_kind(|c, n| Fault::LoseZone { target: draw_target(c, n) }, (500, 8_000), 2),
+    fault_kind(|_, _| Fault::LoseRegion { region: 0 }, (500, 8_000), 2),
+    fault_kind(|_, _| Fault::IsolateRegion { region: 0 }, (2_000, 10_000), 3),
+    fault_kind(draw_replica_fault, (500, 8_000), 3),
+    fault_kind(|_, _| Fault::PromoteReplica, (100, 100), 2),
 ];
 
-/// The multi-step faults (stories) for runs with regions.
+/// The multi-step faults for runs with regions.
 pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
-    kind(|_, _| Fault::Failover, (2_000, 4_000), 1),
-    kind(draw_empty_disk, (8_000, 12_000), 1),
-    kind(
+    fault_kind(|_, _| Fault::Failover, (2_000, 4_000), 1),
+    fault_kind(draw_empty_disk, (8_000, 12_000), 1),
+    fault_kind(
         |c, _| Fault::EmptyMajority {
             told: c.below(2) == 0,
         },
@@ -28,9 +28,9 @@ pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
     ),
 ];
 
-/// Adds regions to one in four of the runs that have no multi-step fault. In a third of those runs,
-/// a multi-step fault replaces the drawn faults. A cluster admits no read replica while it has only
-/// the features of release 0.1.0.
+/// Turns one in four of the runs without a multi-step fault into a multi-region run. In a third of
+/// the multi-region runs, a multi-step fault replaces the random faults. A cluster admits no read
+/// replica while it has only the features of release 0.1.0.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     let is_story =
         |one: &ScheduledFault| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
@@ -91,7 +91,7 @@ fn draw_replica_fault(choices: &mut SplitMix64, _nodes: u64) -> Fault {
 
 fn draw_empty_disk(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::EmptyDisk {
-        target: [target(choices, nodes), Target::Replica][usize::from(choices.below(4) == 0)],
+        target: [draw_target(choices, nodes), Target::Replica][usize::from(choices.below(4) == 0)],
         told: choices.below(3) > 0,
         times: 1 + choices.below(2),
     }

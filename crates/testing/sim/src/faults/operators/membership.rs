@@ -5,7 +5,7 @@ use holdfast_types::NodeId;
 use holdfast_wire::v1;
 use tokio::time::{Instant, sleep};
 
-use super::{ATTEMPT_TIMEOUT, RETRY_DELAY, trace_result};
+use super::{OPERATOR_REQUEST_TIMEOUT, RETRY_DELAY, trace_result};
 use crate::cluster::{Cluster, member_addresses};
 
 /// Replaces `old` by `new`, with as many attempts as necessary.
@@ -17,7 +17,7 @@ pub(super) async fn replace_member(cluster: &Cluster, old: NodeId, new: NodeId, 
             addresses: Some(member_addresses(new)),
             ..v1::ReplaceMemberRequest::default()
         };
-        let deadline = ATTEMPT_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
+        let deadline = OPERATOR_REQUEST_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
         let client = cluster.operators_client();
         let result = client
             .replace_member(request, &CallOptions::deadline(deadline))
@@ -55,7 +55,7 @@ pub(super) async fn update_addresses(cluster: &Cluster, id: NodeId, until: Insta
             addresses: addresses.clone(),
             ..v1::SetMemberAddressesRequest::default()
         };
-        let deadline = ATTEMPT_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
+        let deadline = OPERATOR_REQUEST_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
         let client = cluster.operators_client();
         let result = client
             .set_member_addresses(request, &CallOptions::deadline(deadline))
@@ -83,7 +83,7 @@ pub(super) async fn ensure_learner(cluster: &Cluster, id: NodeId, until: Instant
             addresses: Some(member_addresses(id)),
             ..v1::AddLearnerRequest::default()
         };
-        let deadline = ATTEMPT_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
+        let deadline = OPERATOR_REQUEST_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
         let client = cluster.operators_client();
         let result = client
             .add_learner(request, &CallOptions::deadline(deadline))
@@ -103,7 +103,7 @@ pub(super) async fn add_and_promote_node(cluster: &Cluster, id: NodeId, until: I
             .await
             .and_then(|members| members.into_iter().find(|member| member.node_id == id))
             .map(|member| member.role());
-        let deadline = ATTEMPT_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
+        let deadline = OPERATOR_REQUEST_TIMEOUT.min(until.saturating_duration_since(Instant::now()));
         let options = CallOptions::deadline(deadline);
         let client = cluster.operators_client();
         let result = match role {

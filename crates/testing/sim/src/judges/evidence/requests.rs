@@ -29,7 +29,7 @@ pub(crate) enum RequestOutcome<'h> {
         action: Option<ImportAction>,
         /// The account at the request's revision, if an answer shows it.
         view: Option<&'h AccountView>,
-        /// The lowest log index in the request's answers. The log entry of its effect has at most
+        /// The lowest log index in the request's responses. The request took effect at or before
         /// this index.
         position: Option<u64>,
     },
@@ -48,7 +48,7 @@ impl Request<'_> {
     }
 
     /// The ids of the request's calls.
-    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(crate) fn call_ids(&self) -> impl Iterator<Item = u64> + '_ {
         self.calls.iter().map(|call| call.id)
     }
 

@@ -6,7 +6,7 @@ use super::super::evidence::{AccountHistory, Evidence, ObservedState, Request, R
 use super::super::model::{self, Account};
 use super::super::search::{Model, TimedCall};
 use super::{EquivalenceClasses, timed_call_for_purge, timed_call_for_read, timed_call_for_request};
-use crate::history::{AccountView, Input, Outcome, Reason, fingerprint_restricts};
+use crate::history::{AccountView, Input, Outcome, Reason, is_restricting_fingerprint};
 
 /// A call about one account.
 #[derive(Debug, Clone)]
@@ -24,18 +24,18 @@ pub(super) enum AccountCall<'h> {
 
 /// One account, and what all answers together show about its revisions.
 pub(super) struct AccountModel<'h> {
-    /// Revisions for which an answer says which request created them.
+    /// The revisions that a response attributes to a specific request.
     claimed: BTreeSet<u64>,
     views: HashMap<u64, &'h AccountView>,
-    /// The display names (fingerprints of requests) that appear in an answer.
+    /// The display names that appear in a response. Each identifies the request that wrote it.
     shown: BTreeSet<&'h str>,
 }
 
-/// A placeholder for a fingerprint (a request's unique display name) that appears in no answer. The
-/// search then treats states that differ only in such fingerprints as equal. The placeholder
-/// preserves whether the request restricts the account, because a refusal may show that.
+/// The placeholder for a display name that no response shows. With it, the search treats states
+/// that differ only in such names as equal. The placeholder still encodes whether the request
+/// restricts the account, because a refusal may reveal that.
 fn placeholder_fingerprint(fingerprint: &str) -> &'static str {
-    if fingerprint_restricts(fingerprint) {
+    if is_restricting_fingerprint(fingerprint) {
         "(never shown)-r"
     } else {
         "(never shown)"
@@ -61,9 +61,9 @@ impl<'h> AccountModel<'h> {
         self.next_state_if_consistent(next, *fate == RequestOutcome::Unknown)
     }
 
-    /// Returns the state after a change, or `None` if answers contradict it: they show another
-    /// state at the same revision, or attribute the revision to another request. `unclaimed`: no
-    /// answer attributes the revision to this request.
+    /// Returns the state `next`, or `None` if the responses contradict it: they show another state
+    /// at the same revision, or attribute the revision to another request. `unclaimed` means that
+    /// no response attributes the revision to this request.
     fn next_state_if_consistent(&self, mut next: Account, unclaimed: bool) -> Option<Account> {
         if let Account::Present(present) = &mut next {
             if unclaimed && self.claimed.contains(&present.revision) {

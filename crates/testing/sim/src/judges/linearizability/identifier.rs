@@ -141,9 +141,9 @@ fn has_identifier(view: &AccountView, identifier: &str) -> bool {
     view.identifiers.iter().any(|one| one == identifier)
 }
 
-/// When a request can have taken effect, according to all answers about its account. Narrow bounds
-/// reduce the number of orders to try. Whether the account itself is linearizable is checked
-/// separately.
+/// The time range in which a request can have taken effect, according to all responses about its
+/// account. A narrow range reduces the number of orders that the search must try. Whether the
+/// account itself is linearizable is checked separately.
 struct EffectTimeWindow {
     after: u64,
     before: Option<u64>,
@@ -169,8 +169,8 @@ impl EffectTimeWindow {
             };
         }
         let after = match request.fate {
-            // If the request had an effect, it created one of the revisions whose creator is
-            // unknown. So it took effect after all revisions below the lowest of those.
+            // If the request had an effect, it created one of the revisions that no known request
+            // created. So it took effect after all revisions that precede the lowest of those.
             RequestOutcome::Unknown => {
                 let free = (1..)
                     .find(|revision| !track.makers.contains_key(revision))

@@ -76,8 +76,8 @@ struct PlannedCall {
 
 const ACCOUNTS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// The calls, in the order of their execution. A service with a bug gets no calls of
-/// LifecycleService, so that more of the calls that reveal bugs fit into a run.
+/// Generates random calls, in the order of their execution. Runs with a bug omit the calls of
+/// `LifecycleService`, which leaves room for more calls that can reveal the bug.
 fn plan_calls(random: &mut Random, calls: usize, with_lifecycle: bool) -> Vec<PlannedCall> {
     let mut clients = [0_u64; 5];
     let mut plan: Vec<PlannedCall> = Vec::new();

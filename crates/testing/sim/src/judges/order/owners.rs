@@ -35,9 +35,9 @@ impl Ownership<'_> {
     /// Whether this ownership can have ended before `other` began.
     fn may_precede(&self, other: &Ownership<'_>) -> bool {
         match self.end {
-            // This ownership ended at `position + 1` at the earliest. The other ownership may have
-            // begun at that same position, if the identifier was moved, or because one log entry
-            // may have several changes.
+            // This ownership ended at `position + 1` at the earliest. The other one may have begun
+            // at exactly that position: a move changes both accounts at once, and one log entry may
+            // hold several changes.
             OwnershipEnd::After(position) => position < other.begun_by,
             OwnershipEnd::Open => true,
             OwnershipEnd::Never => false,
@@ -45,7 +45,7 @@ impl Ownership<'_> {
     }
 }
 
-pub(super) fn judge(evidence: &Evidence<'_>, verdict: &mut Verdict) {
+pub(super) fn check_identifier_owners(evidence: &Evidence<'_>, verdict: &mut Verdict) {
     let mut answered: Vec<(u64, u64)> = evidence
         .history
         .operations
@@ -58,7 +58,7 @@ pub(super) fn judge(evidence: &Evidence<'_>, verdict: &mut Verdict) {
         highest = highest.max(*position);
         *position = highest;
     }
-    for (identifier, accounts) in evidence.identifiers() {
+    for (identifier, accounts) in evidence.accounts_by_identifier() {
         verdict.checked += 1;
         let ownerships: Vec<Ownership<'_>> = accounts
             .into_iter()
@@ -130,8 +130,8 @@ fn find_ownerships<'h>(
     found
 }
 
-/// Whether the account may have given up the identifier after this revision, which is the last one
-/// known to contain the identifier.
+/// Whether the account may have given up the identifier after `revision`, the last revision known
+/// to contain it.
 fn may_have_lost_identifier(
     track: &AccountHistory<'_>,
     revision: u64,

@@ -36,8 +36,8 @@ fn device_facts<'e>(
     })
 }
 
-/// Describes an event's violation, if any, with the event that conflicts with it. `own` are the
-/// events of the same account.
+/// Checks one event about a device's session. Returns the violation, if any, with the event that
+/// conflicts with it. `own` has all events of the same account.
 pub(super) fn check_event<'e>(
     event: &'e SessionEvent,
     (device, fact): (&str, &DeviceFact),

@@ -12,7 +12,8 @@ use crate::workload::record::CallId;
 use crate::workload::request::{Mutation, REALM, TypedIdentifier};
 
 impl Caller {
-    /// Looks up several identifiers in one view. Returns whether any of them was found.
+    /// Looks up several identifiers in one consistent snapshot. Returns whether any of them was
+    /// found.
     pub(in crate::workload) async fn batch_lookup(
         &self,
         identifiers: &[TypedIdentifier],
@@ -56,7 +57,7 @@ impl Caller {
         let mut accounts: Vec<AccountView> = Vec::new();
         let mut seen: BTreeMap<&str, Outcome> = BTreeMap::new();
         for ((call, identifier), result) in calls.into_iter().zip(identifiers).zip(answer.results) {
-            let outcome = match (result.account.as_ref().and_then(convert::view), result.error) {
+            let outcome = match (result.account.as_ref().and_then(convert::account_view), result.error) {
                 (Some(account), None) => {
                     accounts.push(account.clone());
                     self.record_success(call, Output::Account(account), token)
@@ -66,7 +67,7 @@ impl Caller {
                     position: None,
                 },
                 (None, Some(error)) => Outcome::DefinitelyNot(Reason::Other(error.reason)),
-                _ => self.invalid_answer(call),
+                _ => self.record_invalid_answer(call),
             };
             let outcome = self.finish_call(call, None, outcome);
             if let Some(other) = seen.insert(&identifier.canonical, outcome.clone())
@@ -120,7 +121,7 @@ impl Caller {
                 None => {
                     done = true;
                     let revision = result.revision;
-                    let account = result.account.as_ref().and_then(convert::view);
+                    let account = result.account.as_ref().and_then(convert::account_view);
                     Outcome::Ok {
                         output: match account {
                             Some(account) => Output::Changed { revision, account },

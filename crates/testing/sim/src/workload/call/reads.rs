@@ -3,7 +3,7 @@
 use holdfast_client::{ClientError, v1};
 
 use super::{Caller, Freshness, Route, sends_batches, stale};
-use crate::history::{AccountView, Input, Outcome, Output, has_dedicated_judge};
+use crate::history::{AccountView, Input, Outcome, Output, has_workload_specific_checker};
 use crate::workload::Endpoint;
 use crate::workload::convert::{self, failed_read_outcome};
 use crate::workload::record::CallId;
@@ -43,8 +43,9 @@ impl Caller {
         self.finish_read(call, Some(account), answer)
     }
 
-    /// Reads an account with the production client. A batching client also sends a stale read and a
-    /// duplicate, so that the node receives a batch of several reads that it could answer together.
+    /// Reads an account with the production client. A client that batches its calls also sends a
+    /// stale read and a duplicate read, so that the node receives several reads that it could
+    /// answer together.
     async fn get_with_extra_reads(
         &self,
         message: v1::GetAccountRequest,
@@ -65,8 +66,8 @@ impl Caller {
         judged
     }
 
-    /// Reads an account from one node. If the answer reports its staleness, the judges check that
-    /// too.
+    /// Reads an account from one node. If the response reports how stale it is, that bound is
+    /// recorded and checked too.
     async fn get_from_node(
         &self,
         node: &Endpoint,
@@ -75,7 +76,7 @@ impl Caller {
     ) -> Result<v1::GetAccountResponse, ClientError> {
         let mut service = self.stub(node)?;
         let read = async {
-            let answer = service.get_account(self.request(message)).await?;
+            let answer = service.get_account(self.grpc_request(message)).await?;
             let age = answer.metadata().get("holdfast-staleness-ms");
             if let Some(age_ms) = age.and_then(|age| age.to_str().ok()?.parse().ok()) {
                 self.recorder.tighten_staleness_bound(call, age_ms);
@@ -122,16 +123,16 @@ impl Caller {
                 output: Output::Purged,
                 position: None,
             },
-            Ok((found, token)) => match found.as_ref().and_then(convert::view) {
+            Ok((found, token)) => match found.as_ref().and_then(convert::account_view) {
                 Some(found) => self.record_success(call, Output::Account(found), &token),
-                None => self.invalid_answer(call),
+                None => self.record_invalid_answer(call),
             },
             Err(error) => failed_read_outcome(&error),
         };
         self.finish_call(call, account, outcome)
     }
 
-    /// Reads several accounts from one view.
+    /// Reads several accounts from one consistent snapshot.
     pub(in crate::workload) async fn batch_get(
         &self,
         accounts: &[String],
@@ -153,7 +154,7 @@ impl Caller {
             ..v1::BatchGetAccountsRequest::default()
         };
         let outcome = match send!(self, via, batch_get_accounts, message) {
-            Ok(answer) => match views_for_general_judges(&answer.accounts) {
+            Ok(answer) => match accounts_for_history(&answer.accounts) {
                 Some(accounts) => {
                     let merged = answer.accounts.iter().filter(|one| convert::is_merged(one));
                     let merged = merged.map(|account| account.account_id.clone());
@@ -164,7 +165,7 @@ impl Caller {
                     };
                     self.record_success(call, output, &answer.consistency_token)
                 }
-                None => self.invalid_answer(call),
+                None => self.record_invalid_answer(call),
             },
             Err(error) => failed_read_outcome(&error),
         };
@@ -217,13 +218,13 @@ impl Caller {
         };
         let mut next = String::new();
         let outcome = match answer {
-            Ok((accounts, next_page_token, consistency_token)) => match views_for_general_judges(&accounts) {
+            Ok((accounts, next_page_token, consistency_token)) => match accounts_for_history(&accounts) {
                 Some(accounts) => {
                     next = next_page_token;
                     let last = next.is_empty();
                     self.record_success(call, Output::Page { accounts, last }, &consistency_token)
                 }
-                None => self.invalid_answer(call),
+                None => self.record_invalid_answer(call),
             },
             Err(error) => failed_read_outcome(&error),
         };
@@ -244,7 +245,7 @@ impl Caller {
             consistency: fresh.asked.clone(),
             ..v1::ExportAccountsRequest::default()
         };
-        let options = self.options();
+        let options = self.call_options();
         let answer = match self
             .with_hang_check(Box::pin(self.client.export_accounts(message, &options)))
             .await
@@ -264,9 +265,9 @@ impl Caller {
             Err(error) => Err(error),
         };
         let outcome = match answer {
-            Ok((accounts, token)) => match views_for_general_judges(&accounts) {
+            Ok((accounts, token)) => match accounts_for_history(&accounts) {
                 Some(accounts) => self.record_success(call, Output::Page { accounts, last: true }, &token),
-                None => self.invalid_answer(call),
+                None => self.record_invalid_answer(call),
             },
             Err(error) => failed_read_outcome(&error),
         };
@@ -274,12 +275,13 @@ impl Caller {
     }
 }
 
-/// The accounts, except for merged ones and those of the login, item and privacy workloads.
-fn views_for_general_judges(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
+/// Converts accounts to the form used in the history. Omits merged accounts, and those of the
+/// login, item and privacy workloads.
+fn accounts_for_history(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
     let there = accounts
         .iter()
-        .filter(|account| !convert::is_merged(account) && !has_dedicated_judge(&account.account_id));
-    there.map(convert::view).collect()
+        .filter(|account| !convert::is_merged(account) && !has_workload_specific_checker(&account.account_id));
+    there.map(convert::account_view).collect()
 }
 
 /// The account ids in resource names.

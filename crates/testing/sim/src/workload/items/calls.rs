@@ -18,12 +18,12 @@ pub(super) const COLLECTIONS: [Collection; 5] = [
 ];
 /// The collections with unique keys.
 pub(super) const UNIQUE_COLLECTIONS: [Collection; 2] = [Collection::Reserved, Collection::Unique];
-/// The keys in each collection, in order. The first is a prefix of the second.
+/// The item keys in each collection, in sorted order. The first key is a prefix of the second.
 pub(super) const KEYS: [&str; 3] = ["a", "a/../%2F é", "b"];
 /// The default lifetime in [`Collection::Brief`], in milliseconds.
 pub(super) const BRIEF_COLLECTION_TTL_MS: u64 = 2_500;
 /// The case reference of every legal hold.
-const LEGAL_CASE: &str = "case 1";
+const LEGAL_HOLD_CASE: &str = "case 1";
 /// The error reasons that a retry cannot change. The last four are never correct for a call about
 /// items, so the judge reports them.
 const FINAL_REFUSALS: [&str; 17] = [
@@ -67,7 +67,7 @@ pub(super) fn all_items() -> impl Iterator<Item = ItemAddress> {
 pub(super) fn key_count(collection: Collection) -> usize {
     match collection {
         Collection::Credit => 1,
-        _ if collection.is_unique() => 2,
+        _ if collection.has_unique_keys() => 2,
         _ => KEYS.len(),
     }
 }
@@ -88,41 +88,41 @@ pub(super) fn definite_answer(result: Result<ItemAnswer, ClientError>) -> Option
 
 /// Two accounts of a realm, and a client for them.
 #[derive(Clone)]
-pub(super) struct PairClient {
+pub(super) struct AccountPairClient {
     pub(super) client: Client,
     pub(super) options: CallOptions,
     pub(super) realm: String,
     pub(super) number: u64,
 }
 
-impl PairClient {
-    fn id(&self, side: AccountIndex) -> String {
+impl AccountPairClient {
+    fn account_id(&self, side: AccountIndex) -> String {
         match side {
             REALM_ITEMS_INDEX => "-".into(),
             _ => format!("{ITEM_ACCOUNT_PREFIX}{}-{side}", self.number),
         }
     }
 
-    fn account(&self, side: AccountIndex) -> String {
-        format!("{}/accounts/{}", self.realm, self.id(side))
+    fn account_name(&self, side: AccountIndex) -> String {
+        format!("{}/accounts/{}", self.realm, self.account_id(side))
     }
 
-    fn collection(&self, side: AccountIndex, collection: Option<Collection>) -> String {
+    fn collection_name(&self, side: AccountIndex, collection: Option<Collection>) -> String {
         let collection = collection.map_or_else(|| "-".into(), collection_id);
-        format!("{}/collections/{collection}", self.account(side))
+        format!("{}/collections/{collection}", self.account_name(side))
     }
 
-    pub(super) fn item(&self, ItemAddress(side, collection, key): ItemAddress) -> String {
+    pub(super) fn item_name(&self, ItemAddress(side, collection, key): ItemAddress) -> String {
         format!(
             "{}/items/{}",
-            self.collection(side, Some(collection)),
-            self.key(KEYS[key])
+            self.collection_name(side, Some(collection)),
+            self.item_key(KEYS[key])
         )
     }
 
     /// The item key for this pair of accounts. Each pair has its own keys, because some keys must
     /// be unique in the realm.
-    fn key(&self, text: &str) -> String {
+    fn item_key(&self, text: &str) -> String {
         format!("{}:{text}", self.number)
     }
 
@@ -133,7 +133,7 @@ impl PairClient {
         let request = v1::LookupItemRequest {
             parent: self.realm.clone(),
             collection: collection_id(collection),
-            key: self.key(KEYS[key]),
+            key: self.item_key(KEYS[key]),
             ..Default::default()
         };
         match Box::pin(self.client.lookup_item(request, &self.options)).await {
@@ -142,15 +142,15 @@ impl PairClient {
         }
     }
 
-    pub(super) async fn create(&self, side: AccountIndex) -> Result<(), ClientError> {
+    pub(super) async fn create_account(&self, side: AccountIndex) -> Result<(), ClientError> {
         let email = v1::Identifier {
             kind: v1::IdentifierKind::Email.into(),
-            value: format!("{}@example.org", self.id(side)),
+            value: format!("{}@example.org", self.account_id(side)),
             ..Default::default()
         };
         let request = v1::CreateAccountRequest {
             parent: self.realm.clone(),
-            account_id: self.id(side),
+            account_id: self.account_id(side),
             account: Some(v1::Account {
                 identifiers: vec![email],
                 ..Default::default()
@@ -178,7 +178,7 @@ impl PairClient {
 
     pub(super) async fn get(&self, place: ItemAddress) -> Result<ItemAnswer, ClientError> {
         let request = v1::GetItemRequest {
-            name: self.item(place),
+            name: self.item_name(place),
             consistency: None,
         };
         match Box::pin(self.client.get_item(request, &self.options)).await {
@@ -190,7 +190,7 @@ impl PairClient {
     pub(super) async fn batch_get(&self, places: &[ItemAddress]) -> Result<ItemAnswer, ClientError> {
         let request = v1::BatchGetItemsRequest {
             parent: self.realm.clone(),
-            names: places.iter().map(|place| self.item(*place)).collect(),
+            names: places.iter().map(|place| self.item_name(*place)).collect(),
             consistency: None,
         };
         Ok(self.items_answer(
@@ -210,9 +210,9 @@ impl PairClient {
         token: &mut String,
     ) -> Result<ItemAnswer, ClientError> {
         let request = v1::ListItemsRequest {
-            parent: self.collection(side, collection),
-            prefix: collection.map(|_| self.key(prefix)).unwrap_or_default(),
-            start_key: collection.map(|_| self.key(start)).unwrap_or_default(),
+            parent: self.collection_name(side, collection),
+            prefix: collection.map(|_| self.item_key(prefix)).unwrap_or_default(),
+            start_key: collection.map(|_| self.item_key(start)).unwrap_or_default(),
             descending,
             page_size: size as i32,
             page_token: std::mem::take(token),
@@ -223,10 +223,11 @@ impl PairClient {
         Ok(self.items_answer(page.items))
     }
 
-    /// The display name as an item. `None`: the call failed, or the account is not active.
+    /// Reads the account's display name, and represents it as an item. Returns `None` if the call
+    /// failed or the account is not active.
     pub(super) async fn display_name(&self, place: ItemAddress) -> Option<ItemAnswer> {
         let request = v1::GetAccountRequest {
-            name: self.account(place.0),
+            name: self.account_name(place.0),
             ..Default::default()
         };
         let account = Box::pin(self.client.get_account(request, &self.options))
@@ -250,7 +251,7 @@ impl PairClient {
 
     fn items_answer(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
         let view = |item: v1::Item| {
-            let place = all_items().find(|place| self.item(*place) == item.name)?;
+            let place = all_items().find(|place| self.item_name(*place) == item.name)?;
             let value = match item.value? {
                 v1::item::Value::Data(data) => String::from_utf8(data.to_vec()).ok()?,
                 v1::item::Value::Json(text) => text,
@@ -283,7 +284,7 @@ impl PairClient {
             )];
         }
         let transactions = calls.iter().zip(ids).filter_map(|(call, id)| match call {
-            ItemCall::Transact(writes) => Some(self.transaction(writes, id.clone())),
+            ItemCall::Transact(writes) => Some(self.transact_request(writes, id.clone())),
             _ => None,
         });
         let request = v1::BatchTransactRequest {
@@ -292,7 +293,7 @@ impl PairClient {
         };
         let answer = |result: v1::BatchTransactResult| match result.error {
             Some(error) => definite_answer(Err(ClientError::of_item(error))),
-            None => Some(write_answer(&result.response?.item_etag, None)),
+            None => Some(answer_to_write(&result.response?.item_etag, None)),
         };
         match Box::pin(self.client.batch_transact(request, &self.options)).await {
             Ok(response) => response.results.into_iter().map(answer).collect(),
@@ -305,7 +306,7 @@ impl PairClient {
         Ok(match call {
             ItemCall::Put(writes) => Box::pin(self.put(writes, request_id)).await?,
             ItemCall::Delete(writes) => {
-                let (name, etag) = (self.item(writes.values[0].0), etag(&writes.conditions));
+                let (name, etag) = (self.item_name(writes.values[0].0), etag(&writes.conditions));
                 let request = v1::DeleteItemRequest {
                     name,
                     etag,
@@ -317,14 +318,14 @@ impl PairClient {
                 self.items_answer(None)
             }
             ItemCall::Transact(writes) => {
-                let request = self.transaction(writes, request_id);
-                write_answer(
+                let request = self.transact_request(writes, request_id);
+                answer_to_write(
                     &Box::pin(client.transact(request, options)).await?.item_etag,
                     None,
                 )
             }
             ItemCall::Clear(side, collection) => {
-                let name = self.collection(*side, Some(*collection));
+                let name = self.collection_name(*side, Some(*collection));
                 client
                     .delete_collection(
                         v1::DeleteCollectionRequest {
@@ -342,13 +343,13 @@ impl PairClient {
             }
             ItemCall::ByKey(call) => Box::pin(self.change_existing_item(call, true, request_id)).await?,
             ItemCall::Transfer(from, amount, values) => {
-                Box::pin(self.transfer(*from, *amount, values, request_id)).await?
+                Box::pin(self.transfer_credit(*from, *amount, values, request_id)).await?
             }
             ItemCall::Increment(place, delta, ttl_ms) => {
-                Box::pin(self.increment(self.item(*place), *delta, *ttl_ms, request_id)).await?
+                Box::pin(self.increment(self.item_name(*place), *delta, *ttl_ms, request_id)).await?
             }
             ItemCall::Redeem(place, value, put) => {
-                Box::pin(self.redeem(*place, value.clone(), put.clone(), request_id)).await?
+                Box::pin(self.take_and_put_item(*place, value.clone(), put.clone(), request_id)).await?
             }
             other => {
                 Box::pin(self.change_account(other, request_id)).await?;
@@ -364,8 +365,8 @@ impl PairClient {
         request_id: String,
     ) -> Result<ItemAnswer, ClientError> {
         let name = |place: ItemAddress| match by_key {
-            true => self.item(place).replacen(&self.id(place.0), "-", 1),
-            false => self.item(place),
+            true => self.item_name(place).replacen(&self.account_id(place.0), "-", 1),
+            false => self.item_name(place),
         };
         if let ItemCall::Increment(place, delta, ttl_ms) = call {
             return Box::pin(self.increment(name(*place), *delta, *ttl_ms, request_id)).await;
@@ -387,7 +388,7 @@ impl PairClient {
             ..Default::default()
         };
         let updated = self.client.update_item(request, &self.options).await?;
-        Ok(write_answer(
+        Ok(answer_to_write(
             &updated.etag,
             updated.expire_time.as_ref().map(millis),
         ))
@@ -407,7 +408,7 @@ impl PairClient {
         Box::pin(self.client.transact(request, &self.options)).await
     }
 
-    async fn redeem(
+    async fn take_and_put_item(
         &self,
         place: ItemAddress,
         value: Option<String>,
@@ -421,7 +422,7 @@ impl PairClient {
                 values: vec![write],
                 ttl_ms: None,
             };
-            let v1::TransactRequest { name, writes, .. } = self.transaction(&writes, String::new());
+            let v1::TransactRequest { name, writes, .. } = self.transact_request(&writes, String::new());
             v1::TransactionPart {
                 name,
                 writes,
@@ -431,7 +432,7 @@ impl PairClient {
         giver.writes[0].change = Some(v1::item_write::Change::Take(true));
         giver.conditions.extend(value.map(|value| v1::ItemCondition {
             collection: collection_id(place.1),
-            key: self.key(KEYS[place.2]),
+            key: self.item_key(KEYS[place.2]),
             expected: Some(Data(value.into_bytes().into())),
         }));
         taker.conditions.push(v1::ItemCondition {
@@ -448,7 +449,7 @@ impl PairClient {
         })))
     }
 
-    async fn transfer(
+    async fn transfer_credit(
         &self,
         from: AccountIndex,
         amount: i64,
@@ -464,7 +465,7 @@ impl PairClient {
                 values: [(counter, None)].into_iter().chain(own).collect(),
                 ttl_ms: None,
             };
-            let mut alone = self.transaction(&writes, String::new());
+            let mut alone = self.transact_request(&writes, String::new());
             let increment = v1::ItemIncrement {
                 delta,
                 minimum: Some(CREDIT_MIN),
@@ -492,7 +493,7 @@ impl PairClient {
     async fn put(&self, writes: &ConditionalWrites, request_id: String) -> Result<ItemAnswer, ClientError> {
         let (place, value) = writes.values[0].clone();
         let request = v1::PutItemRequest {
-            name: self.item(place),
+            name: self.item_name(place),
             value: value.map(|value| v1::put_item_request::Value::Data(value.into_bytes().into())),
             ttl: ttl(writes.ttl_ms),
             etag: etag(&writes.conditions),
@@ -501,7 +502,7 @@ impl PairClient {
             ..Default::default()
         };
         let put = self.client.put_item(request, &self.options).await?;
-        Ok(write_answer(&put.etag, put.expire_time.as_ref().map(millis)))
+        Ok(answer_to_write(&put.etag, put.expire_time.as_ref().map(millis)))
     }
 
     pub(super) async fn increment(
@@ -523,7 +524,7 @@ impl PairClient {
             session: None,
             name: match counter.account.as_str() {
                 "" => name,
-                found => name.replacen(&self.account(REALM_ITEMS_INDEX), found, 1),
+                found => name.replacen(&self.account_name(REALM_ITEMS_INDEX), found, 1),
             },
             value: Some(v1::item::Value::Json(counter.value.to_string())),
             etag: counter.etag,
@@ -539,30 +540,30 @@ impl PairClient {
         });
         macro_rules! send {
             ($method:ident, $request:ident, $side:expr $(, $field:ident: $value:expr)?) => {{
-                let (name, read_mask) = (self.account($side), None);
+                let (name, read_mask) = (self.account_name($side), None);
                 let request = v1::$request { name, request_id, context, read_mask, $($field: $value)? };
                 self.client.$method(request, &self.options).await.map(drop)
             }};
         }
         match *call {
             ItemCall::Hold(side, true) => {
-                send!(place_legal_hold, PlaceLegalHoldRequest, side, case_reference: LEGAL_CASE.into())
+                send!(place_legal_hold, PlaceLegalHoldRequest, side, case_reference: LEGAL_HOLD_CASE.into())
             }
             ItemCall::Hold(side, false) => {
-                send!(lift_legal_hold, LiftLegalHoldRequest, side, case_reference: LEGAL_CASE.into())
+                send!(lift_legal_hold, LiftLegalHoldRequest, side, case_reference: LEGAL_HOLD_CASE.into())
             }
             ItemCall::Purge(side) => send!(purge_account, PurgeAccountRequest, side, etag: String::new()),
             ItemCall::Merge => {
-                send!(merge_accounts, MergeAccountsRequest, 0, merged_account: self.account(1))
+                send!(merge_accounts, MergeAccountsRequest, 0, merged_account: self.account_name(1))
             }
             _ => send!(undo_merge, UndoMergeRequest, 1),
         }
     }
 
-    fn transaction(&self, writes: &ConditionalWrites, request_id: String) -> v1::TransactRequest {
+    fn transact_request(&self, writes: &ConditionalWrites, request_id: String) -> v1::TransactRequest {
         use v1::item_condition::Expected as Condition;
         use v1::item_write::Change;
-        let name = self.account(writes.values[0].0.0);
+        let name = self.account_name(writes.values[0].0.0);
         let mut request = v1::TransactRequest {
             name,
             request_id,
@@ -571,7 +572,7 @@ impl PairClient {
         for &(ItemAddress(_, collection, key), expected) in &writes.conditions {
             request.conditions.push(v1::ItemCondition {
                 collection: collection_id(collection),
-                key: self.key(KEYS[key]),
+                key: self.item_key(KEYS[key]),
                 expected: Some(match expected {
                     Precondition::Exists(exists) => Condition::Exists(exists),
                     Precondition::Etag(etag) => Condition::Etag(etag.to_string()),
@@ -591,7 +592,7 @@ impl PairClient {
             }
             request.writes.push(v1::ItemWrite {
                 collection: collection_id(collection),
-                key: self.key(KEYS[key]),
+                key: self.item_key(KEYS[key]),
                 change: Some(value.map_or(Change::Delete(true), Change::Json)),
                 ..Default::default()
             });
@@ -613,6 +614,6 @@ fn etag(conditions: &[(ItemAddress, Precondition)]) -> String {
 }
 
 /// The answer to a write. An invalid etag becomes 0, which the judge rejects.
-fn write_answer(etag: &str, expire_ms: Option<u64>) -> ItemAnswer {
+fn answer_to_write(etag: &str, expire_ms: Option<u64>) -> ItemAnswer {
     ItemAnswer::Written(etag.parse().unwrap_or(0), expire_ms)
 }

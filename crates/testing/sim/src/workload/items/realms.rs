@@ -18,7 +18,7 @@ use crate::workload::request::REALM;
 
 pub(super) const SECOND_REALM: &str = "realms/second";
 pub(super) const TEMPORARY_REALM: &str = "realms/passing";
-/// The third realm's quota has room for fewer than this many values of [`VALUE_BYTES`].
+/// The temporary realm's storage quota is smaller than this many values of [`VALUE_BYTES`] bytes.
 const QUOTA_VALUE_COUNT: usize = 5;
 const VALUE_BYTES: usize = 200;
 
@@ -55,7 +55,7 @@ pub(in crate::workload) async fn declare_collections(
             feed: collection != Collection::Aside,
             on_merge: on_merge.into(),
             secret: (collection == Collection::Reserved).then_some(false),
-            unique_keys: Some(collection.is_unique()),
+            unique_keys: Some(collection.has_unique_keys()),
             ..Default::default()
         };
         (collection_id(collection), rules)
@@ -131,8 +131,8 @@ fn create_realm_request(name: &str, config: v1::RealmConfig, fields: &[&str]) ->
 }
 
 impl ItemClient {
-    /// Creates, fills and deletes the third realm until the time is over.
-    pub(super) async fn cycle_temporary_realm(mut self, cluster: &Cluster) {
+    /// Repeatedly creates, fills and deletes the temporary realm until the time is over.
+    pub(super) async fn create_and_delete_realm_repeatedly(mut self, cluster: &Cluster) {
         self.pair.number = 1;
         while Instant::now() < self.until {
             self.pair.client = cluster.operators_client();
@@ -175,11 +175,11 @@ impl ItemClient {
             self.recorder
                 .record_violation("a new realm has items of another".into());
         }
-        self.pair.create(0).await?;
+        self.pair.create_account(0).await?;
         let counter = ItemAddress(REALM_ITEMS_INDEX, Collection::Unowned, 0);
         Box::pin(
             self.pair
-                .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
+                .increment(self.pair.item_name(counter), 1, Some(60_000), String::new()),
         )
         .await?;
         for place in items_of_account(0)
@@ -188,7 +188,7 @@ impl ItemClient {
             .take(QUOTA_VALUE_COUNT)
         {
             let request = v1::PutItemRequest {
-                name: self.pair.item(place),
+                name: self.pair.item_name(place),
                 value: Some(v1::put_item_request::Value::Data(vec![0; VALUE_BYTES].into())),
                 ..Default::default()
             };

@@ -36,7 +36,7 @@ impl LoginClient {
 
     async fn create_code(&mut self, side: AccountIndex, purpose: v1::CodePurpose) -> Option<()> {
         let request = v1::CreateVerificationCodeRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             identifier: Some(v1::IdentifierReference {
                 kind: v1::IdentifierKind::Email.into(),
                 value: self.pair.email(side),
@@ -66,7 +66,7 @@ impl LoginClient {
         };
         let sets_password = purpose == v1::CodePurpose::SetPassword;
         let request = v1::RedeemVerificationCodeRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             code: text.clone(),
             purpose: purpose.into(),
             password_hash: sets_password.then(|| self.new_password()),
@@ -89,7 +89,8 @@ impl LoginClient {
         Some(())
     }
 
-    /// Replaces the account's password. `kept`: the key of a session that must not end.
+    /// Replaces the account's password. `kept` is the key of a session that the change must not
+    /// end.
     pub(super) async fn change_password(&mut self, side: AccountIndex, kept: Option<String>) -> Option<()> {
         let id = self.read_password(side).await?.credential_id;
         let (kept_session, ends) = self.choose_kept_session(kept);
@@ -97,7 +98,7 @@ impl LoginClient {
             kept_session: kept_session.clone(),
             ..self.new_password_request(side, id)
         };
-        let (invoked, account) = (trace::now(), self.pair.account(side));
+        let (invoked, account) = (trace::now(), self.pair.account_id(side));
         let answer = self.client.replace_credential(request, &self.options).await;
         self.sessions
             .record_required_session(&account, invoked, kept_session, &answer);
@@ -120,7 +121,7 @@ impl LoginClient {
         credential_id: String,
     ) -> v1::ReplaceCredentialRequest {
         v1::ReplaceCredentialRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             credential_id,
             credential: Some(credential(Value::PasswordHash(self.new_password()))),
             request_id: self.request_id(),

@@ -13,8 +13,8 @@ use crate::trace;
 
 /// The number of different secrets of each credential kind that an account can have.
 const SECRETS_PER_KIND: u64 = 2;
-/// The number of recovery codes in a set. The next set repeats all codes except the first, at other
-/// positions.
+/// The number of recovery codes in a set. The next set reuses all codes except the first, at
+/// different positions.
 const CODES_PER_SET: u64 = 3;
 
 /// The kinds of credential that a login uses up.
@@ -25,7 +25,7 @@ enum CredentialKind {
     Totp,
 }
 
-/// A hash in the form of Argon2. `mark`: ten letters or digits.
+/// Builds a string in the format of an Argon2 hash. `mark` must be ten letters or digits.
 fn fake_argon2_hash(mark: &str) -> String {
     format!("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA{mark}$c3RhbmQtaW4gZm9yIGEgaGFzaA")
 }
@@ -36,8 +36,9 @@ impl AccountPair {
         format!("p{:05}s{side}", self.number)
     }
 
-    /// Builds one of the account's few fixed secrets, in its unused state.
-    fn pooled_secret(&self, side: AccountIndex, kind: CredentialKind, variant: u64) -> Value {
+    /// Builds one of the account's few fixed secrets, as a credential that has never been used.
+    /// `variant` selects which one.
+    fn fixed_secret(&self, side: AccountIndex, kind: CredentialKind, variant: u64) -> Value {
         let mark = |number: u64| format!("{}n{number}", self.secret_tag(side));
         match kind {
             CredentialKind::RecoveryCodes => {
@@ -79,8 +80,8 @@ fn bytes_to_text(bytes: &[u8]) -> String {
 }
 
 impl LoginClient {
-    /// Adds a password and most other kinds of credential. An account without recovery codes gets
-    /// the other account's codes in a merge.
+    /// Adds a password and most other kinds of credential. An account that is left without recovery
+    /// codes gets the other account's codes in a merge.
     pub(super) async fn add_first_credentials(&mut self, side: AccountIndex) -> Option<()> {
         let password = Value::PasswordHash(self.new_password());
         self.add_secret(side, password).await?;
@@ -90,7 +91,7 @@ impl LoginClient {
             CredentialKind::Totp,
         ] {
             if self.dice.percent_chance(70) {
-                self.add_secret(side, self.pair.pooled_secret(side, kind, 0))
+                self.add_secret(side, self.pair.fixed_secret(side, kind, 0))
                     .await?;
             }
         }
@@ -142,7 +143,7 @@ impl LoginClient {
             Value::PasswordHash(_) => return None,
         };
         let request = v1::RecordLoginRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             result: v1::LoginResult::Success.into(),
             method: "second_factor".into(),
             used: Some(used),
@@ -164,7 +165,7 @@ impl LoginClient {
             let (kind, owner) = self.pair.credential_kind_and_owner(&value)?;
             value = self
                 .pair
-                .pooled_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
+                .fixed_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
         }
         self.replace_secret(side, credential.credential_id, value).await
     }
@@ -181,14 +182,14 @@ impl LoginClient {
         let (kind, owner) = self.pair.credential_kind_and_owner(&credential.value?)?;
         let (kept_session, ends) = self.choose_kept_session(kept);
         let request = v1::RevokeCredentialRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             credential_id: credential.credential_id,
             request_id: self.request_id(),
             context: None,
             account_etag: String::new(),
             kept_session: kept_session.clone(),
         };
-        let (invoked, account) = (trace::now(), self.pair.account(side));
+        let (invoked, account) = (trace::now(), self.pair.account_id(side));
         let answer = self.client.revoke_credential(request, &self.options).await;
         self.sessions
             .record_required_session(&account, invoked, kept_session, &answer);
@@ -200,7 +201,7 @@ impl LoginClient {
         }
         let value = self
             .pair
-            .pooled_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
+            .fixed_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
         self.add_secret(owner, value).await
     }
 
@@ -216,7 +217,7 @@ impl LoginClient {
 
     async fn add_secret(&mut self, side: AccountIndex, value: Value) -> Option<()> {
         let request = v1::AddCredentialRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             credential: Some(credential(value)),
             request_id: self.request_id(),
             context: None,
@@ -238,7 +239,7 @@ impl LoginClient {
         value: Value,
     ) -> Option<()> {
         let request = v1::ReplaceCredentialRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             credential_id,
             credential: Some(credential(value)),
             request_id: self.request_id(),

@@ -14,21 +14,21 @@ use crate::trace;
 use crate::workload::request::REALM;
 use crate::workload::sessions::COLLECTION;
 
-/// The number of steps while the login clients work on the same accounts. [`FINAL_STEPS`] follow
-/// after those clients have finished.
+/// The number of steps that a session client takes while the login clients work on the same
+/// accounts. It takes [`FINAL_STEPS`] more after those clients have finished.
 const CONCURRENT_STEPS: u64 = 100;
 const FINAL_STEPS: u64 = 15;
-const ISSUER: &str = "https://id.example.net";
+const EXTERNAL_ID_ISSUER: &str = "https://id.example.net";
 
 /// The prefix of the codes of all bans of one account.
-fn ban_prefix(side: AccountIndex) -> String {
+fn ban_code_prefix(side: AccountIndex) -> String {
     format!("ban_{side}_")
 }
 
 impl LoginClient {
-    /// Chooses the session that a change of credentials does not end. Returns it as a field of the
-    /// request, with the scope that the judge expects to end. In half of the cases, the request
-    /// requires that session to be valid.
+    /// Builds the request field that exempts the session `key` when a change of credentials ends
+    /// the account's sessions. Also returns which sessions are then expected to end. Half of the
+    /// requests require the exempt session to be valid.
     pub(super) fn choose_kept_session(&mut self, key: Option<String>) -> (Option<v1::KeptSession>, EndScope) {
         let ends = key
             .clone()
@@ -50,7 +50,7 @@ impl LoginClient {
                 return;
             }
             let side = self.dice.below(2) as AccountIndex;
-            let id = self.pair.account(side);
+            let id = self.pair.account_id(side);
             if self.dice.percent_chance(80) {
                 Box::pin(self.use_session(side, &id)).await;
             } else if Box::pin(self.change_account(side, may_delete)).await.is_some() {
@@ -60,8 +60,8 @@ impl LoginClient {
         }
     }
 
-    /// Takes one action with sessions. A new session is also recorded for the judge of logins,
-    /// which checks that no restricted account gets one.
+    /// Takes one random action with the account's sessions. A new session is also recorded as a
+    /// login event, for the check that no restricted account gets a session.
     async fn use_session(&mut self, side: AccountIndex, id: &str) -> Option<()> {
         let invoked = trace::now();
         let Some(key) = self.sessions.random_action(id).await else {
@@ -70,7 +70,7 @@ impl LoginClient {
             self.dice.percent_chance(10).then_some(())?;
             return Box::pin(self.lift_restrictions(side)).await;
         };
-        self.sessions.look_up(id, &key).await?;
+        self.sessions.look_up_session(id, &key).await?;
         let completed = LoginFact::Completed {
             succeeded: true,
             has_session: true,
@@ -80,7 +80,7 @@ impl LoginClient {
     }
 
     async fn change_account(&mut self, side: AccountIndex, may_delete: bool) -> Option<()> {
-        let kept = self.sessions.recent_session(&self.pair.account(side));
+        let kept = self.sessions.recent_session(&self.pair.account_id(side));
         match self.dice.below(24) {
             0..=15 if may_delete => Box::pin(self.delete_or_purge(side)).await,
             0..=2 => Box::pin(self.ban_account(side)).await,
@@ -96,36 +96,37 @@ impl LoginClient {
         }
     }
 
-    /// Bans an account. Each ban has its own code, so it is always a new restriction. Most are
-    /// lifted at once, or few logins would succeed.
+    /// Bans an account. Each ban has its own code, so it is always a new restriction. Most bans are
+    /// lifted at once, because otherwise few logins would succeed.
     async fn ban_account(&mut self, side: AccountIndex) -> Option<()> {
         let request = v1::AddRestrictionRequest {
-            name: self.name(side),
-            code: format!("{}{}", ban_prefix(side), self.dice.below(1 << 40)),
+            name: self.account_name(side),
+            code: format!("{}{}", ban_code_prefix(side), self.dice.below(1 << 40)),
             request_id: self.request_id(),
             ..Default::default()
         };
         let invoked = trace::now();
         let answer = self.client.add_restriction(request, &self.options).await;
         self.record_session_ending(side, invoked, "ban", &answer)?;
-        self.sessions.check_session(&self.pair.account(side)).await;
+        self.sessions.check_session(&self.pair.account_id(side)).await;
         if self.dice.percent_chance(80) {
             Box::pin(self.lift_restrictions(side)).await?;
         }
         Some(())
     }
 
-    /// Lifts bans and lockouts, unless the judge of logins expects the pair's restrictions to stay.
+    /// Lifts bans and lockouts, unless the login checks expect these accounts to keep their
+    /// restrictions for the whole run.
     async fn lift_restrictions(&mut self, side: AccountIndex) -> Option<()> {
         (!self.pair.is_restricted.load(Ordering::Relaxed)).then_some(())?;
         let request = v1::GetAccountRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             ..Default::default()
         };
         let found = self.client.get_account(request, &self.options).await.ok()?;
         for restriction in found.account?.restrictions {
             let request = v1::RemoveRestrictionRequest {
-                name: self.name(side),
+                name: self.account_name(side),
                 code: restriction.code,
                 request_id: self.request_id(),
                 ..Default::default()
@@ -156,24 +157,24 @@ impl LoginClient {
         let kept = kept.filter(|_| self.dice.percent_chance(50));
         let (kept_session, ends) = self.choose_kept_session(kept);
         let request = v1::EndSessionsRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             request_id: self.request_id(),
             context: None,
             kept_session,
         };
-        let (invoked, id) = (trace::now(), self.pair.account(side));
+        let (invoked, id) = (trace::now(), self.pair.account_id(side));
         let answer = self.client.end_sessions(request, &self.options).await;
         self.sessions
             .record_session_ending(&id, invoked, "EndSessions", ends, &answer);
         answer.ok().map(drop)
     }
 
-    /// Ends all sessions of the realm. Looks up a session before and after. The call changes none
-    /// of the session's rows, so the second lookup could wrongly find it.
+    /// Ends all sessions of the realm, and looks up one session before and after. The call changes
+    /// none of that session's rows, so a bug could let the second lookup still find it.
     async fn end_realm_sessions(&mut self, side: AccountIndex, session: Option<String>) -> Option<()> {
-        let id = self.pair.account(side);
+        let id = self.pair.account_id(side);
         if let Some(key) = &session {
-            Box::pin(self.sessions.look_up(&id, key)).await;
+            Box::pin(self.sessions.look_up_session(&id, key)).await;
         }
         let request = v1::EndRealmSessionsRequest {
             name: REALM.into(),
@@ -185,7 +186,7 @@ impl LoginClient {
         self.sessions
             .record_session_ending("", invoked, "EndRealmSessions", EndScope::All, &answer);
         if let Some(key) = &session {
-            Box::pin(self.sessions.look_up(&id, key)).await;
+            Box::pin(self.sessions.look_up_session(&id, key)).await;
         }
         answer.ok().map(drop)
     }
@@ -195,15 +196,15 @@ impl LoginClient {
         let (kind, value) = (v1::IdentifierKind::External.into(), self.request_id());
         let added = Change::Add(v1::Identifier {
             kind,
-            issuer: ISSUER.into(),
+            issuer: EXTERNAL_ID_ISSUER.into(),
             value: value.clone(),
             ..Default::default()
         });
         self.change_identifier(side, added).await.ok()?;
-        self.sessions.check_session(&self.pair.account(side)).await;
+        self.sessions.check_session(&self.pair.account_id(side)).await;
         let removed = Change::Remove(v1::IdentifierReference {
             kind,
-            issuer: ISSUER.into(),
+            issuer: EXTERNAL_ID_ISSUER.into(),
             value,
             login_only: false,
         });
@@ -214,7 +215,7 @@ impl LoginClient {
 
     async fn change_identifier(&mut self, side: AccountIndex, change: Change) -> Result<(), ClientError> {
         let request = v1::ChangeIdentifiersRequest {
-            name: self.name(side),
+            name: self.account_name(side),
             changes: vec![v1::IdentifierChange { change: Some(change) }],
             request_id: self.request_id(),
             ..Default::default()
@@ -227,7 +228,7 @@ impl LoginClient {
 
     /// Purges the account, or deletes and undeletes it.
     async fn delete_or_purge(&mut self, side: AccountIndex) -> Option<()> {
-        let (invoked, name, request_id) = (trace::now(), self.name(side), self.request_id());
+        let (invoked, name, request_id) = (trace::now(), self.account_name(side), self.request_id());
         if self.dice.percent_chance(30) {
             let request = v1::PurgeAccountRequest {
                 name,
@@ -248,7 +249,7 @@ impl LoginClient {
         };
         let answer = self.client.delete_account(request, &self.options).await;
         self.record_session_ending(side, invoked, "deletion", &answer)?;
-        self.sessions.check_session(&self.pair.account(side)).await;
+        self.sessions.check_session(&self.pair.account_id(side)).await;
         let request = v1::UndeleteAccountRequest {
             name,
             request_id: self.request_id(),
@@ -261,9 +262,9 @@ impl LoginClient {
             .map(drop)
     }
 
-    /// Records whether a merge has ended the surviving account's sessions, which it does only if it
-    /// transfers a ban. `restrictions` are those that the survivor had right after the merge, if
-    /// the answer shows them.
+    /// Records whether a merge has ended the surviving account's sessions. A merge does so only if
+    /// it transfers a ban. `restrictions` are the surviving account's restrictions right after the
+    /// merge, if the response shows them.
     pub(super) fn record_ban_from_merge(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
         let has = |is_chosen: &dyn Fn(&str) -> bool| {
             restrictions.map(|all| all.iter().any(|one| is_chosen(&one.code)))
@@ -271,7 +272,7 @@ impl LoginClient {
         // Even the survivor's own bans may have been transferred by this merge, because undoing an
         // earlier merge copies them to both accounts.
         if has(&|code| code != LOCKOUT_CODE) != Some(false) {
-            let is_certain = has(&|code| code.starts_with(&ban_prefix(1))) == Some(true);
+            let is_certain = has(&|code| code.starts_with(&ban_code_prefix(1))) == Some(true);
             self.record_sessions_ended(0, invoked, "merge with a ban", is_certain);
         }
     }
@@ -291,7 +292,7 @@ impl LoginClient {
             is_certain,
         };
         self.sessions
-            .record_fact(&self.pair.account(side), invoked, ended);
+            .record_fact(&self.pair.account_id(side), invoked, ended);
     }
 
     /// Records a call that ends all sessions of an account. Returns `None` if the call failed.
@@ -302,7 +303,7 @@ impl LoginClient {
         cause: &str,
         answer: &Result<T, ClientError>,
     ) -> Option<()> {
-        let id = self.pair.account(side);
+        let id = self.pair.account_id(side);
         self.sessions
             .record_session_ending(&id, invoked, cause, EndScope::All, answer);
         answer.is_ok().then_some(())

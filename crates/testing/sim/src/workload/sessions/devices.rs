@@ -18,7 +18,7 @@ const IDLE_TIMEOUT_MS: u64 = 2_500;
 /// The name of the collection for the sessions of devices.
 pub(crate) const DEVICE_COLLECTION: &str = "devices";
 /// Separates the device's name from the rest of the key, in the keys of rotated sessions.
-const ROTATION_SEPARATOR: char = '.';
+const ROTATED_KEY_SEPARATOR: char = '.';
 /// The pause between two checks of a session in steady use.
 const SESSION_CHECK_PAUSE_MS: u64 = 300;
 
@@ -43,7 +43,7 @@ pub(crate) fn millis(time: Option<prost_types::Timestamp>) -> u64 {
 /// The device that a session belongs to, given the session's key or resource name.
 pub(super) fn device_of(name: &str) -> &str {
     let key = name.rsplit('/').next().unwrap_or(name);
-    key.split(ROTATION_SEPARATOR).next().unwrap_or(key)
+    key.split(ROTATED_KEY_SEPARATOR).next().unwrap_or(key)
 }
 
 /// The time at which a call returned, or `u64::MAX` if its outcome is unknown. `None` if the call
@@ -60,8 +60,8 @@ impl SessionClient {
     pub(super) async fn act_on_device_sessions(&mut self, id: &str) -> Option<()> {
         let keys = self.known.lock().get(id).map(|known| known.devices.clone());
         let choice = self.dice.below(20);
-        // Choose among one more session than an account may have, so that evicted sessions are
-        // checked too.
+        // Choose among the newest `SESSIONS_MAX + 1` sessions, so that evicted sessions are checked
+        // too.
         let recent = keys
             .as_deref()
             .map(|keys| &keys[keys.len().saturating_sub(SESSIONS_MAX + 1)..]);
@@ -76,7 +76,7 @@ impl SessionClient {
             ..=11 => Box::pin(self.check_and_slide_session(id, DEVICE_COLLECTION, &key))
                 .await
                 .map(drop),
-            12 | 13 => Box::pin(self.send_delayed_slide(id)).await,
+            12 | 13 => Box::pin(self.send_delayed_extension(id)).await,
             14..=16 => Box::pin(self.rotate_device_session(id, &key)).await.map(drop),
             17 | 18 => Box::pin(self.end_device_session(id, &key)).await,
             _ => Box::pin(self.list_device_sessions(id)).await,
@@ -103,16 +103,16 @@ impl SessionClient {
                 let Some((_, slide)) = self.read_session(id, DEVICE_COLLECTION, &key).await else {
                     break;
                 };
-                self.slide(id, slide).await;
+                self.extend_session_expiry(id, slide).await;
             }
         }
     }
 
-    /// Logs in on a new device. Returns the session's key.
+    /// Creates a session for a new device. Returns the session's key.
     async fn log_in_on_new_device(&mut self, id: &str) -> Option<String> {
-        let (stamp, key) = (self.read_stamp(id).await?, self.request_id());
-        // Write the session directly, because the judge of logins would not expect a CompleteLogin
-        // here.
+        let (stamp, key) = (self.read_session_stamp(id).await?, self.request_id());
+        // Write the session item directly. `CompleteLogin` would record a login that the checks of
+        // the login workload do not expect.
         let write = v1::ItemWrite {
             collection: DEVICE_COLLECTION.into(),
             is_login: true,
@@ -210,16 +210,16 @@ impl SessionClient {
             .slides
             .push(slide.clone());
         self.dice.percent_chance(80).then_some(())?;
-        self.slide(id, slide).await
+        self.extend_session_expiry(id, slide).await
     }
 
-    async fn send_delayed_slide(&mut self, id: &str) -> Option<()> {
+    async fn send_delayed_extension(&mut self, id: &str) -> Option<()> {
         let slides = self.known.lock().get(id)?.slides.clone();
         let slide = self.dice.pick(&slides[slides.len().saturating_sub(8)..])?.clone();
-        self.slide(id, slide).await
+        self.extend_session_expiry(id, slide).await
     }
 
-    async fn slide(&mut self, id: &str, mut request: v1::SlideSessionRequest) -> Option<()> {
+    async fn extend_session_expiry(&mut self, id: &str, mut request: v1::SlideSessionRequest) -> Option<()> {
         request.request_id = self.request_id();
         let (name, until) = (request.name.clone(), millis(request.check_time) + IDLE_TIMEOUT_MS);
         let invoked = trace::now();
@@ -237,9 +237,9 @@ impl SessionClient {
 
     /// Rotates a device's session. Returns the new key.
     async fn rotate_device_session(&mut self, id: &str, old: &str) -> Option<String> {
-        let key = format!("{}{ROTATION_SEPARATOR}{}", device_of(old), self.request_id());
+        let key = format!("{}{ROTATED_KEY_SEPARATOR}{}", device_of(old), self.request_id());
         let request = v1::RotateSessionRequest {
-            name: format!("{}/collections/{DEVICE_COLLECTION}/items/{old}", self.name("-")),
+            name: format!("{}/collections/{DEVICE_COLLECTION}/items/{old}", self.account_name("-")),
             new_key: key.clone(),
             value: None,
             request_id: self.request_id(),
@@ -258,7 +258,7 @@ impl SessionClient {
     async fn end_device_session(&mut self, id: &str, key: &str) -> Option<()> {
         let (session, _) = self.read_session(id, DEVICE_COLLECTION, key).await?;
         let request = v1::EndSessionRequest {
-            parent: format!("{}/collections/{DEVICE_COLLECTION}", self.name(id)),
+            parent: format!("{}/collections/{DEVICE_COLLECTION}", self.account_name(id)),
             session_id: session.id,
             request_id: self.request_id(),
             context: None,
@@ -274,7 +274,7 @@ impl SessionClient {
 
     async fn list_device_sessions(&self, id: &str) -> Option<()> {
         let request = v1::ListItemsRequest {
-            parent: format!("{}/collections/{DEVICE_COLLECTION}", self.name(id)),
+            parent: format!("{}/collections/{DEVICE_COLLECTION}", self.account_name(id)),
             ..Default::default()
         };
         let invoked = trace::now();
