@@ -24,7 +24,7 @@ const KIND: RowKind = RowKind::Claim;
 const FAMILY: Family = KIND.family();
 
 /// The newest version of the realm's HMAC key, under which new identifier claims are stored.
-pub fn newest(realm: &Realm) -> &ClaimKey {
+pub fn newest_hmac_key(realm: &Realm) -> &ClaimKey {
     realm
         .claim_keys
         .last()
@@ -70,7 +70,7 @@ fn cached_hmac(secret: &[u8; 32]) -> Hmac<Sha256> {
 
 /// All storage keys that an identifier's claim may have: one per HMAC key, newest first.
 pub fn keys(realm: &Realm, identifier: &CanonicalIdentifier) -> impl Iterator<Item = Bytes> {
-    std::iter::once_with(|| key(realm, newest(realm), identifier)).chain(older_keys(realm, identifier))
+    std::iter::once_with(|| key(realm, newest_hmac_key(realm), identifier)).chain(older_keys(realm, identifier))
 }
 
 /// The storage keys that an identifier's claim may have under the realm's older HMAC keys.
@@ -134,7 +134,7 @@ mod tests {
         #[test]
         fn keys_are_as_distinct_as_identifiers(a in canonical_identifier(), b in canonical_identifier()) {
             let realm = arbitrary::realm(1);
-            let same = key(&realm, newest(&realm), &a) == key(&realm, newest(&realm), &b);
+            let same = key(&realm, newest_hmac_key(&realm), &a) == key(&realm, newest_hmac_key(&realm), &b);
             prop_assert_eq!(same, a.claim_bytes() == b.claim_bytes());
         }
     }
@@ -180,8 +180,8 @@ mod tests {
         two.claim_keys[0].key = [6; 32];
         let identifier = email("a@x");
         let (a, b) = (
-            key(&one, newest(&one), &identifier),
-            key(&two, newest(&two), &identifier),
+            key(&one, newest_hmac_key(&one), &identifier),
+            key(&two, newest_hmac_key(&two), &identifier),
         );
         assert_ne!(a[2..4], b[2..4]);
         assert_ne!(a[10..], b[10..]);
@@ -191,7 +191,7 @@ mod tests {
     fn golden_bytes() {
         let realm = arbitrary::realm(7);
         assert_eq!(
-            hex(&key(&realm, newest(&realm), &email("a@x"))),
+            hex(&key(&realm, newest_hmac_key(&realm), &email("a@x"))),
             concat!(
                 "0000f59a",                                                         // placement, slot
                 "00000007",                                                         // realm

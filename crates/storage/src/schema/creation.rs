@@ -49,7 +49,7 @@ impl CreationRecords {
 
     /// The cached result of reading this account. Returns `None` if the account was not read yet,
     /// and `Some(None)` if it does not exist.
-    pub(super) fn account(&self, id: &AccountId) -> Option<Option<AccountHeader>> {
+    pub(super) fn cached_account(&self, id: &AccountId) -> Option<Option<AccountHeader>> {
         let read = self.read.lock();
         let found = read.iter().find(|(known, _)| known == id);
         found.map(|(_, account)| account.clone())
@@ -63,7 +63,7 @@ impl CreationRecords {
 
     /// The idempotency record that is embedded in `account`, if the request `key` created that
     /// account and the record has not expired.
-    pub(super) fn record(
+    pub(super) fn embedded_record(
         &self,
         key: &RequestKey,
         request_key: &Bytes,
@@ -112,7 +112,7 @@ impl CreationRecords {
     /// The idempotency record of the request that created this account, if a rewrite of the
     /// account's row must preserve it.
     pub(super) fn retained_creation_record(&self, id: &AccountId) -> Option<proto::Creation> {
-        let creation = self.account(id)??.value.creation?;
+        let creation = self.cached_account(id)??.value.creation?;
         let is_needed = !is_created_before(&creation.request_key, self.floor);
         is_needed.then_some(creation)
     }

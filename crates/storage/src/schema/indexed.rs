@@ -56,7 +56,7 @@ pub fn read(
 
 /// The writes that bring an account's search index rows up to date.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Changes {
+pub struct IndexRowChanges {
     /// The write precondition that the account's list of index rows is unchanged since it was read.
     pub guard: Guard,
     /// The rows to write. Empty if the index rows are right already.
@@ -71,7 +71,7 @@ pub fn changes(
     realm: &Realm,
     id: &AccountId,
     account: Option<&Account>,
-) -> Result<Changes, EngineError> {
+) -> Result<IndexRowChanges, EngineError> {
     let stored = read(view, realm.number, id)?;
     let key = key(realm.number, id);
     let expect = stored
@@ -98,7 +98,7 @@ pub fn changes(
         writes.push(row::put(KIND, key.clone(), encode(&wanted)));
     }
     let guard = row::guard(KIND, key, expect);
-    Ok(Changes { guard, writes })
+    Ok(IndexRowChanges { guard, writes })
 }
 
 /// The entries that the account should have. A purged account has none.

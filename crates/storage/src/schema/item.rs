@@ -227,7 +227,7 @@ mod tests {
         use crate::schema::{claim, collection};
         use holdfast_accounts::{key_claim, placeholder_account_for_key};
         let (realm, place) = (arbitrary::realm(7), ItemPlace::new("a", "b/é"));
-        let claim = claim::key(&realm, claim::newest(&realm), &key_claim(&place));
+        let claim = claim::key(&realm, claim::newest_hmac_key(&realm), &key_claim(&place));
         assert_eq!(
             (
                 hex(&claim).as_str(),

@@ -200,7 +200,7 @@ trait HasCodec: Kind + Sized {
 // Each line: a row kind, and the functions that build its key, encode it and decode it.
 codecs! {
     Account: account::key, account::encode, |id, record| account::decode(id.clone(), record);
-    Claim: |realm, identifier| claim::key(realm, claim::newest(realm), identifier),
+    Claim: |realm, identifier| claim::key(realm, claim::newest_hmac_key(realm), identifier),
         claim::encode, |_, record| claim::decode(record);
     Request: request::key, request::encode, |_, record| request::decode(record);
     Due: due::key, |action| due::encode(*action), |_, record| due::decode(record);

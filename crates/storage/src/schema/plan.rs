@@ -404,7 +404,7 @@ mod tests {
         assert!(matches!(first, Reply::Applied { .. }), "{first:?}");
         let old = claim::key(
             under_the_old.realm(),
-            claim::newest(under_the_old.realm()),
+            claim::newest_hmac_key(under_the_old.realm()),
             &identifier(),
         );
 

@@ -178,7 +178,7 @@ impl RowView {
         // bucket.
         if let Some(creations) = &self.creations
             && let Some(account) = self.read_account_header(&request.home)?
-            && let Some(record) = creations.record(request, &key, account)?
+            && let Some(record) = creations.embedded_record(request, &key, account)?
         {
             return Ok(Some(record.map(Row::Request)));
         }
@@ -197,7 +197,7 @@ impl RowView {
         let known = self
             .creations
             .as_ref()
-            .and_then(|creations| creations.account(id));
+            .and_then(|creations| creations.cached_account(id));
         if let Some(account) = known {
             return Ok(account);
         }

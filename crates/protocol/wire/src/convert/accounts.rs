@@ -14,7 +14,7 @@ use holdfast_types::{
 
 use super::check::{Check, entry};
 use super::lifecycle::{
-    legal_hold_to_message, legal_holds, read_merge, read_restriction, read_restriction_terms,
+    legal_hold_to_message, read_legal_holds, read_merge, read_restriction, read_restriction_terms,
     restriction_to_message,
 };
 use super::time;
@@ -188,7 +188,7 @@ fn read_account(check: &mut Check, message: v1::Account) -> Option<(RealmId, Acc
     let restrictions = restrictions
         .filter_map(|(at, one)| read_restriction(check, &format!("restrictions[{at}]"), one))
         .collect();
-    let legal_holds = legal_holds(check, "legal_holds", &message.legal_holds);
+    let legal_holds = read_legal_holds(check, "legal_holds", &message.legal_holds);
     let (realm, id) = name?;
     let account = Account {
         id,

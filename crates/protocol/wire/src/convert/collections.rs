@@ -19,7 +19,7 @@ pub(super) fn read_collections(
 ) -> BTreeMap<String, Collection> {
     let read = |(name, message): (&String, &v1::Collection)| {
         let field = entry(field, name);
-        check.collection(&field, name);
+        check.check_collection_name(&field, name);
         (name.clone(), read_collection(check, &field, message))
     };
     all.iter().map(read).collect()

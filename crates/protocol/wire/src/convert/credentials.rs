@@ -129,7 +129,7 @@ pub(super) fn read_kept_session(check: &mut Check, message: Option<v1::KeptSessi
         key,
         required,
     } = message?;
-    check.collection("kept_session.collection", &collection);
+    check.check_collection_name("kept_session.collection", &collection);
     check.check_item_key("kept_session.key", &key);
     Some(KeptSession {
         place: ItemPlace { collection, key },

@@ -278,7 +278,7 @@ fn read_secrets(
         check.wrong("credentials", "must be empty if `secrets` is set: put them there");
     }
     let mut credentials = read_imported_credentials(check, id, secrets.credentials.clone());
-    let secrets = super::secrets::read(check, secrets, &mut credentials);
+    let secrets = super::secrets::read_imported_secrets(check, secrets, &mut credentials);
     (credentials, Some(Box::new(secrets)))
 }
 

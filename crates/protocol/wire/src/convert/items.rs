@@ -75,7 +75,7 @@ impl Check {
         let account = AccountId::of_owner(account)
             .map_err(|error| self.wrong(field, error.reason))
             .ok();
-        self.collection(field, collection);
+        self.check_collection_name(field, collection);
         let place = ItemPlace::new(collection, key);
         Some((
             realm?,
@@ -86,7 +86,7 @@ impl Check {
         ))
     }
 
-    pub(super) fn collection(&mut self, field: &str, name: &str) {
+    pub(super) fn check_collection_name(&mut self, field: &str, name: &str) {
         if !is_collection_name(name) {
             self.wrong(field, "a collection's name must be a lower-case letter followed by at most 62 lower-case letters, digits, _ or -");
         }
@@ -157,7 +157,7 @@ pub fn session_to_message(rules: &Collection, item: &Item) -> Option<v1::Session
 pub fn get_collection(message: &v1::GetCollectionRequest) -> Result<(RealmId, Freshness), Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    check.collection("collection", &message.collection);
+    check.check_collection_name("collection", &message.collection);
     let freshness = read_freshness(&mut check, message.consistency.clone());
     check.finish(realm.map(|realm| (realm, freshness)))
 }
@@ -202,7 +202,7 @@ pub struct LookupItem {
 pub fn lookup_item(message: &v1::LookupItemRequest) -> Result<LookupItem, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    check.collection("collection", &message.collection);
+    check.check_collection_name("collection", &message.collection);
     check.check_item_key("key", &message.key);
     let place = ItemPlace::new(&message.collection, &message.key);
     let freshness = read_freshness(&mut check, message.consistency.clone());
@@ -330,7 +330,7 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
         .split_collection_name("parent", &message.parent)
         .and_then(|[realm, account, collection]| {
             if ![WILDCARD, HELD_ITEMS].contains(&collection) {
-                check.collection("parent", collection);
+                check.check_collection_name("parent", collection);
             }
             // A key filter across all collections is refused, because its errors would reveal key
             // prefixes of collections that the caller may not read.

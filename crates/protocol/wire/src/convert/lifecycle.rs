@@ -259,7 +259,7 @@ pub(super) fn read_merge(check: &mut Check, account: &v1::Account) -> Option<Mer
 }
 
 /// Reads the legal holds of an account, sorted by case.
-pub(super) fn legal_holds(check: &mut Check, path: &str, holds: &[v1::LegalHold]) -> Vec<LegalHold> {
+pub(super) fn read_legal_holds(check: &mut Check, path: &str, holds: &[v1::LegalHold]) -> Vec<LegalHold> {
     let mut read = Vec::with_capacity(holds.len());
     for (at, hold) in holds.iter().enumerate() {
         let field = format!("{path}[{at}].create_time");

@@ -8,7 +8,7 @@ use holdfast_types::{AccountId, Deletion, Millis};
 use prost_types::Timestamp;
 
 use super::check::{Check, entry};
-use super::lifecycle::legal_holds;
+use super::lifecycle::read_legal_holds;
 use super::time;
 use crate::v1;
 use crate::v1::AccountState as State;
@@ -110,7 +110,7 @@ pub(super) fn read_timestamps(
         attribute_times,
         restriction_times,
         restriction_actors,
-        legal_holds: legal_holds(check, &format!("{path}.legal_holds"), &account.legal_holds),
+        legal_holds: read_legal_holds(check, &format!("{path}.legal_holds"), &account.legal_holds),
         merged_into: read_merged_into(check, path, account),
     }
 }

@@ -53,7 +53,7 @@ pub fn to_message(
 
 /// Parses the secrets of an import item. `imported` has the item's credentials, which are already
 /// parsed. This function fills in their IDs and usage data.
-pub(super) fn read(
+pub(super) fn read_imported_secrets(
     check: &mut Check,
     message: v1::AccountSecrets,
     imported: &mut [ImportedCredential],

@@ -173,7 +173,7 @@ pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<WriteRe
 pub(super) fn read_session(check: &mut Check, message: v1::LoginSession) -> Transaction {
     use v1::login_session::Value;
     let (path, collection, key) = (StepPath::Session, message.collection, message.key);
-    check.collection("session.collection", &collection);
+    check.check_collection_name("session.collection", &collection);
     check.check_item_key("session.key", &key);
     let value = match message.value {
         Some(Value::Data(data)) => ItemValue::Data(data),

@@ -416,7 +416,7 @@ pub(super) fn read_increment(
 }
 
 fn read_item_path(check: &mut Check, path: StepPath, collection: String, key: String) -> ItemPlace {
-    check.collection(&path.field("collection"), &collection);
+    check.check_collection_name(&path.field("collection"), &collection);
     check.check_item_key(&path.field("key"), &key);
     ItemPlace { collection, key }
 }
