@@ -173,7 +173,7 @@ impl<S: Session> Actor<S> {
                     self.session
                         .get(&id)
                         .await?
-                        .ok_or_else(|| missing_account_error(&id))?
+                        .ok_or_else(|| not_found_error(&id))?
                         .version
                 }
             };
@@ -242,7 +242,7 @@ impl<S: Session> Actor<S> {
         match found {
             Some(found) if found == id => Ok(()),
             Some(found) => Err(wrong_account_error(&found, &id)),
-            None => Err(missing_account_error(&id)),
+            None => Err(not_found_error(&id)),
         }
     }
 
@@ -272,7 +272,7 @@ impl<S: Session> Actor<S> {
         match self.session.check_session(&visit.key).await? {
             Some(found) if found == id => Ok(()),
             Some(found) => Err(wrong_account_error(&found, &id)),
-            None => Err(missing_account_error(&format!("a session of {id}"))),
+            None => Err(not_found_error(&format!("a session of {id}"))),
         }
     }
 
@@ -288,7 +288,7 @@ impl<S: Session> Actor<S> {
             lifetime,
         };
         if !self.session.extend_session(extension).await? {
-            return Err(missing_account_error("a session to extend"));
+            return Err(not_found_error("a session to extend"));
         }
         visits.record_extension(&visit, began);
         Ok(())
@@ -373,7 +373,7 @@ pub(crate) async fn log_in(session: &mut impl Session, id: String, login: Login)
 
 /// Checks that the result is the requested account with its full payload. Returns its version.
 pub(crate) fn verify_account(found: Option<Found>, id: &str, payload_bytes: usize) -> Result<u64, Failure> {
-    let found = found.ok_or_else(|| missing_account_error(id))?;
+    let found = found.ok_or_else(|| not_found_error(id))?;
     if found.id != id {
         return Err(wrong_account_error(&found.id, id));
     }
@@ -392,6 +392,6 @@ fn wrong_account_error(found: &str, id: &str) -> Failure {
     Failure::new(Class::WrongAnswer, what)
 }
 
-fn missing_account_error(id: &str) -> Failure {
+fn not_found_error(id: &str) -> Failure {
     Failure::new(Class::Missing, format!("{id} does not exist"))
 }
