@@ -22,8 +22,8 @@ pub struct ArchivedCorrections {
     /// All clock corrections up to the last archived one, including those made before the archive
     /// begins.
     pub corrections: Corrections,
-    /// The first log index of each era that begins in the archive. Each clock correction begins a
-    /// new era.
+    /// The first log index of each era that begins in the archive. An era is the period between two
+    /// corrections of the log clock.
     eras: Vec<(Era, u64)>,
 }
 
@@ -58,7 +58,7 @@ impl LogArchive {
         Ok(found)
     }
 
-    /// Translates a real time into a position in this log, allowing for clock corrections.
+    /// Translates a wall-clock time into a position in this log, allowing for clock corrections.
     ///
     /// # Errors
     /// If a file cannot be read, or the log ends before that time after a correction.

@@ -33,8 +33,8 @@ impl Place {
         Ok(manifests.any(|manifest| manifest.cluster_id == cluster_id))
     }
 
-    /// Fails if one of `originals`, the clusters that the caller is a copy of, has used this backup
-    /// location.
+    /// Fails if one of `originals`, the clusters that the caller is a test copy of, has files in
+    /// this backup location.
     ///
     /// # Errors
     /// Also fails if the backup location cannot be reached.
@@ -68,26 +68,27 @@ impl Place {
         Ok(later)
     }
 
-    /// The bootstraps for which this cluster id is reserved. There are two only after a race.
+    /// The bootstraps that have reserved this cluster ID. There is more than one only if they
+    /// raced.
     pub async fn bootstraps(&self, cluster_id: &str) -> Result<Vec<BootstrapId>, BackupError> {
         let files = self.files(&format!("{DIRECTORY_PREFIX}{cluster_id}")).await?;
-        Ok(files.iter().filter_map(|file| parse_name(file)).collect())
+        Ok(files.iter().filter_map(|file| parse_reservation_file_name(file)).collect())
     }
 
     /// Reserves this cluster id for a bootstrap.
     pub async fn reserve_id(&self, cluster_id: &str, founding: BootstrapId) -> Result<(), BackupError> {
         let (directory, text) = (format!("{DIRECTORY_PREFIX}{cluster_id}"), format!("{founding}\n"));
         self.store
-            .write(&directory, &file_name(founding), text.into())
+            .write(&directory, &reservation_file_name(founding), text.into())
             .await
     }
 }
 
-fn file_name(founding: BootstrapId) -> String {
+fn reservation_file_name(founding: BootstrapId) -> String {
     format!("{}-{:016x}", founding.time.0, founding.name)
 }
 
-fn parse_name(file: &str) -> Option<BootstrapId> {
+fn parse_reservation_file_name(file: &str) -> Option<BootstrapId> {
     let (time, name) = file.split_once('-')?;
     Some(BootstrapId {
         time: Millis(time.parse().ok()?),
@@ -106,7 +107,7 @@ mod tests {
             time: Millis(1_798_459_200_000),
             name: 0x0fed_cba9_8765_4321,
         };
-        assert_eq!(parse_name(stored), Some(founding));
-        assert_eq!(file_name(founding), stored);
+        assert_eq!(parse_reservation_file_name(stored), Some(founding));
+        assert_eq!(reservation_file_name(founding), stored);
     }
 }

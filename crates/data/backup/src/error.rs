@@ -36,7 +36,7 @@ pub enum BackupError {
     /// A restore or a fence command cannot continue until the operator acts.
     #[error("{}", .0.why)]
     Refused(Box<Refusal>),
-    /// It is not clear which later erasures to re-apply.
+    /// The erasure ledgers do not show clearly which erasures a restore must re-apply.
     #[error(transparent)]
     LedgerProblem(#[from] LedgerProblem),
     /// A temporary store or a report cannot be written or read.
@@ -153,7 +153,7 @@ pub enum BackupError {
     /// The node sent a damaged or incomplete copy.
     #[error(transparent)]
     Chunk(#[from] DamagedChunk),
-    /// The state could not be restored.
+    /// The backup could not be loaded into the node's storage engine.
     #[error(transparent)]
     Restore(#[from] RestoreError),
     /// The archived log could not be applied.
@@ -229,7 +229,8 @@ impl BackupError {
         self.fault().is_some() && !is_disk_full_message(&self.to_string())
     }
 
-    /// Whether one backup cannot be read, while the others in its backup location may be.
+    /// Whether the error affects only one backup, so that others in the same backup location may
+    /// still be readable.
     pub fn affects_one_backup(&self) -> bool {
         matches!(
             self,

@@ -10,11 +10,13 @@ use holdfast_types::Feature;
 /// The newest format that this release reads. The number rises only if older releases could no
 /// longer read the files. New fields do not need a new number, because unknown fields are ignored.
 pub(crate) const FORMAT_MAX: u32 = Format::Compressed as u32;
-/// Maximum uncompressed size of a part, and of all parts of a log file. No writer exceeds it.
+/// The maximum uncompressed size of one part of a file, and of a whole log file. No writer exceeds
+/// it.
 pub(crate) const PLAIN_BYTES_MAX: u64 = 256 << 20;
 /// Number of parts that are compressed or decompressed at the same time.
-pub(crate) const PARTS_AT_ONCE: usize = 8;
-/// zstd's default. On accounts, level 1 is 4 % larger, and level 6 is 3 % smaller.
+pub(crate) const CONCURRENT_PARTS_MAX: usize = 8;
+/// zstd's default level. On account data, the output of level 1 is 4 % larger, and that of level 6
+/// is 3 % smaller.
 const ZSTD_LEVEL: i32 = 3;
 
 /// The format of a backup, or of a file of the archived log.
@@ -94,8 +96,8 @@ impl Format {
     }
 }
 
-/// The uncompressed size in the header of a zstd frame. The library also reads legacy frames, but
-/// no release has written those.
+/// The uncompressed size from the header of a zstd frame. `None` for frames in zstd's legacy
+/// formats: the library can read them, but no release has written any.
 fn uncompressed_size(part: &[u8]) -> Option<u64> {
     let is_frame = part.starts_with(&zstd_safe::MAGICNUMBER.to_le_bytes());
     is_frame.then(|| zstd_safe::get_frame_content_size(part).ok().flatten())?

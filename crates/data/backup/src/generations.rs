@@ -36,7 +36,7 @@ pub use self::summary::{Role, Summary};
 use crate::{BackupError, Keys, Place, RefusalKind};
 
 const DIRECTORY_PREFIX: &str = "generations-";
-const ORIGIN: &str = "origin";
+const ORIGIN_FILE: &str = "origin";
 
 /// Which state a cluster was restored from, and for what purpose.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,8 +47,8 @@ pub struct Provenance {
     pub place: Option<String>,
     /// Whether the cluster is a copy for tests.
     pub is_copy: bool,
-    /// One more than the generation of the cluster that it replaces. A first cluster and a copy
-    /// have 1.
+    /// The cluster's number in its chain of replacements: one more than that of the cluster that it
+    /// replaces. It is `1` for an original cluster and for a test copy.
     pub generation: u64,
     /// When the restored cluster was ready to serve.
     pub time: Millis,
@@ -56,8 +56,8 @@ pub struct Provenance {
     pub from: String,
     /// The backup location that the state was read from. `None`: it came from a surviving node.
     pub from_place: Option<String>,
-    /// The last log entry of the restored state. Releases before 0.7.0 did not count the entries
-    /// that were archived after the fence was raised.
+    /// The index of the last log entry in the restored state. Releases before 0.7.0 did not count
+    /// the entries that were archived after the restore had fenced the old cluster.
     pub log_index: u64,
     /// The term of the entry at `log_index`. The new cluster's own entries have later terms.
     pub log_term: u64,
@@ -67,7 +67,7 @@ pub struct Provenance {
     pub replaces: BTreeMap<String, Option<String>>,
     /// For each related cluster, whether its erasures are re-applied.
     pub relatives: BTreeMap<String, bool>,
-    /// The actors whose changes the restore did not re-apply.
+    /// The actors whose changes the operator excluded from being re-applied.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub spared_actors: BTreeSet<String>,
     /// Whether the operator excluded single changes from being re-applied, by editing the restore
@@ -79,7 +79,7 @@ pub struct Provenance {
 /// The content of a `claim` or `lift` file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct FenceMarker {
-    /// The id of the successor.
+    /// The ID of the new cluster that replaces the old one.
     cluster_id: String,
     time: Millis,
 }
@@ -93,21 +93,23 @@ struct FenceAttempt {
 }
 
 impl FenceAttempt {
-    /// The successor, if its fence is in force.
+    /// The cluster that has replaced the old one, unless the fence that stops the old cluster's
+    /// writes is untrusted, lifted or not yet raised.
     fn active_fence(&self) -> Option<&Provenance> {
         self.ready
             .trusted_value()
             .filter(|_| self.lift.trusted_value().is_none())
     }
 
-    /// Why this attempt's `ready` file cannot be trusted, so that it is unknown whether its fence
-    /// is in force. `None` if the fence was lifted.
+    /// Why this attempt's `ready` file cannot be trusted, which leaves it unknown whether the old
+    /// cluster is fenced. `None` if the file is absent or trusted, or the fence was lifted.
     fn distrust_reason(&self) -> Option<&str> {
         self.ready.distrust_reason().filter(|_| !self.lift.exists())
     }
 }
 
-/// The generation files of one cluster in one backup location.
+/// The files in one backup location that say where a cluster was restored from, and which cluster
+/// replaces it.
 struct GenerationFiles {
     place: Place,
     origin: Record<Provenance>,
@@ -130,7 +132,7 @@ impl GenerationFiles {
         };
         let names = place.files(directory).await?;
         for name in &names {
-            if name == ORIGIN {
+            if name == ORIGIN_FILE {
                 member.origin = member.read_provenance((directory, name), &names, keys).await?;
             } else if let Some((Ok(number), kind)) =
                 name.split_once('-').map(|(one, kind)| (one.parse(), kind))
@@ -150,7 +152,8 @@ impl GenerationFiles {
         Ok(member)
     }
 
-    /// Reads `origin` or `ready` with its last revision. `names` are all files in its directory.
+    /// Reads an `origin` or `ready` file, and applies its latest revision. `names` lists all files
+    /// in its directory.
     async fn read_provenance(
         &mut self,
         file: (&str, &str),
@@ -164,14 +167,14 @@ impl GenerationFiles {
         Ok(revised.descent)
     }
 
-    /// The last attempt to replace the cluster. Only the last counts, because a new claim requires
-    /// that all earlier claims were lifted.
+    /// The latest attempt to replace the cluster. Earlier attempts do not count, because a restore
+    /// can begin a new attempt only after all earlier ones were lifted.
     fn last(&self) -> Option<&FenceAttempt> {
         self.attempts.values().next_back()
     }
 
-    /// A key that orders copies of a backup location by how complete these files are. The most
-    /// complete copy counts.
+    /// A sort key for how complete these files are. If several backup locations have copies of
+    /// them, the most complete copy is used.
     fn completeness(&self) -> (usize, bool, bool, bool, u64) {
         let has = |file: fn(&FenceAttempt) -> bool| self.last().is_some_and(file);
         let (lift, ready) = (has(|one| one.lift.exists()), has(|one| one.ready.exists()));
@@ -184,7 +187,8 @@ impl GenerationFiles {
         )
     }
 
-    /// The successors whose fences were lifted, each with its `ready` record, if there is one.
+    /// The IDs of the replacement clusters whose fence on this cluster was lifted, each with the
+    /// content of its `ready` file, if there is one.
     fn lifted_successors(&self) -> impl Iterator<Item = (&String, Option<&Provenance>)> {
         let all = self.attempts.values();
         all.filter_map(|one| Some((&one.lift.trusted_value()?.cluster_id, one.ready.value())))
@@ -193,13 +197,13 @@ impl GenerationFiles {
 
 impl Place {
     /// Whether a restore has recorded the origin and purpose of this cluster here.
-    pub(crate) async fn has_origin(&self, cluster_id: &str) -> Result<bool, BackupError> {
+    pub(crate) async fn has_origin_file(&self, cluster_id: &str) -> Result<bool, BackupError> {
         let files = self.files(&format!("{DIRECTORY_PREFIX}{cluster_id}")).await?;
-        Ok(files.iter().any(|name| name == ORIGIN))
+        Ok(files.iter().any(|name| name == ORIGIN_FILE))
     }
 
-    /// The successor that has fenced this cluster. `known` is the previous result, which stays
-    /// valid until a file lifts that fence.
+    /// The ID of the cluster that has replaced this one and stopped its writes (fenced it). `known`
+    /// is the previous result, which stays valid until a file lifts that fence.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if a file that may be a fence cannot be trusted. Other errors if
@@ -221,29 +225,29 @@ impl Place {
     }
 }
 
-/// A cluster and its successors, in order.
-struct Succession {
+/// A cluster, followed by the clusters that have replaced it in turn.
+struct SuccessorChain {
     clusters: Vec<String>,
     /// Why the erasures of some successors are unknown, or why there may be more successors.
     gaps: Vec<String>,
 }
 
-impl Succession {
+impl SuccessorChain {
     fn newest_id(&self) -> &String {
         &self.clusters[self.clusters.len() - 1]
     }
 }
 
-/// The generation records in some backup locations. Following a chain of successors adds the
-/// locations that it leads to.
+/// The records of which cluster has replaced which, read from a set of backup locations. Following
+/// a chain of replacements adds the locations that it leads to.
 pub struct Generations {
     places: Vec<Place>,
     keys: Keys,
     members: BTreeMap<String, GenerationFiles>,
     /// The backup locations that could not be read, with the cause, so that each is tried once.
     failed: BTreeMap<String, String>,
-    /// The id of the cluster that is being restored. An earlier attempt may already have raised its
-    /// fence.
+    /// The ID of the new cluster that the caller is restoring. An earlier attempt of that restore
+    /// may already have fenced the old cluster.
     new_id: Option<String>,
 }
 
@@ -303,18 +307,18 @@ impl Generations {
         self.failed.get(location).cloned()
     }
 
-    /// The successor that has fenced this cluster.
+    /// The cluster that has replaced this one and stopped its writes (fenced it).
     fn successor(&self, cluster_id: &str) -> Option<&Provenance> {
         let standing = self.members.get(cluster_id)?.last()?.active_fence();
         standing.filter(|one| Some(&one.cluster_id) != self.new_id.as_ref())
     }
 
-    /// All successors whose fences are in force.
+    /// All replacement clusters whose fence on their predecessor is in force.
     fn fencing_successors(&self) -> impl Iterator<Item = &Provenance> {
         self.members.keys().filter_map(|old| self.successor(old))
     }
 
-    /// Whether this cluster is certainly not fenced.
+    /// Whether it is certain that no other cluster has replaced this one.
     pub fn has_no_successor(&self, cluster_id: &str) -> bool {
         let distrust_reason = self
             .members
@@ -343,15 +347,15 @@ impl Generations {
         })
     }
 
-    /// The number of a cluster's generation.
+    /// The cluster's number in its chain of replacements, starting at `1`.
     pub fn generation(&self, cluster_id: &str) -> u64 {
         let own = self.members.get(cluster_id).and_then(|one| one.origin.value());
         own.or(self.provenance(cluster_id))
             .map_or(1, |one| one.generation)
     }
 
-    /// The clusters that this cluster is a test copy of. A successor whose fence was lifted counts
-    /// as a copy.
+    /// The clusters that this cluster is a test copy of. `None` if it is not a copy. A replacement
+    /// cluster counts as a copy once its fence on the old cluster is lifted.
     pub fn originals_of_copy(&self, cluster_id: &str) -> Option<Vec<String>> {
         let is_lifted = |one: &&GenerationFiles| one.lifted_successors().any(|(id, _)| id == cluster_id);
         if self.fencing_successors().any(|one| one.cluster_id == cluster_id) {
@@ -381,8 +385,8 @@ impl Generations {
     }
 
     /// Follows the chain of successors from this cluster, into other backup locations if necessary.
-    async fn follow_successors(&mut self, cluster_id: &str) -> Result<Succession, BackupError> {
-        let mut line = Succession {
+    async fn follow_successors(&mut self, cluster_id: &str) -> Result<SuccessorChain, BackupError> {
+        let mut line = SuccessorChain {
             clusters: vec![cluster_id.to_owned()],
             gaps: Vec::new(),
         };
@@ -448,20 +452,21 @@ impl Generations {
         let directory = format!("{DIRECTORY_PREFIX}{}", descent.cluster_id);
         let records = self.members.get(&descent.cluster_id);
         if !records.is_some_and(|one| one.origin.exists()) {
-            let content = file::encode(&directory, ORIGIN, descent, &self.keys);
-            place.store.create(&directory, ORIGIN, content.into()).await?;
+            let content = file::encode(&directory, ORIGIN_FILE, descent, &self.keys);
+            place.store.create(&directory, ORIGIN_FILE, content.into()).await?;
         }
         place.store.grant_access(&directory).await
     }
 
-    /// Corrects the restored state in the file of [`Generations::write_origin`], if it has changed.
+    /// Corrects the restored log position in the file that [`Generations::write_origin`] wrote, if
+    /// that position has changed.
     pub async fn revise_origin(&self, place: &Place, descent: &Provenance) -> Result<(), BackupError> {
         let directory = format!("{DIRECTORY_PREFIX}{}", descent.cluster_id);
-        revision::revise_if_changed(place, (&directory, ORIGIN), descent, &self.keys).await
+        revision::revise_if_changed(place, (&directory, ORIGIN_FILE), descent, &self.keys).await
     }
 
-    /// The record that an earlier attempt to restore this cluster has stored. Only the restored
-    /// state in it can be revised.
+    /// The origin record that an earlier attempt to restore the cluster `new_id` has stored. A
+    /// later attempt can correct only the fields that describe the restored state.
     pub fn provenance_of_earlier_attempt(&self, new_id: &str) -> Option<&Provenance> {
         let fences = self.members.values().filter_map(|one| one.last()?.active_fence());
         let origins = self.members.values().filter_map(|one| one.origin.value());

@@ -61,8 +61,9 @@ impl Key {
         blake3::keyed_hash(&blake3::derive_key(MAC_CONTEXT, &self.0), text.as_bytes())
     }
 
-    /// The cipher of one backup, or of one file of the archived log. `position` says which part of
-    /// the log the content belongs to. It is authenticated with each file.
+    /// Derives the cipher for one backup, or for one file of the archived log. `position`
+    /// identifies the content's place in the log, and is authenticated with each file as associated
+    /// data.
     pub(crate) fn cipher(&self, encryption: &Encryption, position: String) -> Cipher {
         let mut material = self.0.to_vec();
         material.extend_from_slice(encryption.salt.as_bytes());
@@ -81,7 +82,7 @@ impl Key {
 pub struct Keys {
     /// The keys, in any order.
     pub keys: Vec<Key>,
-    /// Whether files that are not encrypted are read although there are keys.
+    /// Whether to accept unencrypted files even if `keys` is not empty.
     pub allow_unencrypted: bool,
 }
 
@@ -188,7 +189,8 @@ impl Cipher {
     }
 }
 
-/// The nonce of a file. `random` may be 0 if no number is used twice with the same key.
+/// The nonce of a file: `random`, followed by the file's number. `random` may be `0` if no file
+/// number is used twice with the same key.
 fn nonce(file: u32, random: u64) -> Nonce {
     let mut nonce = [0; 12];
     nonce[..8].copy_from_slice(&random.to_be_bytes());

@@ -41,11 +41,12 @@ const END_FILE: &str = "end.json";
 pub(crate) struct EndMarker {
     /// The clusters that this one was restored from.
     pub(crate) ancestors: Vec<String>,
-    /// The last entry that came with the restored state. The ledger's files begin after it.
+    /// The number of the last ledger entry that this cluster inherited from the restored state. The
+    /// ledger's own files begin after it.
     inherited: u64,
     last: u64,
-    /// The stamp of the entry `last`. It differs in a cluster that was rolled back to copies of its
-    /// data directories.
+    /// The log timestamp of the entry `last`. A different timestamp reveals a cluster that was
+    /// rolled back to older copies of its data directories.
     last_stamp: u64,
     /// The log clock.
     pub(crate) time_ms: u64,
@@ -57,22 +58,23 @@ pub(crate) struct EndMarker {
     /// Release 0.3.0 did not write it.
     #[serde(default)]
     repeated: BTreeMap<String, u64>,
-    /// For each ancestor, the last ledger entry in the state that was restored from it. Release
-    /// 0.3.0 did not write it.
+    /// For each ancestor cluster, the number of the last ledger entry in the state that was
+    /// restored from it. Release 0.3.0 did not write this field.
     #[serde(default)]
     forks: BTreeMap<String, u64>,
-    /// The stamps of the entries in `forks`. They reveal an ancestor that was rolled back to copies
-    /// of its data directories.
+    /// The log timestamps of the entries in `forks`. They reveal an ancestor that was rolled back
+    /// to older copies of its data directories.
     #[serde(default)]
     fork_stamps: BTreeMap<String, u64>,
     /// How often the leader writes this file, in seconds. Releases before 0.5.0 wrote neither this
     /// field nor the next two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) interval_s: Option<u64>,
-    /// The fingerprint of the cluster's backup key, with which a fence must be authenticated.
+    /// The fingerprint of the cluster's backup key. The cluster obeys a fence file only if this key
+    /// authenticates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key_fingerprint: Option<String>,
-    /// The id of the successor that has fenced this cluster. Once it is set, the ledger is
+    /// The ID of the cluster that has replaced and fenced this one. Once it is set, the ledger is
     /// complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaced_by: Option<String>,
@@ -92,20 +94,22 @@ impl EndMarker {
     }
 }
 
-/// The fingerprint of the default realm. Each bootstrap creates its own, and restores keep it.
+/// Identifies the clusters that descend from one bootstrap, by the fingerprint of the default
+/// realm. Each bootstrap creates its own default realm, and restores keep it.
 fn origin_fingerprint(view: &dyn View) -> Result<Option<String>, BackupError> {
     let first = realm::all(view).next().transpose().map_err(state_read_error)?;
     Ok(first.map(|realm| format!("{:x}", ledger::fingerprint(&realm.value))))
 }
 
-/// The stamp of the state's ledger entry with this number. 0: there is no such entry.
+/// The log timestamp of the ledger entry with this number in `view`, or `0` if there is no such
+/// entry.
 fn entry_stamp(view: &dyn View, number: u64) -> Result<u64, BackupError> {
     let entry = ledger::entry(view, number).map_err(state_read_error)?;
     Ok(entry.map_or(0, |entry| entry.stamp.0))
 }
 
 /// Whether the state's ledger has exactly this entry.
-fn has_entry(view: &dyn View, entry: &Entry) -> Result<bool, BackupError> {
+fn state_has_entry(view: &dyn View, entry: &Entry) -> Result<bool, BackupError> {
     Ok(ledger::entry(view, entry.number)
         .map_err(state_read_error)?
         .as_ref()
@@ -149,7 +153,7 @@ impl Ledger {
         LogArchive::in_directory(&self.place, self.directory.clone())
     }
 
-    pub(crate) async fn end(&self) -> Result<Option<EndMarker>, BackupError> {
+    pub(crate) async fn read_end_marker(&self) -> Result<Option<EndMarker>, BackupError> {
         let Some((text, written)) = self.place.store.read_newest(&self.directory, END_FILE).await? else {
             return Ok(None);
         };
@@ -159,8 +163,9 @@ impl Ledger {
         Ok(Some(EndMarker { written, ..end }))
     }
 
-    /// The first entry that `stages` counts as copied, but that no file has. Only file names are
-    /// checked, because older files may have another key.
+    /// The first ledger entry that was copied to the backup location according to `stages`, but
+    /// that no file there has. Only file names are checked, because older files may need another
+    /// key.
     ///
     /// # Errors
     /// If the backup location cannot be reached.

@@ -20,7 +20,7 @@ use holdfast_types::Millis;
 use object_store::{ObjectMeta, PutPayload};
 use serde::{Deserialize, Serialize};
 
-use crate::format::{FORMAT_MAX, Format, PARTS_AT_ONCE, PLAIN_BYTES_MAX};
+use crate::format::{FORMAT_MAX, Format, CONCURRENT_PARTS_MAX, PLAIN_BYTES_MAX};
 use crate::key::{Key, Keys};
 use crate::manifest::{Encryption, digest_text};
 use crate::place::Place;
@@ -32,12 +32,12 @@ pub(crate) const LOG_PREFIX: &str = "log-";
 const COMPRESSION_BLOCK_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
 const ARCHIVE_LAG_ENTRIES_MAX: u64 = 1 << 18;
-/// The file in a backup's directory with its [`KeyCheckMark`].
+/// The name of the file in a backup's directory that holds its [`KeyCheckMark`].
 pub(crate) const KEY_CHECK_FILE: &str = "rows-log-examined";
 /// The header of a file ends within this many bytes.
 const HEADER_BYTES_MAX: u64 = 4_096;
 /// No write of a file takes this long, so an older partial file is abandoned.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(86_400);
+const PARTIAL_FILE_AGE_MAX: Duration = Duration::from_secs(86_400);
 
 /// A file of the archive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,8 +110,9 @@ impl Header {
     }
 }
 
-/// Up to which file the log after a backup is known to be encrypted with one key. This is stored
-/// with the backup, so that a restarted node need not read the headers of all files again.
+/// Records up to which file the archived log after a backup is known to be encrypted with one key.
+/// It is stored with the backup, so that a restarted node need not read the headers of all files
+/// again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyCheckMark {
     /// The [fingerprint](Key::fingerprint) of the key. `None`: the files are not encrypted.
@@ -183,8 +184,8 @@ impl LogArchive {
         Ok(files)
     }
 
-    /// The file with the newest entry. `known` is the previous result of this method. Without it,
-    /// the search begins shortly before `applied`, the caller's last log index.
+    /// The file with the newest log entry. `known` is the previous result of this method. If it is
+    /// `None`, the search begins shortly before `applied`, the caller's last log index.
     pub async fn newest(
         &self,
         known: Option<&LogFile>,
@@ -210,7 +211,7 @@ impl LogArchive {
         format: Format,
         key: Option<&Key>,
     ) -> Result<(), BackupError> {
-        let entries = self.pack(content.entries.clone(), format).await?;
+        let entries = self.encode_entries(content.entries.clone(), format).await?;
         let mut header = Header {
             format: format as u32,
             previous_term: content.previous_term,
@@ -241,7 +242,7 @@ impl LogArchive {
 
     /// Encodes the entries, each preceded by its length. Format 2 splits the result into parts,
     /// which are compressed and preceded by their lengths in turn.
-    async fn pack(&self, entries: Vec<Bytes>, format: Format) -> Result<Vec<u8>, BackupError> {
+    async fn encode_entries(&self, entries: Vec<Bytes>, format: Format) -> Result<Vec<u8>, BackupError> {
         let workers = &self.place.workers;
         let plain = workers.run(move || frames::join_parts(&entries)).await;
         if format == Format::Plain {
@@ -257,7 +258,7 @@ impl LogArchive {
             .map(|part| plain.slice_ref(part))
             .collect();
         let parts = stream::iter(parts).map(move |part| workers.run(move || format.pack(part)));
-        let parts: Vec<Bytes> = parts.buffered(PARTS_AT_ONCE).boxed().collect().await;
+        let parts: Vec<Bytes> = parts.buffered(CONCURRENT_PARTS_MAX).boxed().collect().await;
         Ok(frames::join_parts(&parts))
     }
 
@@ -269,17 +270,17 @@ impl LogArchive {
         let content = self.place.store.read(&self.directory, &file.name(), None).await?;
         let content = content.ok_or_else(|| self.damage_error(&file, "it is missing"))?;
         let (archive, keys) = (self.clone(), keys.clone());
-        let open = move || archive.open(&file, content, &keys);
+        let open = move || archive.decode_file(&file, content, &keys);
         self.place.workers.run(open).await
     }
 
-    fn open(&self, file: &LogFile, mut rest: Bytes, keys: &Keys) -> Result<LogContent, BackupError> {
+    fn decode_file(&self, file: &LogFile, mut rest: Bytes, keys: &Keys) -> Result<LogContent, BackupError> {
         let header = self.split_header(file, &mut rest)?;
         if hex::encode(blake3::hash(&rest).as_bytes()) != header.blake3 {
             return Err(self.damage_error(file, "its content has changed"));
         }
         let decryptor = keys.decryptor(
-            self.describe(file),
+            self.describe_file(file),
             header.encryption.as_ref(),
             &header.associated_data(file),
         )?;
@@ -319,14 +320,14 @@ impl LogArchive {
     pub async fn require_key(&self, file: &LogFile, keys: &Keys) -> Result<(), BackupError> {
         match self.encryption(file).await {
             Ok(encryption) => keys
-                .decryptor(self.describe(file), encryption.as_ref(), "")
+                .decryptor(self.describe_file(file), encryption.as_ref(), "")
                 .map(drop),
             Err(error) if error.is_outage() => Err(error),
             Err(_) => Ok(()),
         }
     }
 
-    fn describe(&self, file: &LogFile) -> String {
+    fn describe_file(&self, file: &LogFile) -> String {
         let whole = match &self.directory {
             name if name.starts_with(LOG_PREFIX) => "archived log",
             name if name.starts_with(crate::ledger::DIRECTORY) => "ledger of erasures",
@@ -343,7 +344,7 @@ impl LogArchive {
     /// Deletes the files that are no longer needed.
     pub(crate) async fn delete(&self, is_expired: impl Fn(&LogFile) -> bool) -> Result<(), BackupError> {
         let store = &self.place.store;
-        store.delete_partial(&self.directory, WRITE_TIME_MAX).await?;
+        store.delete_partial(&self.directory, PARTIAL_FILE_AGE_MAX).await?;
         let expired = self.list(None, is_expired).await?;
         let names: Vec<String> = expired.iter().map(LogFile::name).collect();
         self.place.delete_files(&self.directory, &names).await

@@ -57,7 +57,7 @@ impl Encryption {
     pub(crate) fn new(key: &Key) -> Self {
         Encryption {
             cipher: "AES-256-GCM".into(),
-            salt: random_digits(),
+            salt: random_hex_token(),
             key_fingerprint: Some(key.fingerprint()),
         }
     }
@@ -95,8 +95,8 @@ pub struct ShardCopy {
     /// The approximate size of the state on its node's disk. `None` in backups of release 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<u64>,
-    /// Names the root key that the secrets need. Empty: they are not sealed. `None` in backups of
-    /// releases before 0.4.0.
+    /// The name of the root key that is needed to decrypt the secrets. Empty: they are not
+    /// encrypted. `None` in backups of releases before 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_key: Option<String>,
     /// The files with the rows, in order.
@@ -112,7 +112,7 @@ pub struct StoredFile {
     pub bytes: u64,
     /// BLAKE3 of the file's content, as 64 hexadecimal digits.
     pub blake3: String,
-    /// The random part of the nonce. `None` if the file is not encrypted, and in the first format.
+    /// The random part of the nonce. `None` if the file is not encrypted, or has format 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<u64>,
 }
@@ -176,7 +176,8 @@ impl ShardCopy {
         })
     }
 
-    /// The position and digest of the state, which are authenticated with each encrypted file.
+    /// The log position and digest of the state, as the associated data that is authenticated with
+    /// each encrypted file.
     pub fn authenticated(&self) -> String {
         format!("{}/{}/{}", self.shard, self.position(), self.state_digest)
     }
@@ -188,14 +189,14 @@ pub fn digest_text(digest: [u8; 16]) -> String {
 }
 
 /// 64 random hexadecimal digits.
-pub(crate) fn random_digits() -> String {
+pub(crate) fn random_hex_token() -> String {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).expect("the operating system provides random bytes");
     hex::encode(bytes)
 }
 
 /// A random number below 2^53, which every JSON parser reads exactly.
-pub(crate) fn random_number() -> u64 {
+pub(crate) fn random_json_safe_u64() -> u64 {
     getrandom::u64().expect("the operating system provides random bytes") >> 11
 }
 

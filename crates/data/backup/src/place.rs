@@ -29,7 +29,7 @@ pub const SCHEDULED_BACKUP_PREFIX: &str = "scheduled-";
 /// Maximum length of a backup's name.
 const NAME_LEN_MAX: usize = 100;
 /// Number of manifests that are read at the same time.
-const READS_AT_ONCE: usize = 16;
+const CONCURRENT_MANIFEST_READS: usize = 16;
 
 /// A backup location: a folder or a bucket with backups.
 #[derive(Debug, Clone)]
@@ -141,7 +141,7 @@ impl Place {
             return Err(BackupError::Invalid(what));
         }
         let reads = names.into_iter().map(|name| self.read_backup(name));
-        let found: Vec<Option<Backup>> = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
+        let found: Vec<Option<Backup>> = stream::iter(reads).buffered(CONCURRENT_MANIFEST_READS).try_collect().await?;
         let mut backups: Vec<Backup> = found.into_iter().flatten().collect();
         backups.sort_by_key(|backup| {
             let manifest = backup.manifest.as_ref();
@@ -191,7 +191,7 @@ impl Place {
     /// # Errors
     /// If there is no such backup, or it was not completed.
     pub async fn manifest(&self, name: &str) -> Result<Manifest, BackupError> {
-        check_name(name)?;
+        check_backup_name(name)?;
         let Some(text) = self.store.read(name, MANIFEST_FILE, None).await? else {
             let (place, name) = (self.shown().to_owned(), name.to_owned());
             let found = self.store.any_file(&name).await?;
@@ -206,7 +206,8 @@ impl Place {
             });
         };
         let name = name.to_owned();
-        // Parsed on a worker thread, because the manifest of a terabyte has some megabytes.
+        // Parse on a worker thread, because the manifest of a terabyte-sized backup has several
+        // megabytes.
         self.workers.run(move || parse_manifest(name, &text)).await
     }
 
@@ -228,8 +229,8 @@ impl Place {
         for Backup { name, problem, .. } in &backups {
             let Some(problem) = problem else { continue };
             let why = match &chosen {
-                // A restore verifies that it has reached the point in time, whichever backup it
-                // began with.
+                // Ignore the unreadable backup. For a fixed point in time an older backup will do,
+                // because the restore verifies that it has reached that point.
                 Ok(_) if until != PointInTime::Newest => continue,
                 Ok(chosen) if self.is_older_backup(name, chosen).await? => continue,
                 Ok(_) => format!("{problem}. It may be the newest backup, so name the one to use"),
@@ -242,7 +243,7 @@ impl Place {
 
     /// Whether the backup with this name was written before another one was begun.
     async fn is_older_backup(&self, name: &str, other: &Manifest) -> Result<bool, BackupError> {
-        let times = self.last_write(name).await?.zip(parse_time(&other.create_time));
+        let times = self.last_write_time(name).await?.zip(parse_time(&other.create_time));
         Ok(times.is_some_and(|(written, begun)| written < begun))
     }
 
@@ -281,9 +282,9 @@ impl Place {
         self.store.list(directory, None, name).await
     }
 
-    /// A file that the manifest names and the backup location lacks. The credentials may not allow
-    /// listing, so a failed listing returns `None`.
-    pub(crate) async fn missing_file(&self, manifest: &Manifest) -> Option<String> {
+    /// The name of a file that the manifest lists but the backup location lacks. Returns `None` if
+    /// listing fails, because the credentials may not allow it.
+    pub(crate) async fn find_missing_file(&self, manifest: &Manifest) -> Option<String> {
         let mut stored = self.fail_fast().files(&manifest.name).await.ok()?;
         stored.sort_unstable();
         let mut named = manifest.shards.iter().flat_map(|shard| &shard.files);
@@ -293,7 +294,7 @@ impl Place {
 
     /// When a file of a backup was last written, by the clock of the folder or bucket. `None` if
     /// the backup has no files.
-    pub(crate) async fn last_write(&self, name: &str) -> Result<Option<Millis>, BackupError> {
+    pub(crate) async fn last_write_time(&self, name: &str) -> Result<Option<Millis>, BackupError> {
         let written = |file: &ObjectMeta| Some(file.last_modified.timestamp_millis());
         let last = self.store.list(name, None, written).await?.into_iter().max();
         Ok(last.map(|last| Millis(u64::try_from(last).unwrap_or(0))))
@@ -302,7 +303,7 @@ impl Place {
     /// Deletes a backup. The manifest is deleted first, so that a partly deleted backup counts as
     /// incomplete.
     pub async fn delete(&self, name: &str) -> Result<(), BackupError> {
-        check_name(name)?;
+        check_backup_name(name)?;
         self.delete_files(name, &[MANIFEST_FILE.into()]).await?;
         self.store.delete_partial(name, Duration::ZERO).await?;
         for file in [RESERVATION_FILE, PROGRESS_FILE, KEY_CHECK_FILE] {
@@ -345,7 +346,7 @@ impl Place {
     }
 
     /// Stores the manifest, which completes the backup.
-    pub(crate) async fn complete(&self, manifest: &Manifest) -> Result<(), BackupError> {
+    pub(crate) async fn store_manifest(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let text = serde_json::to_vec_pretty(manifest).expect("a manifest is valid JSON");
         self.store.write(&manifest.name, MANIFEST_FILE, text.into()).await
     }
@@ -377,7 +378,7 @@ fn dir_names(listed: &ListResult) -> Vec<String> {
 }
 
 /// Checks the name of a backup, which becomes a part of paths and URLs.
-pub(crate) fn check_name(name: &str) -> Result<(), BackupError> {
+pub(crate) fn check_backup_name(name: &str) -> Result<(), BackupError> {
     let valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if (1..=NAME_LEN_MAX).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(valid) {
         return Ok(());

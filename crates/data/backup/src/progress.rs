@@ -18,8 +18,8 @@ use crate::write::Source;
 use crate::{BackupError, format, frames};
 
 /// A typical speed of a backup, in bytes of rows per second.
-const BYTES_PER_SECOND: u64 = 50_000_000;
-/// The longest wait for the node that keeps the state of an interrupted backup.
+const TYPICAL_BACKUP_BYTES_PER_SECOND: u64 = 50_000_000;
+/// The maximum time to wait for the node that holds the snapshot of an interrupted backup.
 const RESUME_TIMEOUT_MAX: Duration = Duration::from_secs(1_800);
 
 /// The stored progress of an incomplete backup.
@@ -54,8 +54,8 @@ impl Progress {
         self.manifest.node_id
     }
 
-    /// The name under which the source node keeps the state. `None`: the backup cannot be resumed,
-    /// or has stored no rows yet.
+    /// The name of the snapshot that the source node keeps for this backup. `None`: the backup
+    /// cannot be resumed, or has stored no rows yet.
     pub fn kept_state(&self) -> Option<&str> {
         self.kept_state.as_deref().filter(|_| self.bookmark.bytes() > 0)
     }
@@ -75,10 +75,10 @@ impl Progress {
             && shard.state_digest == digest_text(source.state_digest)
     }
 
-    /// How long to wait for the node with the state: about as long as it would take to copy the
-    /// stored rows again.
+    /// How long to wait for the source node before starting over: about as long as it would take to
+    /// copy the stored rows again.
     pub fn resume_timeout(&self) -> Duration {
-        Duration::from_secs(self.bookmark.bytes() / BYTES_PER_SECOND).min(RESUME_TIMEOUT_MAX)
+        Duration::from_secs(self.bookmark.bytes() / TYPICAL_BACKUP_BYTES_PER_SECOND).min(RESUME_TIMEOUT_MAX)
     }
 
     /// Encodes the progress file, encrypted if there is a key.
@@ -137,7 +137,7 @@ impl Place {
         let Some(progress) = self.workers.run(decode).await else {
             return Ok(None);
         };
-        let is_whole = self.missing_file(&progress.manifest).await.is_none();
+        let is_whole = self.find_missing_file(&progress.manifest).await.is_none();
         Ok(is_whole.then_some(progress))
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How much a copy that has fallen behind may catch up at full speed: two files. The upload of a
-/// file then counts towards the pauses, but an outage is not followed by a long burst.
+/// How many bytes a backup that has fallen behind may copy at full speed: two files. The time to
+/// upload a file then counts towards the pauses, but no long burst follows an outage.
 const BURST_BYTES_MAX: f64 = (32 << 20) as f64;
 
 /// The rate limit of one copy.
@@ -13,7 +13,8 @@ const BURST_BYTES_MAX: f64 = (32 << 20) as f64;
 pub struct RateLimiter {
     bytes_per_second: f64,
     started: Instant,
-    /// How long after the start the bytes copied so far are within the rate limit.
+    /// The earliest time, relative to `started`, at which the rate limit allows the bytes copied so
+    /// far.
     due: Duration,
 }
 

@@ -8,7 +8,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_consensus::first_row;
 
-use crate::format::{Format, PARTS_AT_ONCE};
+use crate::format::{Format, CONCURRENT_PARTS_MAX};
 use crate::key::{Decryptor, Keys};
 use crate::manifest::{Manifest, StoredFile};
 use crate::place::Place;
@@ -16,7 +16,7 @@ use crate::workers::spawn_eager;
 use crate::{BackupError, frames};
 
 /// Number of files that are fetched at the same time.
-const FILES_AT_ONCE: usize = 4;
+const CONCURRENT_FILE_READS: usize = 4;
 
 /// Reads the chunks of a backup. Each file is compared with its hash in the manifest.
 #[derive(Clone)]
@@ -47,32 +47,33 @@ impl Reader {
         })))
     }
 
-    /// The chunks from the file with this number on, each with the size that it has in its file.
+    /// Streams the backup's chunks, starting at the file with the number `first`. Each chunk comes
+    /// with its stored size in bytes.
     pub fn chunks(&self, first: usize) -> BoxStream<'static, Result<(Bytes, u64), BackupError>> {
         let (fetcher, unpacker) = (self.clone(), self.clone());
         let files = stream::iter(first..self.0.files.len());
         let files = files.map(move |number| spawn_eager(fetcher.clone().read_parts(number)));
-        let parts = files.buffered(FILES_AT_ONCE);
+        let parts = files.buffered(CONCURRENT_FILE_READS);
         let parts = parts.map_ok(|parts| stream::iter(parts).map(Ok)).try_flatten();
         let unpack = move |part: Result<Bytes, BackupError>| {
             let reader = unpacker.clone();
             spawn_eager(async move {
                 let part = part?;
                 let stored_bytes = part.len() as u64;
-                Ok((reader.unpack(part).await?, stored_bytes))
+                Ok((reader.decompress_chunk(part).await?, stored_bytes))
             })
         };
-        parts.map(unpack).buffered(PARTS_AT_ONCE).boxed()
+        parts.map(unpack).buffered(CONCURRENT_PARTS_MAX).boxed()
     }
 
     /// The number of the last file whose first row is not after `row`. Rows are sorted, so a binary
-    /// search reads only about 15 of the files of a terabyte.
+    /// search reads only about 15 files of a terabyte-sized backup.
     pub async fn find_file_with_row(&self, row: &Bytes) -> Result<usize, BackupError> {
         let (mut found, mut behind) = (0, self.0.files.len());
         while behind - found > 1 {
             let middle = found.midpoint(behind);
             let first = match self.clone().read_parts(middle).await?.into_iter().next() {
-                Some(part) => first_row(self.unpack(part).await?)?,
+                Some(part) => first_row(self.decompress_chunk(part).await?)?,
                 None => None,
             };
             if first.is_some_and(|first| first <= *row) {
@@ -91,10 +92,10 @@ impl Reader {
             return Err(self.damage_error(format!("the file {} is missing", file.name)));
         };
         let reader = self.clone();
-        place.workers.run(move || reader.open(number, content)).await
+        place.workers.run(move || reader.verify_and_decrypt(number, content)).await
     }
 
-    fn open(&self, number: usize, content: Bytes) -> Result<Vec<Bytes>, BackupError> {
+    fn verify_and_decrypt(&self, number: usize, content: Bytes) -> Result<Vec<Bytes>, BackupError> {
         let file = &self.0.files[number];
         if hex::encode(blake3::hash(&content).as_bytes()) != file.blake3 {
             return Err(self.damage_error(format!("the content of {} has changed", file.name)));
@@ -108,7 +109,7 @@ impl Reader {
     }
 
     /// Decompresses a stored chunk.
-    pub(crate) async fn unpack(&self, part: Bytes) -> Result<Bytes, BackupError> {
+    pub(crate) async fn decompress_chunk(&self, part: Bytes) -> Result<Bytes, BackupError> {
         let format = self.0.format;
         let chunk = self.0.place.workers.run(move || format.unpack(&[part])).await;
         chunk.map_err(|why| self.damage_error(why))

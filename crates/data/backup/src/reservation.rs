@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::BackupError;
-use crate::manifest::random_digits;
-use crate::place::{MANIFEST_FILE, PROGRESS_FILE, Place, RESERVATION_FILE, ROWS_PREFIX, check_name};
+use crate::manifest::random_hex_token;
+use crate::place::{MANIFEST_FILE, PROGRESS_FILE, Place, RESERVATION_FILE, ROWS_PREFIX, check_backup_name};
 
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.
@@ -33,7 +33,7 @@ impl Place {
     /// If a backup has this name already, whether it is complete or not. The default name is the
     /// time, so two machines with the same timetable choose the same name.
     pub async fn reserve(&self, name: &str) -> Result<Reservation<'_>, BackupError> {
-        check_name(name)?;
+        check_backup_name(name)?;
         let taken = || BackupError::Exists {
             place: self.shown().to_owned(),
             name: name.to_owned(),
@@ -41,7 +41,7 @@ impl Place {
         if self.store.any_file(name).await?.is_some() {
             return Err(taken());
         }
-        let text = random_digits();
+        let text = random_hex_token();
         let mine = Bytes::from(text.clone());
         if !self
             .store
@@ -66,7 +66,7 @@ impl Place {
             Err(error) if error.fault().is_some() => return Err(error),
             _ => return self.reserve(name).await,
         }
-        let text = random_digits();
+        let text = random_hex_token();
         self.store
             .rewrite(name, RESERVATION_FILE, text.clone().into())
             .await?;
@@ -95,8 +95,8 @@ impl Reservation<'_> {
         let store = self.place.store.fail_fast();
         loop {
             tokio::time::sleep(interval).await;
-            let text = format!("{} {}", self.text, random_digits());
-            // If the heartbeat is not written, at worst another node makes a backup, too.
+            let text = format!("{} {}", self.text, random_hex_token());
+            // Ignore a failed heartbeat. At worst, another node makes a backup too.
             let _ = store.rewrite(&self.name, RESERVATION_FILE, text.into()).await;
         }
     }
@@ -111,7 +111,7 @@ impl Reservation<'_> {
 
     /// Fails if another writer is known to have taken the backup over. The credentials may not
     /// allow reading, so a failed read is not an error.
-    pub(crate) async fn check(&self) -> Result<(), BackupError> {
+    pub(crate) async fn require_not_taken_over(&self) -> Result<(), BackupError> {
         match self.place.fail_fast().heartbeat(&self.name).await {
             Ok(Some(text)) if !text.starts_with(self.text.as_bytes()) => {
                 Err(BackupError::TakenOver(self.name.clone()))
@@ -126,7 +126,7 @@ impl Reservation<'_> {
         let (place, name) = (self.place.fail_fast(), &self.name);
         // The manifest may exist although writing it returned an error. Delete it first, so that
         // the backup no longer counts as complete.
-        if self.check().await.is_ok()
+        if self.require_not_taken_over().await.is_ok()
             && place.store.delete(name, &[MANIFEST_FILE.into()]).await.is_ok()
             && let Ok(mut files) = place.files(name).await
         {
@@ -138,7 +138,7 @@ impl Reservation<'_> {
 
     /// Deletes the backup and releases its name, as far as the credentials allow.
     pub async fn discard(&self) {
-        if self.check().await.is_ok() {
+        if self.require_not_taken_over().await.is_ok() {
             let _ = self.place.fail_fast().delete(&self.name).await;
         }
     }

@@ -5,7 +5,7 @@ use holdfast_types::Millis;
 
 use crate::manifest::Manifest;
 use crate::place::Place;
-use crate::time::scheduled_time;
+use crate::time::scheduled_backup_time;
 use crate::{BackupError, LogArchive, StartRecord};
 
 /// An interrupted backup is deleted if nothing was written to it for this long: a day.
@@ -50,7 +50,7 @@ pub async fn delete_expired(
                 complete.push(manifest);
             }
             Err(BackupError::Unfinished { .. }) => {
-                let last_write = place.last_write(&name).await?;
+                let last_write = place.last_write_time(&name).await?;
                 if last_write.is_none_or(|last_write| last_write.plus(ABANDONED_AFTER_MS) <= now) {
                     unwanted.push(name);
                 }
@@ -70,30 +70,31 @@ pub async fn delete_expired(
             Err(error) => deletion.problems.push(error),
         }
     }
-    // A backup that cannot be read now, as in cold storage, still needs the log after it.
+    // A backup that cannot be read now, for example in cold storage, still needs the archived log
+    // that follows it.
     let mut needed_from = Millis(u64::MAX);
     for (at, (name, error)) in unreadable.iter().enumerate() {
         let readable = kept.iter().map(|manifest| &manifest.name);
         let next = readable.filter(|other| *other > name);
         let next = next.chain(unreadable.get(at + 1).map(|(next, _)| next)).min();
         if next
-            .and_then(|next| scheduled_time(next))
+            .and_then(|next| scheduled_backup_time(next))
             .is_some_and(|time| time <= keep_from)
         {
             let why =
                 format!("backup {name} has expired, but cannot be read, so delete it yourself: {error}");
             deletion.problems.push(BackupError::NotDeleted(why));
         } else {
-            let begun = scheduled_time(name).unwrap_or_default();
+            let begun = scheduled_backup_time(name).unwrap_or_default();
             needed_from = needed_from.min(begun.minus(STATE_AGE_MS_MAX));
         }
     }
-    // A restore of a related cluster reads bans from this cluster's log, even from before its first
-    // backup.
-    if is_restored || place.has_origin(cluster_id).await? {
+    // Keep a restored cluster's log even from before its first backup, because a restore of a
+    // related cluster reads later bans from it.
+    if is_restored || place.has_origin_file(cluster_id).await? {
         needed_from = needed_from.min(keep_from);
-        // The start record has personal data, but erasure receipts only check the age of the
-        // archived log. So delete the record before the log.
+        // Delete the start record (the restrictions that the cluster began with) before the log. It
+        // has personal data, but erasure receipts check only the age of the archived log.
         if let Err(error) = StartRecord::new(place, cluster_id).delete_before(keep_from).await {
             deletion.problems.push(error);
             return Ok(deletion);

@@ -10,8 +10,8 @@ use holdfast_types::Family;
 
 use crate::{BackupError, Reader};
 
-/// A column family, and the first four bytes of a key: its placement and slot. In the meta family,
-/// these bytes are the shard.
+/// A column family, and the first four bytes of a key. These bytes are the key's placement and hash
+/// slot, or in the meta family its shard.
 pub type KeyPrefix = (Family, [u8; 4]);
 /// The key prefix of the chunk that ends a backup.
 const END_PREFIX: KeyPrefix = (Family::RaftMeta, [0; 4]);
@@ -38,7 +38,7 @@ pub async fn search(
             let Some(part) = parts.get(at) else {
                 return Ok((END_PREFIX, END_PREFIX));
             };
-            let Some((family, rows)) = chunk_rows(reader.unpack(part.clone()).await?)? else {
+            let Some((family, rows)) = chunk_rows(reader.decompress_chunk(part.clone()).await?)? else {
                 return Ok((END_PREFIX, END_PREFIX));
             };
             let of = |row: &Row| head(family, &row.0);
@@ -59,8 +59,8 @@ pub async fn search(
     .await
 }
 
-/// Reads the parts that may have a wanted key prefix, and counts them. `read` returns the first and
-/// the last prefix of a part.
+/// Binary search over `parts`: reads those that may contain a prefix in `wanted`, and returns how
+/// many it read. `read` returns the first and the last key prefix of a part.
 async fn bisect(
     parts: Range<usize>,
     wanted: &[KeyPrefix],

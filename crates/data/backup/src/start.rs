@@ -18,7 +18,7 @@ pub(crate) const DIRECTORY: &str = "start-";
 /// A file is written once it has this many bytes of entries.
 const FILE_BYTES: usize = 4 << 20;
 
-/// The start record of one restored cluster.
+/// The stored record of the restrictions that a restored cluster's accounts began with.
 pub struct StartRecord {
     archive: LogArchive,
 }
@@ -59,7 +59,7 @@ impl StartRecord {
                 last_term: 0,
                 time: now.max(earlier.unwrap_or_default().plus(1)),
             },
-            // A file cannot be empty.
+            // Begin with an empty entry, because a file must have at least one.
             entries: vec![Bytes::new()],
             bytes: 0,
         })
@@ -110,7 +110,7 @@ impl StartWriter<'_> {
     /// If the backup location cannot be written.
     pub async fn add(&mut self, entry: Bytes) -> Result<(), BackupError> {
         if self.bytes >= FILE_BYTES {
-            self.write().await?;
+            self.flush_file().await?;
         }
         self.bytes += entry.len();
         self.entries.push(entry);
@@ -123,22 +123,23 @@ impl StartWriter<'_> {
     /// If the backup location cannot be written.
     pub async fn finish(mut self) -> Result<(), BackupError> {
         self.file.last_term = 1;
-        self.write().await?;
+        self.flush_file().await?;
         self.archive.grant_access().await
     }
 
-    /// Leaves the record incomplete, so that no earlier attempt's record counts either.
+    /// Leaves the start record incomplete. This also invalidates the records of earlier restore
+    /// attempts.
     ///
     /// # Errors
     /// If the backup location cannot be written.
     pub async fn abandon(mut self) -> Result<(), BackupError> {
         match self.archive.files().await?.is_empty() {
             true => Ok(()),
-            false => self.write().await,
+            false => self.flush_file().await,
         }
     }
 
-    async fn write(&mut self) -> Result<(), BackupError> {
+    async fn flush_file(&mut self) -> Result<(), BackupError> {
         self.file.last = self.file.first + self.entries.len() as u64 - 1;
         let content = LogContent {
             previous_term: 0,

@@ -23,8 +23,8 @@ use crate::{BackupError, Place};
 
 const DIRECTORY: &str = "stops-";
 
-/// How far a stopped voter has archived. The ledger has all erasures up to that entry, and so has
-/// the archived log if the cluster keeps one.
+/// The record that a voter writes when it shuts down. The ledger has all erasures up to
+/// `log_index`, and so does the archived log if the cluster keeps one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopRecord {
     /// The last entry that the node has applied.
@@ -35,8 +35,8 @@ pub struct StopRecord {
     pub is_whole_log: bool,
     /// The voters. During a change of members, these are the old and the new ones.
     pub voter_sets: Vec<Vec<NodeId>>,
-    /// Set if the node's data directory has confirmed this record for a restore: the ID of the new
-    /// cluster, or empty if the operator has named none.
+    /// Set if this record was checked against the node's data directory for a restore. The value is
+    /// the ID of the new cluster, or empty if the operator has named none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmed_for: Option<String>,
 }
@@ -69,8 +69,8 @@ impl StopRecords {
         }
     }
 
-    /// Withdraws the shutdown records that end before this committed entry, unless they are
-    /// confirmed for this restore.
+    /// Withdraws the shutdown records that end before the committed entry `log_index`, except those
+    /// that were confirmed for the restore named `restore`.
     pub async fn withdraw_before(&self, log_index: u64, restore: &str) -> Result<(), BackupError> {
         for (node, stop) in self.all().await? {
             if stop.log_index < log_index && stop.confirmed_for.as_deref() != Some(restore) {
@@ -80,8 +80,8 @@ impl StopRecords {
         Ok(())
     }
 
-    /// Whether the records of half of the voters at the `last` shutdown are confirmed for a
-    /// restore.
+    /// Whether at least half of the voters listed in `last` have a shutdown record that is
+    /// confirmed for the restore named `restore`.
     pub async fn is_confirmed(&self, last: &StopRecord, restore: &str) -> Result<bool, BackupError> {
         let all = self.all().await?;
         let confirmed_for = |node: &NodeId| all.get(node).and_then(|stop| stop.confirmed_for.as_deref());

@@ -61,7 +61,7 @@ struct Backend {
 #[derive(Clone, Copy)]
 #[cfg_attr(madsim, allow(dead_code))]
 enum Versioning {
-    /// The bucket keeps deleted files if a response names a version.
+    /// The bucket keeps deleted files if its responses include a version ID.
     Reported,
     /// The bucket may keep deleted files, and no response would show that.
     Assumed,
@@ -174,7 +174,8 @@ impl Store {
         self.retry(&format!("list {directory}"), None, picked).await
     }
 
-    /// The path of any file below a directory, from that directory. `None` if there is none.
+    /// The path of any one file below a directory, relative to that directory. `None` if there is
+    /// none.
     pub(crate) async fn any_file(&self, directory: &str) -> Result<Option<String>, BackupError> {
         let prefix = &self.directory(directory);
         let first = |client: Client| async move { client.list(Some(prefix)).try_next().await };
@@ -193,13 +194,13 @@ impl Store {
         file: &str,
         bytes_max: Option<u64>,
     ) -> Result<Option<Bytes>, BackupError> {
-        let found = self.read_dated(directory, file, bytes_max).await?;
+        let found = self.read_with_write_time(directory, file, bytes_max).await?;
         Ok(found.map(|(content, _)| content))
     }
 
     /// Like [`Store::read`], but also returns when the file was written, by the clock of the folder
     /// or bucket.
-    pub(crate) async fn read_dated(
+    pub(crate) async fn read_with_write_time(
         &self,
         directory: &str,
         file: &str,
@@ -235,7 +236,8 @@ impl Store {
             .put(directory, file, content.clone(), PutMode::Overwrite)
             .await
         {
-            // A bucket with a retention lock refuses the retry of a write whose response was lost.
+            // The file may be stored already: if the response to a write is lost, a bucket with a
+            // retention lock refuses the retry.
             Err(error) if error.fault() == Some(Fault::Denied) => {
                 let stored = self.fail_fast().read(directory, file, None).await;
                 let is_there = stored.is_ok_and(|stored| stored == Some(content.into()));
@@ -320,8 +322,9 @@ impl Store {
         deleted.map_err(|source| self.request_error(&format!("delete in {directory}"), source))
     }
 
-    /// Retries a request until it succeeds, fails permanently, or times out. `lacks` is given for a
-    /// request that needs an optional feature, and says whether this service is known to lack it.
+    /// Retries a request until it succeeds, fails permanently, or times out. If the request uses an
+    /// optional feature of the service, the flag `lacks` remembers whether the service lacks that
+    /// feature.
     async fn retry<T, F>(
         &self,
         what: &str,
@@ -351,7 +354,8 @@ impl Store {
         }
     }
 
-    /// Makes a request once, and again in its basic form if the service does not understand it.
+    /// Sends a request once. If the service refuses it, sends it again without optional features
+    /// (checksums, bulk deletes).
     async fn attempt_request<T, F>(
         &self,
         lacks: Option<&AtomicBool>,

@@ -31,7 +31,7 @@ pub fn scheduled_name(time: Millis) -> String {
 }
 
 /// When the scheduled backup with this name was begun. `None` if the name does not say it.
-pub(crate) fn scheduled_time(name: &str) -> Option<Millis> {
+pub(crate) fn scheduled_backup_time(name: &str) -> Option<Millis> {
     let text = name.strip_prefix(SCHEDULED_BACKUP_PREFIX)?;
     let part = |from: usize, to: usize| text.get(from..to);
     let (year, month, day_and_hour) = (part(0, 4)?, part(4, 6)?, part(6, 11)?);
@@ -47,8 +47,8 @@ mod tests {
     fn the_name_of_a_scheduled_backup_says_when_it_began() {
         let (name, time) = ("scheduled-20231114T221320Z", Millis(1_700_000_000_000));
         assert_eq!(scheduled_name(time), name);
-        assert_eq!(scheduled_time(name), Some(time));
-        assert_eq!(scheduled_time("scheduled-1"), None);
+        assert_eq!(scheduled_backup_time(name), Some(time));
+        assert_eq!(scheduled_backup_time("scheduled-1"), None);
     }
 
     #[test]

@@ -13,22 +13,23 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_consensus::{ExportVerifier, RowStreamBookmark, RowsSummary};
 use holdfast_markers::{crash_point, planted, reached, unlucky};
 
-use crate::format::{Format, PARTS_AT_ONCE};
+use crate::format::{Format, CONCURRENT_PARTS_MAX};
 use crate::key::{Cipher, Key};
-use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, random_number};
+use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, random_json_safe_u64};
 use crate::place::PROGRESS_FILE;
 use crate::progress::Progress;
 use crate::reservation::Reservation;
 use crate::workers::Workers;
 use crate::{BackupError, frames};
 
-/// A file ends once it has an eighth of the size of those before it, within these limits. So a
-/// small backup also loses only a small part if it is interrupted.
+/// The minimum and maximum size of a backup file. Within this range, a file ends at an eighth of
+/// the total size of the files before it. So even a small backup loses only a small part if it is
+/// interrupted.
 const FILE_BYTES_RANGE: (u64, u64) = (64 << 10, 16 << 20);
 /// Number of files that are stored at the same time.
-const FILES_AT_ONCE: usize = 4;
-/// The progress file is rewritten once at least 1 in this many files is new. It lists all files, so
-/// rewriting it after each one would be expensive.
+const CONCURRENT_FILE_WRITES: usize = 4;
+/// The progress file is rewritten once the new files make up `1 / PROGRESS_SAVE_DIVISOR` of all
+/// files. It lists all files, so rewriting it after each one would be expensive.
 const PROGRESS_SAVE_DIVISOR: usize = 100;
 
 /// The source node's description of the state that it sends for a backup.
@@ -58,8 +59,8 @@ pub struct Source {
     pub disk_bytes: u64,
     /// See [`ShardCopy::root_key`].
     pub root_key: Option<String>,
-    /// The name under which the node keeps the state. `None`: it does not, so the backup cannot be
-    /// continued.
+    /// The name of the snapshot that the node keeps for this backup. `None`: it keeps none, so the
+    /// backup cannot be resumed.
     pub kept_state: Option<String>,
 }
 
@@ -146,8 +147,8 @@ impl<'r> Writer<'r> {
     }
 
     /// Stores the chunks after the [bookmark](Progress::bookmark), and then the manifest, which
-    /// completes the backup. If the stream fails, this can be called again with the rest of a state
-    /// that the progress [is of](Progress::is_of).
+    /// completes the backup. If the stream fails, call this again with the remaining chunks of the
+    /// same snapshot (see [`Progress::is_of`]).
     ///
     /// # Errors
     /// Also if the node has not sent the whole state.
@@ -172,7 +173,7 @@ impl<'r> Writer<'r> {
                 Ok::<_, E>(Piece { content, end })
             }
         });
-        let mut stored = stored.buffered(FILES_AT_ONCE).boxed();
+        let mut stored = stored.buffered(CONCURRENT_FILE_WRITES).boxed();
         loop {
             let file = stored.next().await.expect("the last file ends the loop")?;
             match file.end {
@@ -194,7 +195,7 @@ impl<'r> Writer<'r> {
     /// Stores the progress.
     async fn save_progress(&self) -> Result<(), BackupError> {
         let Reservation { place, name, .. } = self.reserved;
-        self.reserved.check().await?;
+        self.reserved.require_not_taken_over().await?;
         let (progress, key) = (self.progress.clone(), self.key.clone());
         let content = place.workers.run(move || progress.encode(key.as_ref())).await;
         // If this write fails, a resumed backup merely continues from an earlier file.
@@ -203,22 +204,22 @@ impl<'r> Writer<'r> {
         Ok(())
     }
 
-    /// Stores the manifest. The last file is never part of the progress, because nothing may follow
-    /// it.
+    /// Adds the file `last` to the manifest, and stores the manifest. The saved progress never
+    /// includes the last file, because a resumed backup must not append files after it.
     async fn write_manifest(&self, last: StoredFile, summary: RowsSummary) -> Result<Manifest, BackupError> {
         let Reservation { place, name, .. } = self.reserved;
         let mut manifest = self.progress.manifest.clone();
         let shard = &mut manifest.shards[0];
         shard.files.push(last);
         (shard.rows, shard.rows_digest) = (summary.rows, hex::encode(summary.digest));
-        self.reserved.check().await?;
-        if let Some(file) = place.missing_file(&manifest).await {
+        self.reserved.require_not_taken_over().await?;
+        if let Some(file) = place.find_missing_file(&manifest).await {
             return Err(BackupError::Damaged {
                 name: name.clone(),
                 what: format!("{file} was deleted while the backup was being written"),
             });
         }
-        place.complete(&manifest).await?;
+        place.store_manifest(&manifest).await?;
         if self.progress.kept_state().is_some() {
             // The credentials may not allow deleting. The progress file is then deleted with the
             // backup.
@@ -278,7 +279,7 @@ fn compress_chunks<'s, E: Send + 's>(
         let content = workers.run(move || format.pack(content)).await;
         Ok(Piece { content, end })
     };
-    chunks.map(pack).buffered(PARTS_AT_ONCE).boxed()
+    chunks.map(pack).buffered(CONCURRENT_PARTS_MAX).boxed()
 }
 
 /// Batches chunks into files. `bytes` is the size of the files before them.
@@ -307,7 +308,7 @@ async fn store_file(
     chunks: Vec<Bytes>,
 ) -> Result<StoredFile, BackupError> {
     let name = reserved.file_name(number);
-    let nonce = (cipher.is_some() && format != Format::Plain).then(random_number);
+    let nonce = (cipher.is_some() && format != Format::Plain).then(random_json_safe_u64);
     let seal = move || {
         let mut content = frames::join_parts(&chunks);
         drop(chunks);

@@ -14,7 +14,8 @@ use crate::{Error, ErrorKind};
 
 /// The time between two acknowledgements.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(3);
-/// The timeout of one acknowledgement. The last acknowledgement delays the end of the command.
+/// The timeout of one acknowledgement. It is short, because the command waits for the last
+/// acknowledgement before it exits.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends the acknowledgements of one change feed consumer.
@@ -32,9 +33,9 @@ pub struct Acknowledger {
 }
 
 impl Acknowledger {
-    /// Registers the consumer in this realm (`realms/{realm}`). Also returns what the cluster knows
-    /// of it, or `None` if the cluster is too old to register consumers. It is then registered by
-    /// its first acknowledgement after an upgrade.
+    /// Registers the consumer in this realm (`realms/{realm}`). Also returns the cluster's record
+    /// of the consumer, or `None` if the cluster is too old to register consumers. In that case,
+    /// the first acknowledgement after an upgrade registers the consumer.
     ///
     /// # Errors
     /// If the cluster refuses, or does not answer within the deadline of `call`.

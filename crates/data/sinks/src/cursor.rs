@@ -21,7 +21,7 @@ const SNAPSHOT_PREFIX: &str = "\nsnapshot ";
 pub struct Position {
     /// The change feed's cursor, as the cluster sent it.
     pub cursor: Vec<u8>,
-    /// The name of the snapshot that the cursor is in.
+    /// The name of the snapshot, if the cursor points into one that is not yet complete.
     pub snapshot: Option<String>,
 }
 
@@ -35,13 +35,13 @@ pub struct CursorFile {
 impl CursorFile {
     /// Locks the file for a command that writes changes to `output`.
     pub fn open(path: &Path, output: Option<&Path>) -> Result<Self, Error> {
-        if output.is_some_and(|output| is_output_file(path, output)) {
+        if output.is_some_and(|output| is_same_file_as_output(path, output)) {
             let why = format!("{} cannot have both the changes and the cursor", path.display());
             return Err(Error::invalid(why).hint("name another file with --cursor-file"));
         }
         let locked = beside(path, ".lock");
         let file = files::open(&locked).map_err(|error| Error::io(locked.display(), &error))?;
-        lock(&file, path)?;
+        lock_exclusively(&file, path)?;
         Ok(CursorFile {
             path: path.to_owned(),
             _lock: file,
@@ -81,9 +81,9 @@ impl CursorFile {
     }
 }
 
-/// Locks an open file until it is closed. `path` is for the message. Some network file systems have
-/// no locks, and then two commands can still write to one file.
-pub(crate) fn lock(file: &File, path: &Path) -> Result<(), Error> {
+/// Locks an open file until it is closed. `path` is used in the error message. On a network file
+/// system without locks this does nothing, so two commands can still write to one file.
+pub(crate) fn lock_exclusively(file: &File, path: &Path) -> Result<(), Error> {
     match file.try_lock() {
         Err(TryLockError::WouldBlock) => {
             let why = format!("{} is in use by another `holdfast watch`", path.display());
@@ -93,8 +93,8 @@ pub(crate) fn lock(file: &File, path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Whether the cursor and the changes would be in one file, which need not exist yet.
-fn is_output_file(path: &Path, output: &Path) -> bool {
+/// Whether the cursor file and the output are the same file. The file need not exist yet.
+fn is_same_file_as_output(path: &Path, output: &Path) -> bool {
     let is_same_path = || Some(absolute(path).ok()? == absolute(output).ok()?);
     is_same_file(path, output) || is_same_path() == Some(true)
 }

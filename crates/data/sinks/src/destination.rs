@@ -34,11 +34,12 @@ pub struct Options<'a> {
     pub states: &'a [v1::AccountState],
     /// Whether the change feed is filtered, so that it has only some of the changes.
     pub is_filtered: bool,
-    /// Whether an earlier run has stored a cursor. It may have written the next changes already.
+    /// Whether an earlier run has stored a cursor. That run may already have written changes after
+    /// the cursor.
     pub is_continued: bool,
     /// The timeout for the first connection. Later, a sink waits until its server works again.
     pub connect_timeout: Duration,
-    /// Gets the messages about outages.
+    /// Receives the messages that tell the user about outages.
     pub notify: Notify,
 }
 
@@ -72,7 +73,8 @@ impl Destination {
         })
     }
 
-    /// Whether this is a table, which holds all accounts and its own position.
+    /// Whether the destination is a PostgreSQL table, which holds a copy of all accounts and stores
+    /// its own cursor.
     pub fn is_table(&self) -> bool {
         self.server == ServerKind::Postgres
     }

@@ -6,10 +6,11 @@ use serde::Serialize;
 
 use crate::{Error, ErrorKind};
 
-/// How the line of a change begins, in each form.
+/// The text that a change's line begins with, for each [`ChangeFormat`].
 pub(crate) const CHANGE_LINE_PREFIXES: [&[u8]; 2] = [b"{\"account_id\":", b"{\"specversion\":"];
 
-/// Form of a change. Its number is part of the ids of NATS messages, so it must not change.
+/// The output format of a change. Each variant's number is part of NATS message IDs, so it must not
+/// change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeFormat {
     /// A JSON object.

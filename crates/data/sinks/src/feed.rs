@@ -10,31 +10,32 @@ use tonic::Code;
 
 use crate::sink::{Batch, Notify};
 
-/// Maximum number of the cluster's messages in the queue, and in one batch. Each has about 256 KiB
-/// at most.
+/// The maximum number of change feed messages in the queue, and in one batch. Each message has at
+/// most about 256 KiB.
 const QUEUED_MESSAGES_MAX: usize = 16;
 
 /// A change stream that a background task reads ahead.
-pub(crate) struct Feed {
+pub(crate) struct ReadAheadFeed {
     messages: mpsc::Receiver<v1::WatchAccountsResponse>,
     /// The reading task. It returns the error that ended the stream.
     reader: JoinHandle<Option<ClientError>>,
     snapshot: String,
 }
 
-impl Feed {
-    /// Starts to read `stream`. `snapshot` names the snapshot that it may begin with.
+impl ReadAheadFeed {
+    /// Starts reading `stream` in the background. `snapshot` is the name for the initial snapshot,
+    /// if the stream begins with one.
     pub(crate) fn start(stream: Watch, snapshot: String, notify: Notify) -> Self {
         let (sender, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
-        Feed {
+        ReadAheadFeed {
             messages,
             reader: tokio::spawn(read_stream(stream, sender, notify)),
             snapshot,
         }
     }
 
-    /// Waits for the next message, and returns it together with those after it that have arrived.
-    /// An error follows after all messages before it.
+    /// Waits for the next message, and returns it in one batch with all others that have arrived.
+    /// An error is returned only after all messages that preceded it.
     pub(crate) async fn next(&mut self) -> Result<Batch, ClientError> {
         let mut messages = Vec::new();
         if self.messages.recv_many(&mut messages, QUEUED_MESSAGES_MAX).await == 0 {

@@ -6,7 +6,7 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 use crate::acknowledge::Acknowledger;
 use crate::cursor::CursorFile;
 use crate::encoding::new_unique_name;
-use crate::feed::Feed;
+use crate::feed::ReadAheadFeed;
 use crate::sink::{Notify, RefusedCursor, Sink, Written};
 use crate::{Error, ErrorKind};
 
@@ -67,7 +67,7 @@ async fn copy_changes(
         request.start = sink.start().or(request.start);
         let opened = client.watch_accounts(request.clone(), call).await;
         let stream = opened.map_err(|error| with_cursor_hint(error, sink))?;
-        let mut feed = Feed::start(stream, snapshot.clone(), notify);
+        let mut feed = ReadAheadFeed::start(stream, snapshot.clone(), notify);
         loop {
             let batch = feed.next().await.map_err(|error| with_cursor_hint(error, sink))?;
             let (cursor, is_in_snapshot) = (batch.cursor.clone(), batch.is_in_snapshot);

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use holdfast_formats::files;
 use serde::de::IgnoredAny;
 
-use crate::cursor::lock;
+use crate::cursor::lock_exclusively;
 use crate::encoding::{CHANGE_LINE_PREFIXES, ChangeFormat};
 use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
@@ -45,7 +45,7 @@ impl Lines {
     /// Opens a file to append to it, and locks it. `None` or `-`: standard output.
     pub fn open(path: Option<&Path>, format: ChangeFormat, notify: Notify) -> Result<Self, Error> {
         let path = path.unwrap_or(Path::new("/dev/stdout"));
-        let (file, kind) = open(path)?;
+        let (file, kind) = open_output(path)?;
         Ok(Lines {
             path: path.to_owned(),
             file: Arc::new(file),
@@ -101,7 +101,7 @@ impl Lines {
         written.await.unwrap_or_else(|ended| Err(io::Error::other(ended)))
     }
 
-    /// Reopens the file if it was moved, replaced or deleted. Returns whether it did.
+    /// Reopens the output file if it was moved, replaced or deleted. Returns whether it did.
     fn reopen_if_gone(&mut self) -> Result<bool, Error> {
         let path = self.path.display();
         let open = self.file.metadata().map_err(|error| Error::io(&path, &error))?;
@@ -133,7 +133,7 @@ impl Sink for Lines {
 }
 
 /// Opens the output with this name, so that lines can be appended.
-fn open(path: &Path) -> Result<(File, OutputKind), Error> {
+fn open_output(path: &Path) -> Result<(File, OutputKind), Error> {
     let failed = |error: io::Error| Error::io(path.display(), &error);
     if let Some(stream) = files::output_stream(path).map_err(failed)? {
         return detect_output_kind(stream).map_err(failed);
@@ -149,7 +149,7 @@ fn open(path: &Path) -> Result<(File, OutputKind), Error> {
         }
         _ => {
             let mut file = files::open(path).map_err(failed)?;
-            lock(&file, path)?;
+            lock_exclusively(&file, path)?;
             repair_last_line(&mut file).map_err(failed)?;
             // Sync the directory, so that a new file survives a power cut, as the cursor does. Skip
             // that if the directory cannot be opened.
@@ -174,8 +174,9 @@ fn detect_output_kind(file: File) -> io::Result<(File, OutputKind)> {
     Ok((file, kind))
 }
 
-/// Prepares a file for further lines. If an earlier run was killed while it wrote, the file ends
-/// with a part of a change, which is removed. Any other last line is kept, also a whole change.
+/// Prepares a file for appending lines. If an earlier run was killed in the middle of a write,
+/// removes the partial change at the end. Any other last line is kept, including a complete change
+/// without a line break.
 fn repair_last_line(file: &mut File) -> io::Result<()> {
     let last = last_line_offset(file)?;
     file.seek(SeekFrom::Start(last))?;

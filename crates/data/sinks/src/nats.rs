@@ -37,7 +37,7 @@ use crate::sink::{Batch, Notify, Sink, Written};
 use crate::{Error, ErrorKind};
 
 /// Maximum number of changes that await their acknowledgement.
-const UNACKNOWLEDGED_MAX: usize = 256;
+const UNACKNOWLEDGED_CHANGES_MAX: usize = 256;
 
 /// The last error that the server sent, such as a missing permission. Without it, the publisher
 /// would only know that the server did not answer.
@@ -55,7 +55,7 @@ pub(crate) struct Nats {
     report: LastServerError,
     outage: Outage,
     notify: Notify,
-    /// Whether an earlier run may have published the next changes before it was killed.
+    /// Whether an earlier run may already have published the upcoming changes before it was killed.
     may_repeat: bool,
     /// Whether the user was told that another command has published the same changes.
     has_reported_duplicates: bool,
@@ -64,8 +64,8 @@ pub(crate) struct Nats {
 /// A change that JetStream has not acknowledged yet.
 struct PendingChange {
     item: OutgoingChange,
-    /// The suffix of the message id. It is set only if the server took the message for a duplicate
-    /// of one that the stream no longer has.
+    /// A suffix that makes the message ID new. It is set only if the server dropped the message as
+    /// a duplicate, although the stream no longer has the original.
     id_suffix: String,
     /// Whether the message may have been stored although no acknowledgement has come.
     may_be_stored: bool,
@@ -157,7 +157,7 @@ impl Nats {
                     continue;
                 }
                 Ok(_) => change.id_suffix = format!("@{}", new_unique_name()),
-                Err(error) if is_too_large(&error) => self.omit_account(&mut change.item, &error)?,
+                Err(error) if is_too_large(&error) => self.omit_oversized_account(&mut change.item, &error)?,
                 Err(error) if is_permanent_error(&error) => {
                     let why = format!("{}: the stream refuses changes: {error}", self.name);
                     return Err(Error::invalid(why).hint("check the settings of the stream"));
@@ -190,7 +190,7 @@ impl Nats {
         let stream =
             stream.map_err(|error| Error::new(ErrorKind::Internal, format!("{}: {error}", self.name)))?;
         loop {
-            match erase::erase_history(&stream, &purge).await {
+            match erase::delete_messages_before_purge(&stream, &purge).await {
                 Ok(()) => return Ok(()),
                 Err(AttemptError::Passing(why)) => self.wait_for_reconnect(&why).await?,
                 Err(AttemptError::Lasting(error)) => {
@@ -239,8 +239,9 @@ impl Nats {
         has
     }
 
-    /// Removes the account from a change that is too large for NATS, so later changes can follow.
-    fn omit_account(&self, item: &mut OutgoingChange, error: &PublishError) -> Result<(), Error> {
+    /// Removes the account data from a change that is too large for NATS, so that the change does
+    /// not block later ones.
+    fn omit_oversized_account(&self, item: &mut OutgoingChange, error: &PublishError) -> Result<(), Error> {
         let advice = "raise max_payload of the NATS server, or max_msg_size of the stream";
         let why = format!(
             "{}: a change of {} is too large: {error}",
@@ -285,7 +286,7 @@ impl Nats {
 #[async_trait]
 impl Sink for Nats {
     async fn write(&mut self, batch: Batch) -> Result<Written, Error> {
-        for group in split_into_groups(batch.changes) {
+        for group in split_by_distinct_accounts(batch.changes) {
             let unsent = |change: v1::AccountChange| PendingChange {
                 item: change.into(),
                 id_suffix: String::new(),
@@ -321,13 +322,13 @@ fn is_permanent_error(error: &PublishError) -> bool {
 
 /// Splits changes into groups, in the same order. No group has two changes of the same account. So
 /// an account's changes are stored in order, even if some messages of a group must be sent again.
-fn split_into_groups(changes: Vec<v1::AccountChange>) -> Vec<Vec<v1::AccountChange>> {
+fn split_by_distinct_accounts(changes: Vec<v1::AccountChange>) -> Vec<Vec<v1::AccountChange>> {
     let mut groups: Vec<Vec<v1::AccountChange>> = Vec::new();
     let mut accounts = BTreeSet::new();
     for change in changes {
         let is_new = accounts.insert(change.name.clone());
         match groups.last_mut() {
-            Some(group) if is_new && group.len() < UNACKNOWLEDGED_MAX => group.push(change),
+            Some(group) if is_new && group.len() < UNACKNOWLEDGED_CHANGES_MAX => group.push(change),
             _ => {
                 accounts = BTreeSet::from([change.name.clone()]);
                 groups.push(vec![change]);
@@ -368,16 +369,16 @@ mod tests {
             ..v1::AccountChange::default()
         };
         let names = ["a", "b", "a", "a", "c", "b"];
-        let found: Vec<Vec<String>> = split_into_groups(names.map(change).into())
+        let found: Vec<Vec<String>> = split_by_distinct_accounts(names.map(change).into())
             .into_iter()
             .map(|group| group.into_iter().map(|change| change.name).collect())
             .collect();
         assert_eq!(found, [vec!["a", "b"], vec!["a"], vec!["a", "c", "b"]]);
 
         let many = (0..600).map(|number| change(&number.to_string())).collect();
-        let sizes: Vec<usize> = split_into_groups(many).iter().map(Vec::len).collect();
+        let sizes: Vec<usize> = split_by_distinct_accounts(many).iter().map(Vec::len).collect();
         assert_eq!(sizes, [256, 256, 88]);
-        assert!(split_into_groups(Vec::new()).is_empty());
+        assert!(split_by_distinct_accounts(Vec::new()).is_empty());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::{Error, ErrorKind};
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Time between two messages about the same outage.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
+const OUTAGE_REMINDER_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Why an attempt failed.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Outage {
     pub async fn wait(&mut self, why: &str) {
         if self
             .reported
-            .is_none_or(|reported| reported.elapsed() >= REMINDER_INTERVAL)
+            .is_none_or(|reported| reported.elapsed() >= OUTAGE_REMINDER_INTERVAL)
         {
             (self.notify)(&format!("{why}; trying again"));
             self.reported = Some(Instant::now());

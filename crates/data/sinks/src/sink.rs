@@ -13,9 +13,9 @@ pub type Notify = fn(&str);
 /// An open destination of changes.
 #[async_trait]
 pub trait Sink: Send {
-    /// Writes the changes, those of each account in their order. [`Written::Stored`] promises that
-    /// they survive the end of this process, because the cursor is then moved past them. Waits as
-    /// long as the destination is unavailable.
+    /// Writes the changes, keeping the order of each account's changes. [`Written::Stored`]
+    /// promises that they survive the end of this process, because the cursor then moves past them.
+    /// Waits as long as the destination is unavailable.
     ///
     /// # Errors
     /// Only if a person must act. Some of the changes may have been written.
@@ -44,7 +44,8 @@ pub struct Batch {
     pub changes: Vec<v1::AccountChange>,
     /// The position after these changes.
     pub cursor: Vec<u8>,
-    /// Whether the batch is part of the feed's initial snapshot, and more accounts of it follow.
+    /// Whether the batch is part of the feed's initial snapshot, and more accounts of that snapshot
+    /// follow.
     pub is_in_snapshot: bool,
     /// All changes before this time have been delivered. `None` during a snapshot.
     pub complete_time: Option<prost_types::Timestamp>,

@@ -60,7 +60,7 @@ impl Archive {
         let manifest = choose_backup(&backups, &id, time).await?;
         let mut archive = Archive {
             reader: Reader::new(&backups.place, &manifest, &backups.keys)?,
-            log: await_log(&backups, &manifest, present.index).await?,
+            log: await_archived_log(&backups, &manifest, present.index).await?,
             realm: present.realm,
             meta: Rows::default(),
             files_read: 0,
@@ -80,8 +80,8 @@ impl Archive {
         Ok(found.corrections)
     }
 
-    /// Calls `take` for each row of the full backup whose family and key prefix are in `heads`,
-    /// which must be sorted.
+    /// Calls `take` for each row of the full backup whose column family and key prefix are in
+    /// `heads`. `heads` must be sorted.
     pub(crate) async fn scan_backup(
         &mut self,
         heads: &[KeyPrefix],
@@ -121,7 +121,7 @@ impl Archive {
                 }
                 index += 1;
                 let Some(command) = command else { continue };
-                apply(&mut state, &mut tables, index, &without_guards(command)).map_err(
+                apply(&mut state, &mut tables, index, &without_test_checks(command)).map_err(
                     |error| match error {
                         ApplyError::Tables(error) => error,
                         other => Error::damaged(other),
@@ -159,7 +159,7 @@ impl Archive {
 
 /// Removes the consistency checks that test builds attach to a command, because the replay lacks
 /// the rows that they compare.
-fn without_guards(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
+fn without_test_checks(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
     if let holdfast_machine::Body::Sequenced(sequenced) = &mut command.body {
         sequenced.evaluated.clear();
     }
@@ -237,7 +237,7 @@ async fn choose_backup(backups: &Backups, cluster: &str, time: Option<Millis>) -
 }
 
 /// Waits until the archived log reaches `index`, and returns the log files that follow the backup.
-async fn await_log(backups: &Backups, manifest: &Manifest, index: u64) -> Result<Vec<LogFile>, Error> {
+async fn await_archived_log(backups: &Backups, manifest: &Manifest, index: u64) -> Result<Vec<LogFile>, Error> {
     let archive = LogArchive::new(&backups.place, &manifest.cluster_id);
     let (start, began) = (manifest.shard()?.log_index, Instant::now());
     let mut files = archive.files().await?;

@@ -32,7 +32,7 @@ pub(crate) type AtomicGroups = BTreeMap<u64, AtomicGroup>;
 
 /// Builds the atomic groups. Accounts whose changes must be reverted together must all be in
 /// `plans`.
-pub(crate) fn build(plans: &mut [Plan]) -> AtomicGroups {
+pub(crate) fn build_atomic_groups(plans: &mut [Plan]) -> AtomicGroups {
     let (mut sets, mut first, mut count) = (DisjointSets::default(), HashMap::new(), 0);
     for plan in plans.iter_mut() {
         for change in &mut plan.edit.changes {
@@ -64,7 +64,7 @@ pub(crate) fn build(plans: &mut [Plan]) -> AtomicGroups {
     let mut numbers = (0..).map(|tied_set| sets.root(tied_set));
     for (at, plan) in plans.iter_mut().enumerate() {
         for (tied_set, number) in std::mem::take(&mut plan.tied_sets).into_iter().zip(&mut numbers) {
-            // An atomic group without changes has been reverted completely already.
+            // Skip an atomic group without changes: it has already been reverted completely.
             let Some(atomic_group) = atomic_groups.get_mut(&number) else {
                 continue;
             };
@@ -89,8 +89,8 @@ fn are_same_field_steps(one: &Change, next: &Change) -> bool {
     one.atomic_group.is_some() && next.atomic_group.is_some() && one.field == next.field
 }
 
-/// Drops chains of atomic groups that leave every field with its original value. Such chains occur
-/// if the selected job includes an earlier undo.
+/// Drops each sequence of atomic groups whose combined effect leaves every field unchanged. Such
+/// sequences occur if the selected job includes an earlier undo.
 fn drop_no_op_chains(plans: &mut [Plan], mut chains: DisjointSets) {
     let mut needed = Vec::new();
     for steps in plans

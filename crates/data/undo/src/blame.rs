@@ -23,7 +23,7 @@ use crate::ties::{RevertDependencies, Tie};
 use crate::timeline::{Entry, Timeline};
 use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
-const EXPIRED_CONFLICT: Conflict = Conflict::NotAtomic("a transaction has used an expiry that has passed");
+const EXPIRED_ITEM_CONFLICT: Conflict = Conflict::NotAtomic("a transaction has used an expiry that has passed");
 
 /// The changes that an undo plans for an account, and the archived state that they are based on.
 pub(crate) struct Plan {
@@ -47,8 +47,8 @@ pub(crate) struct TiedChanges {
     pub(crate) index: u64,
     pub(crate) ties: Vec<Tie>,
     pub(crate) conflict: Option<Conflict>,
-    /// The changed fields. Once the [`Plan`] is built, only the fields that need no revert remain,
-    /// because they already have their previous value again.
+    /// The changed fields. Once the [`Plan`] is built, this lists only the fields that already have
+    /// their previous value again, and so need no revert.
     pub(crate) fields: Vec<Field>,
 }
 
@@ -56,8 +56,8 @@ pub(crate) struct TiedChanges {
 struct FieldStep {
     before: Option<Value>,
     index: u64,
-    /// The index of the [`TiedChanges`] that this change must be reverted with. `None`: the step
-    /// stands for one or more consecutive changes that can be reverted on their own.
+    /// The index of the [`TiedChanges`] that this change must be reverted with. `None`: this step
+    /// covers one or more consecutive changes that can be reverted on their own.
     tied_set: Option<usize>,
 }
 
@@ -80,7 +80,8 @@ pub(crate) struct JobChangeTracker<'b> {
     /// the job had set.
     reverted_job_values: BTreeMap<Field, Option<Value>>,
     pub(crate) tied_sets: Vec<TiedChanges>,
-    /// The fields that belong to any [`TiedChanges`].
+    /// The fields with a change that must be reverted together with other changes (see
+    /// [`TiedChanges`]).
     tied: BTreeSet<Field>,
     /// Items that have expired, so that a transaction which changed them cannot be reverted. No
     /// other change of these items may be reverted either.
@@ -91,7 +92,7 @@ pub(crate) struct JobChangeTracker<'b> {
     is_used: bool,
 }
 
-pub(crate) fn plan_account(
+pub(crate) fn plan_account_undo(
     mut timeline: Timeline<'_>,
     job: &Job,
     survey: &JobScan,
@@ -130,7 +131,7 @@ pub(crate) fn plan_account(
         ..Edit::default()
     };
     let has_held = blame.marks.contains_key(&Field::Other("legal_holds".into()));
-    edit.changes = blame.revert_changes(timeline.fields);
+    edit.changes = blame.build_reverting_changes(timeline.fields);
     if blame.is_new && account.delete_time.is_none() {
         edit.changes
             .push(Change::planned(Field::Deletion, None, Some(Value::Pending)));
@@ -163,7 +164,8 @@ pub(crate) fn plan_account(
     })
 }
 
-/// Whether an event belongs to the job and can be reverted. Merges cannot.
+/// Whether an event belongs to the job and can be reverted. A merge or an unmerge cannot be
+/// reverted.
 pub(crate) fn is_job_event(job: &Job, event: &Event) -> bool {
     job.matches(event) && !is_merge(event)
 }
@@ -258,10 +260,10 @@ impl<'b> JobChangeTracker<'b> {
     }
 
     /// Returns the changes that revert the job, newest first. `fields` holds the current values.
-    pub(crate) fn revert_changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
+    pub(crate) fn build_reverting_changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
         let mut changes = Vec::new();
         for (field, FieldHistory { steps, conflict }) in std::mem::take(&mut self.marks) {
-            let conflict = conflict.or(self.expired_items.contains(&field).then_some(EXPIRED_CONFLICT));
+            let conflict = conflict.or(self.expired_items.contains(&field).then_some(EXPIRED_ITEM_CONFLICT));
             let has_ties = steps.iter().any(|step| step.tied_set.is_some());
             // The undo deletes an account that the job created, so its fields need no revert,
             // except those that must be reverted together with other changes.
@@ -308,10 +310,10 @@ impl<'b> JobChangeTracker<'b> {
 
     /// Records which changes of `own`, the job's events in `entry`, must be reverted together.
     /// Returns the index of the new [`TiedChanges`], or `None` if each can be reverted on its own.
-    fn record_tied_set(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
+    fn record_tied_changes(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
         let (mut tied_set, mut tying, mut is_mixed) = (TiedChanges::default(), Vec::new(), false);
         for event in own {
-            let Some((tie, conflict)) = self.ties.request_tie(event) else {
+            let Some((tie, conflict)) = self.ties.atomic_request_of(event) else {
                 continue;
             };
             tied_set.ties.push(tie);
@@ -326,7 +328,7 @@ impl<'b> JobChangeTracker<'b> {
             .iter()
             .filter(|change| any_event_touches(own, &change.field))
         {
-            let handovers = self.ties.handover_ties(self.realm, entry.index, change, self.now);
+            let handovers = self.ties.ownership_transfer_ties(self.realm, entry.index, change, self.now);
             let [from, to] = self.unexpired_values(change);
             if (any_event_touches(&tying, &change.field) || !handovers.is_empty()) && !is_same_value(from, to)
             {
@@ -342,7 +344,7 @@ impl<'b> JobChangeTracker<'b> {
                 && values.any(|one| matches!(one, Value::Item(_)) && !one.is_unexpired(self.now))
             {
                 self.expired_items.insert(change.field.clone());
-                tied_set.conflict.get_or_insert(EXPIRED_CONFLICT);
+                tied_set.conflict.get_or_insert(EXPIRED_ITEM_CONFLICT);
             }
             tied_set.ties.extend(handovers);
         }
@@ -371,7 +373,7 @@ impl<'b> JobChangeTracker<'b> {
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
         let tied_sets: Vec<usize> = split_independent_events(&own)
             .iter()
-            .filter_map(|own| self.record_tied_set(entry, own, &others))
+            .filter_map(|own| self.record_tied_changes(entry, own, &others))
             .collect();
         // An event without a request ID is an automatic expiry. It is a consequence of the job's
         // own change, so it is not a conflict.
@@ -397,9 +399,9 @@ impl<'b> JobChangeTracker<'b> {
         for event in entry.events.iter().filter(|event| is_merge(event)) {
             self.add_merge(event);
         }
-        // Count the changes that revert part of an atomic group. They come from an earlier,
-        // interrupted undo, so they do not show that a user is using an account that the job
-        // created.
+        // Count the changes in this entry that revert part of an atomic group. They come from an
+        // earlier, interrupted undo, so they are no sign that someone is using an account that the
+        // job created.
         let mut unwound = 0;
         for change in &entry.changes {
             let has_expired = change.to.is_none()
@@ -479,8 +481,8 @@ impl<'b> JobChangeTracker<'b> {
 
     fn add_job_change(&mut self, change: &Change, entry: &Entry, tied_set: Option<usize>) {
         let [from, to] = self.unexpired_values(change);
-        // The item's previous value has expired by now, so a revert would delete the item. But the
-        // item is part of an earlier transaction, which may not be revertible, so leave it.
+        // Do not revert this item. Its previous value has expired, so a revert would delete it. But
+        // the item is part of an earlier transaction, which may not be revertible.
         if matches!(change.from, Some(Value::Item(_))) && from.is_none() && self.tied.contains(&change.field)
         {
             self.expired_items.insert(change.field.clone());

@@ -14,8 +14,8 @@ pub struct Edit {
     pub changes: Vec<Change>,
     /// Whether an undo ends the account's sessions.
     pub ends_sessions: bool,
-    /// Whether someone else added an identifier or a credential after the job had added one. It may
-    /// be an attacker's.
+    /// Whether someone else added an identifier or a credential after the job had added one. That
+    /// later login method may be an attacker's.
     pub(crate) has_later_login_method: bool,
     /// The revision that the account must have when the edit is written.
     pub(crate) revision: u64,

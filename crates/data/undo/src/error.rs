@@ -47,7 +47,7 @@ impl Error {
         Error::Row(EngineError::Damaged { message })
     }
 
-    pub(crate) fn diverged_history() -> Self {
+    pub(crate) fn diverged_history_error() -> Self {
         Error::NotCovered("the backup location has the history of another cluster with the same id".into())
     }
 }

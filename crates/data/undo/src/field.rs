@@ -177,7 +177,7 @@ pub(crate) fn restriction_end(restriction: &v1::Restriction) -> (i64, i32) {
         .map_or((i64::MAX, 0), |end| (end.seconds, end.nanos))
 }
 
-/// Whether two values differ at most in times, revisions and ids.
+/// Whether two values are equal, ignoring timestamps, revisions and IDs.
 pub(crate) fn is_same_value(one: Option<&Value>, other: Option<&Value>) -> bool {
     match (
         one.map(Value::normalized_for_comparison),

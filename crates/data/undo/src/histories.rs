@@ -18,8 +18,8 @@ use crate::survey::{JobScan, WantedRows, decode_new_event};
 const VERSION_OVERHEAD_BYTES: usize = 256;
 /// The length of an account key's prefix, before the account ID.
 const KEY_PREFIX_BYTES: usize = 8;
-/// Accounts that are reverted together are keyed by this prefix, their group's number and the
-/// account's key. No account key starts with these bytes, so groups sort last.
+/// The prefix of the in-memory keys of accounts that are reverted together. The group's number and
+/// the account's key follow it. No account key starts with these bytes, so groups sort last.
 const GROUP_PREFIX: [u8; 4] = [u8::MAX; 4];
 const GROUP_KEY_BYTES: usize = GROUP_PREFIX.len() + size_of::<u64>();
 /// The pseudo log index of the row versions from before the job.
@@ -27,7 +27,7 @@ pub(crate) const PRE_JOB_LOG_INDEX: u64 = 0;
 
 /// The kinds of an account's rows, in the order in which the rows of one entry are read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum RowPart {
+pub(crate) enum AccountRowKind {
     /// An event, with its position in the entry.
     Event(usize),
     Account,
@@ -43,11 +43,11 @@ pub(crate) enum RowPart {
 }
 
 /// The versions of one account's rows: log index, row, and stored value.
-pub(crate) type RowHistory = Vec<(u64, RowPart, Option<Bytes>)>;
+pub(crate) type RowHistory = Vec<(u64, AccountRowKind, Option<Bytes>)>;
 
 #[derive(Default)]
 pub(crate) struct RowHistories {
-    versions: BTreeMap<(Vec<u8>, u64, RowPart), Option<Bytes>>,
+    versions: BTreeMap<(Vec<u8>, u64, AccountRowKind), Option<Bytes>>,
     bytes: usize,
     bytes_max: usize,
     from: Vec<u8>,
@@ -85,7 +85,7 @@ impl RowHistories {
                     && let Some(owner) =
                         histories.history_key(wanted, &account::key(realm, &event.value.account))
                 {
-                    histories.add_version((owner, at, RowPart::Event(position)), row.2.as_deref());
+                    histories.add_version((owner, at, AccountRowKind::Event(position)), row.2.as_deref());
                 }
             }
             Ok(())
@@ -142,8 +142,8 @@ impl RowHistories {
         all
     }
 
-    /// The key under which an account's rows are kept. `None`: this scan does not cover the
-    /// account.
+    /// The in-memory key for the rows of the account with the key `owner`. `None`: this scan does
+    /// not cover the account.
     fn history_key(&self, wanted: &WantedRows, owner: &[u8]) -> Option<Vec<u8>> {
         if !wanted.has(owner) {
             return None;
@@ -160,20 +160,21 @@ impl RowHistories {
         is_covered.then_some(name)
     }
 
-    /// The key under which a row is kept, and the kind of the row. `None`: the row is not needed.
-    fn classify_row(&self, wanted: &WantedRows, family: Family, key: &[u8]) -> Option<(Vec<u8>, RowPart)> {
+    /// The in-memory key of the account that a row belongs to, and the kind of the row. `None`: the
+    /// row is not needed.
+    fn classify_row(&self, wanted: &WantedRows, family: Family, key: &[u8]) -> Option<(Vec<u8>, AccountRowKind)> {
         if !matches!(family, Family::Account | Family::Credential | Family::Activity) {
             return None;
         }
-        let (owner, suffix) = split_key(key)?;
+        let (owner, suffix) = split_account_key(key)?;
         let name = self.history_key(wanted, owner)?;
         let is_realm = owner[KEY_PREFIX_BYTES..] == *b"-";
         let part = match (family, parse_item_suffix(suffix)) {
-            (Family::Account, _) => RowPart::Account,
+            (Family::Account, _) => AccountRowKind::Account,
             (Family::Credential, _) => {
-                (wanted.credentials && suffix.is_empty()).then_some(RowPart::Credentials)?
+                (wanted.credentials && suffix.is_empty()).then_some(AccountRowKind::Credentials)?
             }
-            (_, Some(place)) if place.collection == TAKEN_ITEMS => RowPart::Take(None),
+            (_, Some(place)) if place.collection == TAKEN_ITEMS => AccountRowKind::Take(None),
             (_, Some(place))
                 if is_realm
                     && !wanted.realm_items.contains(&place)
@@ -183,27 +184,27 @@ impl RowHistories {
             {
                 return None;
             }
-            (_, Some(place)) if wanted.collections.contains(&place.collection) => RowPart::Item(place.into()),
+            (_, Some(place)) if wanted.collections.contains(&place.collection) => AccountRowKind::Item(place.into()),
             _ if RowKind::Inventory.has_key(key) => {
-                (!wanted.collections.is_empty()).then_some(RowPart::Inventory)?
+                (!wanted.collections.is_empty()).then_some(AccountRowKind::Inventory)?
             }
-            _ => (wanted.needs_logins && !is_realm).then_some(RowPart::Use)?,
+            _ => (wanted.needs_logins && !is_realm).then_some(AccountRowKind::Use)?,
         };
         Some((name, part))
     }
 
-    fn add_version(&mut self, mut name: (Vec<u8>, u64, RowPart), value: Option<&[u8]>) {
+    fn add_version(&mut self, mut name: (Vec<u8>, u64, AccountRowKind), value: Option<&[u8]>) {
         let size = |value: &Option<Bytes>| VERSION_OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
         let value = match (&mut name.2, value) {
-            (RowPart::Take(_) | RowPart::Use, None) => return,
-            (RowPart::Take(_), _) if name.1 == PRE_JOB_LOG_INDEX => return,
-            (RowPart::Take(stamp), Some(value)) => {
+            (AccountRowKind::Take(_) | AccountRowKind::Use, None) => return,
+            (AccountRowKind::Take(_), _) if name.1 == PRE_JOB_LOG_INDEX => return,
+            (AccountRowKind::Take(stamp), Some(value)) => {
                 *stamp = envelope::decode(&Bytes::copy_from_slice(value))
                     .ok()
                     .map(|row| row.stamp);
                 None
             }
-            (RowPart::Use, _) => None,
+            (AccountRowKind::Use, _) => None,
             _ => value.map(Bytes::copy_from_slice),
         };
         self.bytes += size(&value);
@@ -230,8 +231,8 @@ impl RowHistories {
     }
 }
 
-/// The part of `name` by which rows are evicted together. It identifies a set of accounts that are
-/// reverted together, or else a single account.
+/// The prefix of the in-memory key `name` that is shared by all rows that are evicted together. It
+/// identifies a set of accounts that are reverted together, or else a single account.
 fn eviction_key(name: &[u8]) -> &[u8] {
     if name.starts_with(&GROUP_PREFIX) {
         &name[..GROUP_KEY_BYTES]
@@ -241,12 +242,12 @@ fn eviction_key(name: &[u8]) -> &[u8] {
 }
 
 /// The key of a row's account, and the rest of the row's key.
-pub(crate) fn split_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(crate) fn split_account_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
     let id = key.get(KEY_PREFIX_BYTES..)?.split(|byte| *byte == b'/').next()?;
     Some(key.split_at(KEY_PREFIX_BYTES + id.len()))
 }
 
-/// Parses an item's collection and key from the suffix that [`split_key`] returns.
+/// Parses an item's collection and key from the suffix that [`split_account_key`] returns.
 pub(crate) fn parse_item_suffix(suffix: &[u8]) -> Option<ItemPlace> {
     let name = suffix.strip_prefix(&RowKind::Item.suffix())?;
     let (collection, key) = str::from_utf8(name).ok()?.split_once('/')?;

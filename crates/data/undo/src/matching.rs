@@ -78,12 +78,12 @@ impl Condition {
     fn matches(&self, fields: &BTreeMap<Field, Value>) -> bool {
         let found = fields.get(&self.field);
         let is_equal =
-            found.is_some_and(|found| self.value.as_ref().is_none_or(|text| equals_text(found, text)));
+            found.is_some_and(|found| self.value.as_ref().is_none_or(|text| value_equals_text(found, text)));
         is_equal != self.is_negated
     }
 }
 
-fn equals_text(value: &Value, text: &str) -> bool {
+fn value_equals_text(value: &Value, text: &str) -> bool {
     use v1::attribute::Value::{DoubleValue, StringListValue, StringValue};
     // Also accept a JSON string, because the output and `--set` use that form.
     let is_equal = |own: &String| {
@@ -120,8 +120,8 @@ pub struct BulkUpdate {
 }
 
 impl BulkUpdate {
-    /// `values` has the names of fields and their new values; `None` removes one. The scan ends
-    /// once `limit` accounts have needed a change.
+    /// Prepares a bulk update. `values` has the names of fields and their new values; `None`
+    /// removes the field. The scan ends once `limit` accounts have needed a change.
     ///
     /// # Errors
     /// If a field cannot be set, or is named twice.

@@ -76,7 +76,7 @@ impl ArchivedHistory {
             .then(|| (account::key(&survey.realm.value, &stored).to_vec(), Vec::new()));
         let mut timeline = Timeline::new(
             &survey,
-            histories.pop().or(empty).ok_or_else(Error::diverged_history)?,
+            histories.pop().or(empty).ok_or_else(Error::diverged_history_error)?,
         )?;
         let absent = || Error::NotFound(format!("account {id} did not exist at that time"));
         let mut past = ArchivedHistory {
@@ -105,7 +105,7 @@ impl ArchivedHistory {
                 .filter(|event| event.value.kind == ChangeKind::MergeUndone)
             {
                 if let Some(other) = &event.value.other_account
-                    && is_erased(cluster, other.as_str()).await?
+                    && is_person_purged(cluster, other.as_str()).await?
                 {
                     past.hide_values_since_merge(&cluster.name(other.as_str()));
                 }
@@ -115,9 +115,9 @@ impl ArchivedHistory {
             .account
             .is_none_or(|last| last.create_time != live.create_time)
         {
-            return Err(Error::diverged_history());
+            return Err(Error::diverged_history_error());
         }
-        if is_erased(cluster, id).await? {
+        if is_person_purged(cluster, id).await? {
             return Err(erased());
         }
         Ok(past)
@@ -156,7 +156,7 @@ fn prepare_for_display(entry: &mut Entry) {
 }
 
 /// Whether an account, or the survivor that it was merged into, has been purged.
-async fn is_erased(cluster: &Cluster, id: &str) -> Result<bool, Error> {
+async fn is_person_purged(cluster: &Cluster, id: &str) -> Result<bool, Error> {
     let (mut id, mut seen) = (id.to_owned(), BTreeSet::new());
     while seen.insert(id.clone())
         && let Some(account) = cluster.account(&id).await?

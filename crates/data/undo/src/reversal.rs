@@ -9,7 +9,7 @@ use holdfast_wire::convert::time;
 
 use crate::write::{
     find_identifier, identifier_changes, identifiers, identifiers_only_in, is_profile_update,
-    is_same_identifier, refusal_to_conflict, update_request,
+    is_same_identifier, refusal_to_conflict, build_update_request,
 };
 use crate::{Change, Cluster, Conflict, Edit, Field, Outcome, Value, Writer};
 
@@ -166,7 +166,7 @@ impl<'p> AccountChanges<'p> {
         &self,
         taker: &AccountChanges<'_>,
     ) -> Result<Vec<&'p v1::Identifier>, &'static str> {
-        const MIXED_MOVE_REASON: &str =
+        const MOVE_WITH_OTHER_CHANGES_REASON: &str =
             "an identifier would have to move, and the account that has it would have to change, too";
         let is_alike = |one: &v1::Identifier, other: &v1::Identifier| {
             (&one.value, one.login_enabled, &one.verification)
@@ -180,7 +180,7 @@ impl<'p> AccountChanges<'p> {
                     .is_some_and(|one| is_alike(one, kept) && (to.len() == 1 || one.primary == kept.primary))
             };
             if from.len() <= to.len() || !to.iter().all(stays) {
-                return Err(MIXED_MOVE_REASON);
+                return Err(MOVE_WITH_OTHER_CHANGES_REASON);
             }
             for one in identifiers_only_in(&change.from, &change.to) {
                 if !is_alike(
@@ -188,7 +188,7 @@ impl<'p> AccountChanges<'p> {
                     taker
                         .gained_identifiers()
                         .find(|gain| is_same_identifier(gain, one))
-                        .ok_or(MIXED_MOVE_REASON)?,
+                        .ok_or(MOVE_WITH_OTHER_CHANGES_REASON)?,
                 ) {
                     return Err(
                         "the identifier has another spelling, verification or login flag than at its earlier owner",
@@ -211,7 +211,7 @@ impl<'p> AccountChanges<'p> {
             .iter()
             .copied()
             .filter(|change| is_profile_update(change));
-        let update = update_request(self.edit.labels.clone(), updated);
+        let update = build_update_request(self.edit.labels.clone(), updated);
         let mut part = v1::TransactionPart {
             name: cluster.name(&self.edit.account),
             account: update.account,
@@ -233,13 +233,13 @@ impl<'p> AccountChanges<'p> {
                     _ => v1::item_condition::Expected::Exists(false),
                 }),
             });
-            part.writes.push(item_write(realm, place, change)?);
+            part.writes.push(build_item_write(realm, place, change)?);
         }
         Ok(part)
     }
 }
 
-fn item_write(realm: &Realm, place: &ItemPlace, change: &Change) -> Result<v1::ItemWrite, &'static str> {
+fn build_item_write(realm: &Realm, place: &ItemPlace, change: &Change) -> Result<v1::ItemWrite, &'static str> {
     use v1::item_update::Value as Updated;
     use v1::item_write::Change::{Data, Delete, Json, Update};
     let mut write = v1::ItemWrite {
@@ -251,8 +251,8 @@ fn item_write(realm: &Realm, place: &ItemPlace, change: &Change) -> Result<v1::I
     let Some(Value::Item(to)) = change.to.clone() else {
         return Ok(write);
     };
-    // A put without an expiry would get the collection's default TTL. An update keeps the item's
-    // expiry.
+    // Choose between a put and an update. A put without an expiry would give the item the
+    // collection's default TTL, while an update keeps its expiry.
     let rules = realm.config.collections.get(&place.collection);
     let updates =
         to.expire_time.is_none() && rules.is_some_and(|rules| rules.effective_default_ttl_ms().is_some());

@@ -32,9 +32,9 @@ pub(crate) struct AddedLoginMethods {
     originals: BTreeMap<Field, Option<Value>>,
     /// The fields to which others added an identifier or a credential after the job had added one.
     added_by_others: BTreeSet<Field>,
-    /// True if an event shows that someone else changed credentials after the job had added a login
-    /// method, but the credential rows were not read. Reading them needs the root key, so the undo
-    /// does it only if the job changed credentials too.
+    /// Whether someone else changed credentials after the job had added a login method, and only
+    /// the change event shows it. The credential rows need the root key, so the undo reads them
+    /// only if the job changed credentials too.
     has_unread_credential: bool,
 }
 
@@ -134,7 +134,7 @@ impl Edit {
 }
 
 /// Decides whether the account's sessions must end. Call it once all changes have their outcomes.
-pub(crate) fn decide_session_end(edit: &mut Edit) {
+pub(crate) fn decide_whether_to_end_sessions(edit: &mut Edit) {
     let made = || {
         let all = edit.changes.iter();
         all.filter(|change| !matches!(change.outcome, Outcome::Left(_)))

@@ -214,7 +214,7 @@ impl JobScan {
             wrapped.extend(stored.iter().map(|key| (key.key_id(), key.to_wrapped())));
             Ok::<_, Error>(())
         };
-        let realm_in = |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::diverged_history);
+        let realm_in = |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::diverged_history_error);
         note_keys(&archive.meta)?;
         let (mut past, realm_key) = (CollectionHistory::default(), realm::key(archive.realm));
         past.add_realm_version(job, realm::read(&archive.meta, archive.realm)?);
@@ -235,7 +235,7 @@ impl JobScan {
                     Some(realm) => realm,
                     None => &*found.insert(realm_in(meta)?.value),
                 };
-                ties.record_requests((realm, job), &events, rows, &mut wanted)?;
+                ties.record_atomic_requests((realm, job), &events, rows, &mut wanted)?;
                 for event in events.into_iter().filter(|event| job.matches(event)) {
                     wanted.add_event(realm, index, event.value);
                 }

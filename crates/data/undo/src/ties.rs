@@ -14,7 +14,7 @@ use holdfast_types::{AccountId, Family, Millis, Realm, Stamp};
 
 use crate::archive::Archive;
 use crate::blame::{event_touches, is_job_event};
-use crate::histories::{RowHistories, parse_item_suffix, split_key};
+use crate::histories::{RowHistories, parse_item_suffix, split_account_key};
 use crate::survey::{Event, JobScan, WantedRows};
 use crate::timeline::Timeline;
 use crate::write::identifiers_only_in;
@@ -45,8 +45,8 @@ pub(crate) struct RevertDependencies {
     /// Each request whose changes must be reverted together, by its log timestamp. The value is the
     /// conflict that prevents the revert, if one is known.
     requests: HashMap<Stamp, Option<Box<Conflict>>>,
-    /// Accounts that must not be deleted, because they may hold one half of a transaction that is
-    /// not reverted, such as the credit of a transfer.
+    /// Accounts that the undo must not delete, because they may hold one side of a transaction that
+    /// is not reverted, such as the credit of a transfer.
     undeletable_accounts: HashMap<AccountId, Conflict>,
     handovers: HashMap<OwnershipChange, usize>,
     hasher: RandomState,
@@ -59,7 +59,7 @@ pub(crate) struct RevertDependencies {
 impl RevertDependencies {
     /// Records which of the job's requests in one log entry must be reverted atomically. `events`
     /// holds all of the entry's events for this realm.
-    pub(crate) fn record_requests(
+    pub(crate) fn record_atomic_requests(
         &mut self,
         (realm, job): (&Realm, &Job),
         events: &[Event],
@@ -129,7 +129,7 @@ impl RevertDependencies {
 
     /// If the changes of this event's request must be reverted together, returns the [`Tie`], and
     /// the conflict that prevents the revert, if any.
-    pub(crate) fn request_tie(&self, event: &Event) -> Option<(Tie, Option<&Conflict>)> {
+    pub(crate) fn atomic_request_of(&self, event: &Event) -> Option<(Tie, Option<&Conflict>)> {
         let conflict = self.requests.get(&event.stamp)?;
         Some((Tie::Request(event.stamp), conflict.as_deref()))
     }
@@ -139,9 +139,9 @@ impl RevertDependencies {
         self.undeletable_accounts.get(account).cloned()
     }
 
-    /// The handovers that this change is part of. A handover moves an identifier or a unique item
-    /// key from one account to another.
-    pub(crate) fn handover_ties(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Tie> {
+    /// One [`Tie`] for each move of an identifier or a unique item key between two accounts that
+    /// this change is part of.
+    pub(crate) fn ownership_transfer_ties(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Tie> {
         let turns = self.ownership_changes(realm, index, change, now);
         let known = turns.iter().filter_map(|turn| self.handovers.get(turn));
         known.copied().map(Tie::Handover).collect()
@@ -185,7 +185,7 @@ fn has_unique_keys(realm: &Realm, collection: &str) -> bool {
 
 /// Finds the identifiers and unique item keys that the job moved between accounts. Events do not
 /// contain identifiers, so this reads the rows of all accounts that the job changed.
-pub(crate) async fn find_handovers(
+pub(crate) async fn find_ownership_transfers(
     archive: &mut Archive,
     survey: &mut JobScan,
     (job, now): (&Job, Millis),
@@ -257,7 +257,7 @@ impl EventlessItemChanges {
         }
         let open = |value| envelope::decode(value).map_err(Error::damaged);
         for (_, key, value) in rows.iter().filter(|row| row.0 == Family::Activity) {
-            let Some((owner, suffix)) = split_key(key) else {
+            let Some((owner, suffix)) = split_account_key(key) else {
                 continue;
             };
             let Some(place) = parse_item_suffix(suffix).filter(|place| !place.is_internal()) else {

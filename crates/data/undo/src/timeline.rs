@@ -13,7 +13,7 @@ use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Inventory, Stamp};
 use holdfast_wire::convert::accounts;
 
-use crate::histories::{PRE_JOB_LOG_INDEX, RowHistory, RowPart};
+use crate::histories::{PRE_JOB_LOG_INDEX, RowHistory, AccountRowKind};
 use crate::survey::{Event, JobScan, decode_event};
 use crate::write::realm_placeholder_account;
 use crate::{Change, Error, Field, Outcome, Value, field};
@@ -69,10 +69,10 @@ impl<'s> Timeline<'s> {
         let present = |(field, value)| (field, Some(value));
         while let Some((_, part, stored)) = self.history.next_if(|version| version.0 == index) {
             match part {
-                RowPart::Event(_) => entry.events.push(decode_event(&stored.unwrap_or_default())?.1),
-                RowPart::Take(stamp) => entry.takes.push(stamp),
-                RowPart::Use => entry.has_use = true,
-                RowPart::Account => {
+                AccountRowKind::Event(_) => entry.events.push(decode_event(&stored.unwrap_or_default())?.1),
+                AccountRowKind::Take(stamp) => entry.takes.push(stamp),
+                AccountRowKind::Use => entry.has_use = true,
+                AccountRowKind::Account => {
                     let account = self.decode_row::<kind::Account>(&self.id, stored)?;
                     let ended_ms = account.as_ref().map_or(0, |account| account.sessions_ended_ms);
                     entry.ends_sessions =
@@ -91,14 +91,14 @@ impl<'s> Timeline<'s> {
                             .map(present),
                     );
                 }
-                RowPart::Credentials => {
+                AccountRowKind::Credentials => {
                     let all = self
                         .decode_row::<kind::Credentials>(&self.id, stored)?
                         .unwrap_or_default();
                     new.extend(self.removed_fields(|field, _| matches!(field, Field::Credential(_))));
                     new.extend(field::credential_fields(realm, all).into_iter().map(present));
                 }
-                RowPart::Inventory => {
+                AccountRowKind::Inventory => {
                     let inventory = self
                         .decode_row::<kind::Inventory>(&self.id, stored)?
                         .unwrap_or_default();
@@ -119,7 +119,7 @@ impl<'s> Timeline<'s> {
                     }
                     self.inventory = inventory;
                 }
-                RowPart::Item(place) => {
+                AccountRowKind::Item(place) => {
                     let item = self.decode_row::<kind::Item>(&ItemKey::new(&self.id, &place), stored)?;
                     let item = item.filter(|item| !self.inventory.has_deleted(&place.collection, item));
                     new.insert(Field::for_item(realm, &place), item.map(Value::Item));

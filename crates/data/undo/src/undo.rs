@@ -18,7 +18,7 @@ use crate::blame::{self, Plan};
 use crate::field::restriction_end;
 use crate::histories::RowHistories;
 use crate::survey::JobScan;
-use crate::ties::find_handovers;
+use crate::ties::find_ownership_transfers;
 use crate::timeline::Timeline;
 use crate::unwind::unwind;
 use crate::write::{WRITE_ATTEMPTS_MAX, find_identifier, identifier_reference, identifiers_only_in};
@@ -91,7 +91,7 @@ impl Undo {
             }
             return Err(Error::NotFound(why));
         }
-        Box::pin(find_handovers(
+        Box::pin(find_ownership_transfers(
             &mut archive,
             &mut survey,
             (&job, options.now),
@@ -120,7 +120,7 @@ impl Undo {
         self.survey.collections_without_feed.iter().cloned().collect()
     }
 
-    /// The collections whose sessions end when the undo logs an account out, and those whose
+    /// Which collections' sessions end when the undo logs an account out, and which collections'
     /// sessions it cannot end.
     pub fn reach(&self) -> SessionStampScope {
         SessionStampScope::of_account(&self.survey.realm.value.config)
@@ -137,7 +137,7 @@ impl Undo {
             if !unit.is_empty() {
                 for history in unit {
                     let timeline = Timeline::new(&self.survey, history)?;
-                    plans.push(blame::plan_account(
+                    plans.push(blame::plan_account_undo(
                         timeline,
                         &self.job,
                         &self.survey,
@@ -158,7 +158,7 @@ impl Undo {
                 break;
             }
         }
-        let atomic_groups = atomic_groups::build(&mut plans);
+        let atomic_groups = atomic_groups::build_atomic_groups(&mut plans);
         let changing = plans.iter_mut().filter(|plan| !plan.edit.changes.is_empty());
         self.apply_plans(changing.collect(), &atomic_groups).await?;
         Box::pin(unwind(
@@ -175,7 +175,7 @@ impl Undo {
         });
         self.apply_plans(waiting.collect(), &atomic_groups).await?;
         let mut edits: Vec<_> = plans.into_iter().map(|plan| plan.edit).collect();
-        edits.iter_mut().for_each(sessions::decide_session_end);
+        edits.iter_mut().for_each(sessions::decide_whether_to_end_sessions);
         let mut ending: Vec<_> = edits.iter_mut().filter(|edit| edit.ends_sessions).collect();
         for round in ending.chunks_mut(self.writer.batch_size()) {
             try_join_all(
@@ -264,7 +264,7 @@ fn is_undeletion(change: &Change) -> bool {
     change.field == Field::Deletion && change.to.is_none()
 }
 
-/// Whether the job removed or shortened (or may have) a restriction or a pending deletion, and a
+/// Whether the job may have removed or shortened a restriction or a pending deletion, and a
 /// conflict prevents the undo from restoring it.
 fn is_unrestorable_ban(change: &Change) -> bool {
     match (&change.outcome, &change.from, &change.to) {
@@ -324,9 +324,9 @@ fn skip_unsafe_undeletion(edit: &mut Edit) {
     }
 }
 
-/// The job may have replaced a ban or a credential with another one. If a conflict prevents
-/// restoring the original, this keeps the job's deletion, restrictions or credentials, so that the
-/// account is not left unprotected.
+/// Keeps the deletion, restrictions or credentials that the job set, if they may have replaced a
+/// ban or a credential that a conflict prevents the undo from restoring. Otherwise the account
+/// would be left unprotected.
 fn skip_reverts_of_replacements(edit: &mut Edit) {
     let (lacks_ban, mut lost) = (edit.changes.iter().any(is_unrestorable_ban), Vec::new());
     for change in &edit.changes {
@@ -399,7 +399,7 @@ async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     let is_forked =
         account.revision == plan.account.revision && account.update_time != plan.account.update_time;
     if is_forked || account.revision < edit.revision || account.create_time != plan.account.create_time {
-        return Err(Error::diverged_history());
+        return Err(Error::diverged_history_error());
     }
     let known = edit.revision;
     if account.revision > known {

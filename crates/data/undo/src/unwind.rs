@@ -17,8 +17,8 @@ type ChangesByPlan = BTreeMap<usize, Vec<usize>>;
 struct RevertScheduler<'u> {
     plans: &'u mut [Plan],
     atomic_groups: &'u AtomicGroups,
-    /// The atomic groups without an outcome, each with the number of newer changes to its fields
-    /// that must be reverted first.
+    /// The atomic groups that are not yet reverted or skipped, each with the number of newer
+    /// changes to its fields that must be reverted first.
     open: BTreeMap<u64, (ChangesByPlan, usize)>,
     /// The log index and number of each atomic group that can be reverted now.
     ready: BinaryHeap<(u64, u64)>,

@@ -166,7 +166,7 @@ impl Writer {
         let mut request = v1::UpdateAccountRequest {
             etag,
             context: self.context.clone(),
-            ..update_request(labels, changes.iter().map(|change| &**change))
+            ..build_update_request(labels, changes.iter().map(|change| &**change))
         };
         request.account.get_or_insert_default().name = name;
         request
@@ -335,7 +335,7 @@ impl Writer {
 
 /// Builds the update request for `changes`, without name and etag. `labels` holds the account's
 /// current labels.
-pub(crate) fn update_request<'c>(
+pub(crate) fn build_update_request<'c>(
     labels: BTreeMap<String, String>,
     changes: impl Iterator<Item = &'c Change>,
 ) -> v1::UpdateAccountRequest {
@@ -478,7 +478,7 @@ pub(crate) fn is_same_identifier(one: &v1::Identifier, other: &v1::Identifier) -
     (one.kind, &one.issuer, &one.canonical_value) == (other.kind, &other.issuer, &other.canonical_value)
 }
 
-/// The identifiers that are in `has` but not in `lacks`.
+/// The identifiers that are in the value `has`, but not in the value `lacks`.
 pub(crate) fn identifiers_only_in<'v>(
     has: &'v Option<Value>,
     lacks: &'v Option<Value>,

@@ -1,5 +1,5 @@
-//! Chooses the backup to begin with. Unless the operator names a cluster, that is the one which was
-//! the newest generation at the wanted point in time.
+//! Chooses the backup that a restore starts from. Unless the operator names a cluster, the backup
+//! comes from the cluster that was the current one at the wanted point in time.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, shell_quote, 
 pub struct BackupQuery {
     /// The backup. Without a point in time, it is restored as it is.
     pub name: Option<String>,
-    /// The cluster whose backups count.
+    /// Only backups of this cluster are considered.
     pub cluster_id: Option<String>,
     /// The point in time to restore. Default: the newest state.
     pub moment: Option<PointInTime>,
@@ -26,12 +26,12 @@ pub struct ChosenBackup {
     pub place: Place,
     /// The backup.
     pub manifest: Manifest,
-    /// `None`: only the backup is wanted.
+    /// How far to replay the archived log. `None`: restore only the backup.
     pub until: Option<PointInTime>,
 }
 
 /// The clusters that have a complete backup in a backup location.
-pub(super) async fn backed_up_ids(place: &Place) -> Result<BTreeSet<String>, BackupError> {
+pub(super) async fn clusters_with_backups(place: &Place) -> Result<BTreeSet<String>, BackupError> {
     let backups = place.list().await?.into_iter();
     Ok(backups
         .filter_map(|backup| Some(backup.manifest?.cluster_id))
@@ -74,7 +74,7 @@ impl Generations {
             .await;
         match (chosen, self.provenance(&cluster_id).filter(|one| !one.is_copy)) {
             (Err(BackupError::Invalid(why)), Some(descent)) => {
-                Err(no_usable_backup(descent, gaps.first().unwrap_or(&why)))
+                Err(no_usable_backup_error(descent, gaps.first().unwrap_or(&why)))
             }
             (Err(BackupError::Invalid(why)), None) => {
                 Err(BackupError::Invalid(gaps.first().cloned().unwrap_or(why)))
@@ -83,8 +83,9 @@ impl Generations {
         }
     }
 
-    /// The newest generation at a point in time, and the files that could not be read. `None`: the
-    /// clusters in the backup location do not form one chain of generations.
+    /// The ID of the cluster that was the current one at a point in time, and messages about files
+    /// that could not be read. `None`: the clusters in the backup location do not form a single
+    /// chain of replacements.
     async fn generation_at(
         &mut self,
         place: &Place,
@@ -130,10 +131,10 @@ impl Generations {
         Ok(Some((newest, gaps)))
     }
 
-    /// The clusters in a backup location whose chains of successors are followed to find the newest
-    /// generation. Test copies are left out, unless there is no other cluster.
+    /// The clusters in a backup location from which the search for the newest replacement starts.
+    /// Test copies are left out, unless there is no other cluster.
     async fn root_clusters(&self, place: &Place) -> Result<BTreeSet<String>, BackupError> {
-        let mut roots = backed_up_ids(place).await?;
+        let mut roots = clusters_with_backups(place).await?;
         for (id, member) in &self.members {
             // A restored cluster counts even if its first backup is not complete yet.
             if member.origin.exists()
@@ -144,7 +145,8 @@ impl Generations {
             }
         }
         if roots.is_empty() {
-            // A location whose backups were deleted still names the next generation.
+            // Even if a location's backups were deleted, its records still name the cluster that
+            // replaced the old one.
             let own = self
                 .members
                 .iter()
@@ -170,9 +172,9 @@ impl Generations {
                     .filter(|(_, counts)| !**counts)
                     .map(|(id, _)| id.clone()),
             );
-            // Rule out a cluster whose successor is a candidate too, even if the fence is not
-            // authenticated. Restoring the newest generation must not need the backup keys of
-            // earlier generations.
+            // Rule out a cluster whose replacement is a candidate too, even if the record of that
+            // replacement is not authenticated. Restoring the newest cluster must not need the
+            // backup keys of earlier ones.
             others.extend(roots.contains(&ready.cluster_id).then(|| id.clone()));
         }
         let rest = &roots - &others;
@@ -223,12 +225,14 @@ impl Generations {
     }
 }
 
-/// Refuses a restored cluster that has no backup for the wanted time. The newest state of its
-/// predecessor is no substitute: it lacks later writes, and may have the mistake that was undone.
-fn no_usable_backup(new: &Provenance, why: &str) -> BackupError {
+/// The error for a restored cluster that has no backup for the wanted time. The newest state of the
+/// cluster that it replaced is no substitute: that state lacks later writes, and may contain the
+/// mistake that the restore undid.
+fn no_usable_backup_error(new: &Provenance, why: &str) -> BackupError {
     let (id, since) = (&new.cluster_id, time_text(new.time));
     let place = shell_quote(new.from_place.as_deref().unwrap_or("PLACE"));
-    // Without these options, the restore would lift later bans and re-apply the mistake.
+    // Suggest the options that excluded changes from the earlier restore. Without them, a new
+    // restore would lift later bans and re-apply the mistake.
     let actors = new.spared_actors.iter();
     let mut spared: String = actors
         .map(|actor| format!(" --spare-by-actor={}", shell_quote(actor)))

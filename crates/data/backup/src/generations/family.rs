@@ -19,18 +19,19 @@ pub struct ClusterFamily {
     pub keys: Keys,
     /// The successive replacements of the cluster that had the restored state, oldest first.
     pub successors: Vec<String>,
-    /// The last cluster of each chain of successors. One chain begins at the state's cluster, and
-    /// one at each related cluster whose erasures are re-applied.
+    /// The newest cluster in each chain of replacements. One chain begins at the cluster whose
+    /// state is restored, and one at each related cluster whose erasures are re-applied.
     pub heads: BTreeSet<String>,
-    /// All clusters on the chains that end in `heads`, and all that one of them has replaced,
-    /// directly or not.
+    /// All clusters in the chains that end in `heads`, and all clusters that one of those has
+    /// replaced, directly or indirectly.
     pub joined: BTreeSet<String>,
     /// Why parts of the chains of successors could not be read.
     pub gaps: Vec<String>,
 }
 
 impl Generations {
-    /// Follows the successors of a state's cluster, and of the `relatives` whose erasures count.
+    /// Finds the clusters that have replaced `cluster_id`, and those that have replaced each
+    /// cluster in `relatives` whose erasures are re-applied.
     ///
     /// # Errors
     /// If a backup location that was readable before fails.

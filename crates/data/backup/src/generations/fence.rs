@@ -1,4 +1,4 @@
-//! Fences the clusters that a restore replaces, and lifts such a fence again.
+//! Stops the writes of (fences) the clusters that a restore replaces, and lifts such a fence again.
 //!
 //! The claim comes before the copy, so that a second restore is refused at once. The fence comes
 //! after all refusals, so that a restore that fails stops no cluster.
@@ -9,13 +9,13 @@ use holdfast_markers::reached;
 use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
-use super::liveness::POLL_PAUSE;
+use super::liveness::POLL_INTERVAL;
 use super::{
     DIRECTORY_PREFIX, FenceMarker, GenerationFiles, Generations, Liveness, Provenance, file, revision,
 };
 use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, shell_quote, time_text};
 
-const FENCE_HINT: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
+const NO_FENCE_HINT: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
                         cluster never runs again, and never restore from its backup location";
 
 /// A cluster that is being replaced.
@@ -69,7 +69,8 @@ impl OldCluster {
 /// How the old clusters have reacted to the fence.
 #[derive(Debug, Default)]
 pub struct FenceConfirmations {
-    /// The clusters that have stored the fence, and have archived every write before it.
+    /// The old clusters that have recorded that they are fenced, and have archived every earlier
+    /// write.
     pub confirmed: BTreeSet<String>,
     /// A warning for each cluster that still runs and has not confirmed the fence.
     pub warnings: Vec<String>,
@@ -89,13 +90,14 @@ pub struct Fence {
     olds: Vec<OldCluster>,
 }
 
-fn cannot_fence(cluster_id: &str, why: impl std::fmt::Display) -> BackupError {
+fn cannot_fence_error(cluster_id: &str, why: impl std::fmt::Display) -> BackupError {
     let why = format!("cluster {cluster_id} cannot be fenced: {why}");
-    RefusalKind::State.because(why, FENCE_HINT)
+    RefusalKind::State.because(why, NO_FENCE_HINT)
 }
 
 impl Generations {
-    /// The backup location in which a cluster's nodes poll for a fence, or would have.
+    /// The backup location that a cluster's nodes poll, or would poll, to learn that a restore has
+    /// fenced them.
     pub async fn fence_location(&self, cluster_id: &str) -> Result<Option<Place>, BackupError> {
         if let Some(life) = Liveness::find(&self.places, cluster_id).await? {
             return Ok(Some(life.place));
@@ -103,8 +105,8 @@ impl Generations {
         if let Some(member) = self.members.get(cluster_id) {
             return Ok(Some(member.place.clone()));
         }
-        // A successor without a backup location is fenced in its predecessor's location, so that
-        // later restores can still follow the chain of successors.
+        // A restored cluster without a backup location is fenced in the location of the cluster
+        // that it replaced, so that later restores can still follow the chain of replacements.
         let is_its_fence = |one: &Provenance| one.cluster_id == cluster_id && one.place.is_none();
         let mut olds = self.members.iter();
         if let Some((_, old)) = olds.find(|(old, _)| self.successor(old).is_some_and(is_its_fence)) {
@@ -132,7 +134,7 @@ impl Generations {
         let mut olds = Vec::new();
         for (id, home) in homes {
             let place = home.clone().ok_or_else(|| {
-                cannot_fence(id, "its backup location was not found; --ledger PLACE names it")
+                cannot_fence_error(id, "its backup location was not found; --ledger PLACE names it")
             })?;
             let member = GenerationFiles::read(&place, id, &self.keys).await?;
             let mut old = OldCluster {
@@ -145,7 +147,7 @@ impl Generations {
                 Some(last) if last.claim.value().is_none_or(|one| one.cluster_id != new_id) => {
                     return Err(last.distrust_reason().map_or_else(
                         || old.claim_error(last.claim.value()),
-                        |why| cannot_fence(id, why),
+                        |why| cannot_fence_error(id, why),
                     ));
                 }
                 _ => {}
@@ -155,12 +157,12 @@ impl Generations {
                 .place
                 .probe()
                 .await
-                .map_err(|error| cannot_fence(id, error))?
+                .map_err(|error| cannot_fence_error(id, error))?
                 .has_conditions
             {
                 let why =
                     "cannot write a file only if it is absent, so two restores could replace it at once";
-                return Err(cannot_fence(id, format!("{} {why}", old.place.shown())));
+                return Err(cannot_fence_error(id, format!("{} {why}", old.place.shown())));
             }
             olds.push(old);
         }
@@ -177,7 +179,7 @@ impl Fence {
     pub async fn require_stopped(&self, named: &BTreeSet<String>) -> Result<(), BackupError> {
         for old in self.olds.iter().filter(|old| !named.contains(&old.cluster_id)) {
             if let Some(mut life) = old.liveness().await?
-                && life.may_run().await?
+                && life.may_still_be_running().await?
             {
                 let (id, place, time) = (&old.cluster_id, old.place.shown(), time_text(life.written));
                 return Err(RefusalKind::State.because(
@@ -235,7 +237,8 @@ impl Fence {
         Ok(())
     }
 
-    /// Corrects the restored state in the files of [`Fence::raise`], if it has changed.
+    /// Corrects the restored log position in the files that [`Fence::raise`] wrote, if that
+    /// position has changed.
     pub async fn revise(&self, descent: &Provenance) -> Result<(), BackupError> {
         for old in &self.olds {
             let name = (&*old.directory(), &*old.file_name("ready"));
@@ -264,7 +267,7 @@ impl Fence {
             let Some(life) = old.liveness().await? else {
                 continue;
             };
-            let (id, rest) = (&old.cluster_id, life.time_left(old.place.probe().await?.now));
+            let (id, rest) = (&old.cluster_id, life.time_until_presumed_stopped(old.place.probe().await?.now));
             if rest.is_zero() {
                 continue;
             }
@@ -272,7 +275,7 @@ impl Fence {
                 "waiting for cluster {id} to see the fence, or to stay silent for {} seconds",
                 rest.as_secs() + 1
             ));
-            match self.await_stop(life, Instant::now() + rest).await? {
+            match self.await_confirmation_or_stop(life, Instant::now() + rest).await? {
                 FenceWaitOutcome::Confirmed => last_writes.confirmed.extend([id.clone()]),
                 FenceWaitOutcome::Stopped => {}
                 FenceWaitOutcome::TimedOut => last_writes.warnings.push(format!(
@@ -284,7 +287,7 @@ impl Fence {
         Ok(last_writes)
     }
 
-    async fn await_stop(
+    async fn await_confirmation_or_stop(
         &self,
         mut life: Liveness,
         mut silent_at: Instant,
@@ -308,7 +311,7 @@ impl Fence {
             if life.stop().is_some() || Instant::now() >= silent_at {
                 return Ok(FenceWaitOutcome::Stopped);
             }
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             if life.refresh().await? {
                 silent_at = Instant::now() + life.timeout();
             }
@@ -321,15 +324,16 @@ impl Fence {
 pub struct LiftRequest {
     /// The cluster that is to take writes again.
     pub cluster_id: String,
-    /// The id of the successor, if the operator has declared it to be only a test.
+    /// The ID of the replacement cluster, if the operator has declared that it was only a test.
     pub test: Option<String>,
     /// The time now.
     pub now: Millis,
 }
 
 impl Generations {
-    /// Lifts the fence or claim on a cluster. Its successor then counts as a copy. Returns the
-    /// successor's id, or `None` if there was nothing to lift.
+    /// Lets a replaced cluster accept writes again, by lifting a restore's fence or claim on it.
+    /// The replacement then counts as a test copy. Returns the replacement's ID, or `None` if there
+    /// was nothing to lift.
     ///
     /// # Errors
     /// Also if the successor may have served real users, whose erasures would then be lost.
@@ -387,7 +391,7 @@ impl Generations {
         Ok(Some(new_id))
     }
 
-    /// Fails unless the successor has never run, or the operator calls it a test.
+    /// Fails unless the replacement cluster has never run, or the operator has declared it a test.
     async fn require_successor_unused(
         &mut self,
         lifting: &LiftRequest,
@@ -408,7 +412,7 @@ impl Generations {
             (None, None) => return Ok(()),
             (None, Some(life)) => {
                 let erased = Ledger::new(&life.place, new_id)
-                    .has_own_changes(&self.keys)
+                    .has_changes_to_reapply(&self.keys)
                     .await?;
                 let what = if erased {
                     ", and has erased people or changed deletions or holds"

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::liveness::POLL_PAUSE;
+use super::liveness::POLL_INTERVAL;
 use crate::{BackupError, Keys, Place, RefusalKind};
 
 /// How often a file is written again if it is missing when read back.
@@ -97,7 +97,7 @@ pub(super) async fn read<T: DeserializeOwned>(
     }
 }
 
-/// Stores a file unless it exists, and reads back what is there.
+/// Writes a file unless it exists, and returns the stored content, which may be another writer's.
 pub(super) async fn write_once<T: Serialize + DeserializeOwned>(
     place: &Place,
     (directory, name): (&str, &str),
@@ -111,12 +111,13 @@ pub(super) async fn write_once<T: Serialize + DeserializeOwned>(
             .create_if_absent(directory, name, content.clone().into())
             .await?;
         store.grant_access(directory).await?;
-        // S3 also refuses a conditional write because of a concurrent one, which may then fail.
+        // Read the file back, and retry if it is missing. S3 also refuses a conditional write
+        // because of a concurrent one, which may then fail.
         let stored = read(place, directory, name, keys).await?;
         if stored.exists() {
             return Ok(stored);
         }
-        tokio::time::sleep(POLL_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(RefusalKind::Outage.because(
         format!(

@@ -9,7 +9,7 @@ use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
 use crate::ledger::{self, EndMarker};
-use crate::manifest::random_digits;
+use crate::manifest::random_hex_token;
 use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, StopRecord, StopRecords};
 
 /// The heartbeat interval assumed for a release that did not record its own, in seconds.
@@ -18,7 +18,7 @@ const DEFAULT_HEARTBEAT_INTERVAL_S: u64 = 60;
 /// for that long.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(7);
 /// The pause between two polls of the backup location while a command waits.
-pub(super) const POLL_PAUSE: Duration = Duration::from_millis(300);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The last heartbeat and shutdown record of a cluster in a backup location.
 #[derive(Clone)]
@@ -26,7 +26,8 @@ pub struct Liveness {
     pub(crate) place: Place,
     pub(crate) cluster_id: String,
     pub(crate) written: Millis,
-    /// `None`: the cluster has an archived log, but no readable ledger.
+    /// The ledger's `end.json`, which serves as the heartbeat. `None`: the cluster has an archived
+    /// log, but no readable ledger.
     pub(crate) end: Option<EndMarker>,
     stop: Option<StopRecord>,
 }
@@ -48,12 +49,13 @@ impl Place {
     /// conditional writes.
     pub(crate) async fn probe(&self) -> Result<Probe, BackupError> {
         const FILE: &str = "probe";
-        let (store, directory) = (self.store.fail_fast(), &format!(".probe-{}", random_digits()));
+        let (store, directory) = (self.store.fail_fast(), &format!(".probe-{}", random_hex_token()));
         store.write(directory, FILE, "1".into()).await?;
         let second = store.create_if_absent(directory, FILE, "2".into()).await;
-        // Some services report a failed precondition like any other error, so test a new file too.
+        // Some services report a failed precondition like any other error. So also check that a
+        // conditional write of a new file succeeds.
         let first = store.create_if_absent(directory, "other", "1".into()).await;
-        let found = store.read_dated(directory, FILE, None).await;
+        let found = store.read_with_write_time(directory, FILE, None).await;
         // A bucket with a retention lock keeps the test files, which does no harm.
         drop(store.delete(directory, &[FILE.into(), "other".into()]).await);
         let lost = || BackupError::Invalid(format!("{} has lost a file that was just written", self.shown()));
@@ -70,9 +72,9 @@ impl Place {
 
 impl Liveness {
     async fn read(place: &Place, cluster_id: &str) -> Result<Option<Self>, BackupError> {
-        let end = match Ledger::new(place, cluster_id).end().await {
+        let end = match Ledger::new(place, cluster_id).read_end_marker().await {
             Err(error) if error.is_outage() => return Err(error),
-            // The restore reports a damaged ledger when it reads the erasures.
+            // Ignore a damaged ledger here. The restore reports it when it reads the erasures.
             read => read.ok().flatten(),
         };
         let written = match &end {
@@ -87,7 +89,8 @@ impl Liveness {
             // Without its shutdown records, the cluster counts as possibly running.
             read => read.ok().flatten(),
         };
-        // Nodes of earlier releases do not withdraw their shutdown record when they restart.
+        // Ignore a shutdown record that is older than the last heartbeat. Nodes of earlier releases
+        // do not withdraw that record when they restart.
         let stop = stop.filter(|stop| end.as_ref().is_none_or(|end| end.time_ms <= stop.log_time.0));
         Ok(written.map(|written| Liveness {
             place: place.clone(),
@@ -127,7 +130,7 @@ impl Liveness {
         &self.place
     }
 
-    /// The cluster's shutdown record, if it cannot have acknowledged any later write.
+    /// The cluster's shutdown record, if the cluster cannot have acknowledged any write after it.
     pub fn stop(&self) -> Option<&StopRecord> {
         self.stop.as_ref()
     }
@@ -168,7 +171,7 @@ impl Liveness {
     }
 
     /// How much longer the cluster counts as running, if no further heartbeat arrives.
-    pub(super) fn time_left(&self, now: Millis) -> Duration {
+    pub(super) fn time_until_presumed_stopped(&self, now: Millis) -> Duration {
         if self.stop.is_some() {
             return Duration::ZERO;
         }
@@ -188,14 +191,14 @@ impl Liveness {
 
     /// Whether the cluster may still run. If its heartbeat times out within a few seconds, waits to
     /// see whether another one arrives.
-    pub(super) async fn may_run(&mut self) -> Result<bool, BackupError> {
+    pub(super) async fn may_still_be_running(&mut self) -> Result<bool, BackupError> {
         self.refresh().await?;
-        let (rest, began) = (self.time_left(self.place.probe().await?.now), Instant::now());
+        let (rest, began) = (self.time_until_presumed_stopped(self.place.probe().await?.now), Instant::now());
         if rest > HEARTBEAT_TIMEOUT_MIN {
             return Ok(true);
         }
         while began.elapsed() < rest {
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             if self.refresh().await? {
                 return Ok(true);
             }

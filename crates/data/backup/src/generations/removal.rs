@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::Millis;
 
-use super::choice::backed_up_ids;
+use super::choice::clusters_with_backups;
 use super::{Generations, Liveness, Role};
 use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, StartRecord, time_text};
 
@@ -21,8 +21,8 @@ pub struct Removal {
 }
 
 impl Generations {
-    /// Lists the files of a cluster to delete from a backup location. `even_if_last`: also if no
-    /// later generation has a backup.
+    /// Lists the files of a cluster to delete from a backup location. With `even_if_last`, this is
+    /// allowed even if the cluster has no replacement with a backup.
     ///
     /// # Errors
     /// Also if the cluster may still run, or these are the last backups of its accounts.
@@ -39,7 +39,7 @@ impl Generations {
             ));
         }
         if let Some(mut life) = Liveness::find(std::slice::from_ref(place), cluster_id).await?
-            && life.may_run().await?
+            && life.may_still_be_running().await?
         {
             return Err(RefusalKind::State.because(
                 format!(
@@ -69,9 +69,9 @@ impl Generations {
         })
     }
 
-    /// Fails if an earlier generation still has a backup, because restoring that backup needs this
-    /// cluster's log to find later bans. With `accepts_doubt`, an unreadable backup location counts
-    /// as empty.
+    /// Fails if a cluster that this one has replaced still has a backup. A restore of that backup
+    /// needs this cluster's log to find later bans. With `accepts_doubt`, an unreadable backup
+    /// location counts as empty.
     async fn require_no_earlier_backup(
         &mut self,
         cluster_id: &str,
@@ -95,7 +95,7 @@ impl Generations {
                     ));
                 }
                 for place in &self.places {
-                    if backed_up_ids(place).await?.contains(&old) {
+                    if clusters_with_backups(place).await?.contains(&old) {
                         return Err(RefusalKind::State.because(
                             format!(
                                 "a restore of the earlier cluster {old} needs this log for its later bans"
@@ -116,13 +116,13 @@ impl Generations {
     async fn require_later_backup(&mut self, cluster_id: &str) -> Result<(), BackupError> {
         let (line, role) = (
             self.follow_successors(cluster_id).await?,
-            self.role(cluster_id, false),
+            self.cluster_role(cluster_id, false),
         );
         let why = match role {
             Role::Copy => return Ok(()),
             Role::Replaced(_) => {
                 for place in &self.places {
-                    if line.gaps.is_empty() && backed_up_ids(place).await?.contains(line.newest_id()) {
+                    if line.gaps.is_empty() && clusters_with_backups(place).await?.contains(line.newest_id()) {
                         return Ok(());
                     }
                 }

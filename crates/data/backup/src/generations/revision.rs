@@ -1,4 +1,4 @@
-//! Corrects the state that a restored cluster is recorded to have begun with.
+//! Corrects the record of which state a restored cluster began with.
 //!
 //! ```text
 //! generations-NEW/origin.1     the first revision of `origin`
@@ -27,7 +27,7 @@ struct Revision {
 }
 
 impl Revision {
-    fn extract(descent: &Provenance) -> Self {
+    fn from_provenance(descent: &Provenance) -> Self {
         Revision {
             from: descent.from.clone(),
             from_place: descent.from_place.clone(),
@@ -51,8 +51,8 @@ pub(super) struct RevisedRecord {
     pub(super) descent: Record<Provenance>,
     /// The number of the last revision. 0: there is none.
     pub(super) number: u64,
-    /// Why the last revision cannot be trusted. It is then not applied, but a cluster that a
-    /// restore has fenced stays barred from writing.
+    /// Why the last revision cannot be trusted. The revision is then ignored, but the fence that
+    /// the file records stays in force.
     pub(super) distrust_reason: Option<String>,
 }
 
@@ -81,7 +81,8 @@ impl RevisedRecord {
     }
 }
 
-/// Adds a revision to a file, unless the file already describes the state in `descent`.
+/// Writes a new revision of a file, unless the file already describes the restored state in
+/// `descent`.
 pub(super) async fn revise_if_changed(
     place: &Place,
     (directory, name): (&str, &str),
@@ -90,9 +91,9 @@ pub(super) async fn revise_if_changed(
 ) -> Result<(), BackupError> {
     let names = place.files(directory).await?;
     let stored = RevisedRecord::read(place, (directory, name), &names, keys).await?;
-    let revision = Revision::extract(descent);
+    let revision = Revision::from_provenance(descent);
     if stored.distrust_reason.is_none()
-        && stored.descent.value().map(Revision::extract).as_ref() == Some(&revision)
+        && stored.descent.value().map(Revision::from_provenance).as_ref() == Some(&revision)
     {
         return Ok(());
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use holdfast_types::Millis;
 
-use super::choice::backed_up_ids;
+use super::choice::clusters_with_backups;
 use super::{Generations, Liveness, Provenance};
 use crate::{BackupError, Place};
 
-/// The role of a cluster among the generations.
+/// Whether a cluster is the current one, was replaced by a restore, or is a test copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    /// A first cluster or a successor, which no other cluster has replaced.
+    /// An original or restored cluster that no other cluster has replaced.
     Current,
     /// A restore is in progress that will replace the cluster with the one that has this id.
     Claimed(String),
@@ -49,14 +49,14 @@ impl Generations {
     /// If the backup location cannot be reached.
     pub async fn summaries(&self, place: &Place) -> Result<Vec<Summary>, BackupError> {
         let lives = Liveness::all(std::slice::from_ref(place)).await?;
-        let mut ids = backed_up_ids(place).await?;
+        let mut ids = clusters_with_backups(place).await?;
         ids.extend(lives.keys().chain(self.members.keys()).cloned());
         let summary = |cluster_id: String| {
             let (descent, life) = (self.provenance(&cluster_id), lives.get(&cluster_id));
             let parent = life.and_then(|life| life.ancestors().last());
             Summary {
                 generation: self.generation(&cluster_id),
-                role: self.role(&cluster_id, parent.is_some() && descent.is_none()),
+                role: self.cluster_role(&cluster_id, parent.is_some() && descent.is_none()),
                 from: descent.map(|one| &one.from).or(parent).cloned(),
                 from_time: descent.map(|one| one.log_time),
                 last_seen: life.map(Liveness::log_clock),
@@ -68,7 +68,7 @@ impl Generations {
         Ok(all)
     }
 
-    pub(super) fn role(&self, cluster_id: &str, lacks_purpose: bool) -> Role {
+    pub(super) fn cluster_role(&self, cluster_id: &str, lacks_purpose: bool) -> Role {
         let tests: BTreeSet<_> = self
             .fencing_successors()
             .flat_map(|one| &one.relatives)

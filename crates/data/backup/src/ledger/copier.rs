@@ -1,4 +1,5 @@
-//! Writes a cluster's ledger, and repairs it from the state, which has all entries.
+//! Copies a cluster's erasure ledger to the backup location, and repairs that copy from the
+//! cluster's state, which has all entries.
 //!
 //! Each copy first makes sure that the stored ledger has this state's history. It may instead
 //! belong to an earlier cluster with the same id, or the nodes may have been rolled back to older
@@ -19,14 +20,15 @@ use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
 use super::{
-    END_FILE, EndMarker, Ledger, entry_stamp, has_entry, missing_ranges, origin_fingerprint, state_read_error,
+    END_FILE, EndMarker, Ledger, entry_stamp, state_has_entry, missing_ranges, origin_fingerprint, state_read_error,
 };
 use crate::log_archive::{LogContent, LogFile};
 use crate::{BackupError, Fault, Format, Key, Keys};
 
-/// The most ledger files that one copy verifies.
+/// The maximum number of ledger files that one run of the copier verifies.
 const FILES_VERIFIED_PER_COPY: usize = 16;
-/// The most file names that one copy lists, on average. This is one page of a bucket's listing.
+/// The maximum number of file names that one run of the copier lists, on average. This is one page
+/// of a bucket listing.
 const NAMES_LISTED_PER_COPY: usize = 1_000;
 
 /// Copies the ledger to the backup location, and tracks which of its files were verified.
@@ -41,8 +43,8 @@ pub struct LedgerCopier {
 }
 
 impl LedgerCopier {
-    /// A copier that is called at this interval. The interval is stored, so that a restore can tell
-    /// whether the cluster still runs.
+    /// Creates a copier that will be called every `interval`. The interval is written to the backup
+    /// location, so that a restore can tell whether the cluster still runs.
     pub fn new(interval: Duration) -> Self {
         LedgerCopier {
             interval_s: Some(interval.as_secs()),
@@ -82,7 +84,7 @@ impl LedgerCopier {
                 return Err(copying.duplicate_id_error());
             }
             if entry_stamp(view, before.last)? != before.last_stamp {
-                return Err(copying.history_error(before.last));
+                return Err(copying.diverged_history_error(before.last));
             }
         }
         // A failure to complete an ancestor's ledger must not keep newer entries out of this
@@ -115,7 +117,7 @@ impl LedgerCopier {
         };
         for (first, last) in runs {
             self.note_lost_entry(first);
-            copying.write_range(first, last).await?;
+            copying.write_entry_range(first, last).await?;
             self.repaired
                 .extend((first <= recorded).then_some((first, last.min(recorded))));
         }
@@ -149,7 +151,8 @@ impl LedgerCopier {
         }
     }
 
-    /// The first entry that the ledger was found to lack, until a copy succeeds.
+    /// The first entry that is known to be missing from the stored ledger. A successful copy resets
+    /// it to `None`.
     pub fn first_missing_entry(&self) -> Option<u64> {
         self.first_lost
     }
@@ -191,10 +194,10 @@ impl LedgerCopier {
 }
 
 impl Ledger {
-    /// Whether the stored ledger reaches at least as far as this state, and has the state's
-    /// history.
+    /// Whether the ledger in the backup location reaches at least as far as the ledger in `view`,
+    /// and has the same history.
     pub async fn covers_state(&self, view: &dyn View) -> Result<bool, BackupError> {
-        let end = match self.end().await {
+        let end = match self.read_end_marker().await {
             Ok(Some(end)) => end,
             Ok(None) | Err(BackupError::LedgerGap(_)) => return Ok(false),
             Err(error) => return Err(error),
@@ -204,11 +207,12 @@ impl Ledger {
         Ok(has_last && !end.has_other_origin(origin_fingerprint(view)?.as_ref()))
     }
 
-    /// Adds the ledger entries that are in `view`, a state of this ledger's cluster, but that the
-    /// cluster had not copied yet. Its successor cannot do that if it uses another backup location.
+    /// Appends the ledger entries that are in `view`, a state of this ledger's cluster, but that
+    /// the cluster had not copied yet. The cluster that replaces it cannot do that if it uses
+    /// another backup location.
     pub async fn complete(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {
         let last = ledger::last(view).map_err(state_read_error)?;
-        let Some(end) = self.end().await?.filter(|end| end.last < last) else {
+        let Some(end) = self.read_end_marker().await?.filter(|end| end.last < last) else {
             return Ok(());
         };
         let own_key = end.key_fingerprint.and_then(|one| keys.with_fingerprint(&one));
@@ -219,7 +223,7 @@ impl Ledger {
             log_clock,
             key: own_key.or(keys.keys.first()),
         };
-        copying.complete(last).await?;
+        copying.append_missing_entries(last).await?;
         self.place.store.grant_access(&self.directory).await
     }
 }
@@ -246,7 +250,7 @@ struct CopyRun<'c> {
 impl CopyRun<'_> {
     /// The stored end marker. `None`: it is missing or damaged.
     async fn stored_end_marker(&self) -> Result<Option<EndMarker>, BackupError> {
-        match self.ledger.end().await {
+        match self.ledger.read_end_marker().await {
             Err(BackupError::LedgerGap(_)) => Ok(None),
             other => other,
         }
@@ -284,19 +288,20 @@ impl CopyRun<'_> {
                     stages: self.stages.clone(),
                     ..*self
                 };
-                earlier.complete(*fork).await?;
+                earlier.append_missing_entries(*fork).await?;
             }
         }
         Ok(())
     }
 
-    /// Continues an ancestor's ledger up to this entry, if it has this state's history.
-    async fn complete(&self, last: u64) -> Result<(), BackupError> {
+    /// Appends entries to an ancestor cluster's ledger, up to the entry `last`. Does nothing if
+    /// that ledger's history differs from the state's.
+    async fn append_missing_entries(&self, last: u64) -> Result<(), BackupError> {
         let before = match self.stored_end_marker().await {
             Ok(Some(before)) if before.last < last => before,
             Err(error) if !error.affects_one_backup() => return Err(error),
-            // The ancestor's ledger is complete, or else a restore that needs it will report the
-            // gap.
+            // The ancestor's ledger is complete already. Or it is missing or unreadable, and a
+            // restore that needs it will report the gap.
             _ => return Ok(()),
         };
         if before.has_other_origin(origin_fingerprint(self.view)?.as_ref())
@@ -313,7 +318,7 @@ impl CopyRun<'_> {
             }
         }
         for (first, last) in missing_ranges(&files, before.last, last) {
-            self.write_range(first, last).await?;
+            self.write_entry_range(first, last).await?;
         }
         let last_stamp = entry_stamp(self.view, last)?;
         self.write_end_marker(&EndMarker {
@@ -330,7 +335,7 @@ impl CopyRun<'_> {
         place.store.rewrite(directory, END_FILE, text.into()).await
     }
 
-    /// Fails unless the file has entries of this state.
+    /// Fails unless the entries in this ledger file match those in the cluster's state.
     async fn require_entries_match_state(&self, file: &LogFile) -> Result<(), BackupError> {
         let integrity = self.verify_file(file).await?;
         if matches!(integrity, FileIntegrity::Intact | FileIntegrity::Unencrypted) {
@@ -341,7 +346,7 @@ impl CopyRun<'_> {
         let stamp = entry_stamp(self.view, file.last)?;
         match stamp > 0 && (file.last <= self.stages.recorded || Stamp(stamp).millis() <= file.time) {
             true => Ok(()),
-            false => Err(self.history_error(file.last)),
+            false => Err(self.diverged_history_error(file.last)),
         }
     }
 
@@ -358,8 +363,8 @@ impl CopyRun<'_> {
         match read {
             // Diverged histories never converge again, so comparing the last entry is enough.
             Ok(entries) => match entries.last() {
-                Some(last) if has_entry(self.view, last)? => Ok(condition),
-                _ => Err(self.history_error(file.last)),
+                Some(last) if state_has_entry(self.view, last)? => Ok(condition),
+                _ => Err(self.diverged_history_error(file.last)),
             },
             Err(BackupError::DamagedLog { .. }) => Ok(FileIntegrity::Damaged),
             Err(BackupError::Key(_)) => {
@@ -377,7 +382,7 @@ impl CopyRun<'_> {
         }
     }
 
-    async fn write_range(&self, first: u64, last: u64) -> Result<(), BackupError> {
+    async fn write_entry_range(&self, first: u64, last: u64) -> Result<(), BackupError> {
         let time = self.log_clock.max(Stamp(entry_stamp(self.view, last)?).millis());
         for first in (first..=last).step_by(LEDGER_FILE_ENTRIES as usize) {
             let last = last.min(first + LEDGER_FILE_ENTRIES - 1);
@@ -423,7 +428,7 @@ impl CopyRun<'_> {
         archive.write(file, &content, Format::Compressed, self.key).await
     }
 
-    fn history_error(&self, number: u64) -> BackupError {
+    fn diverged_history_error(&self, number: u64) -> BackupError {
         BackupError::Erasures(format!(
             "{}/{} has an entry {number} that this cluster lacks, so no erasure is recorded; if the cluster was put \
              back from copies of its directories, erased people are back: keep that ledger, and make a new cluster \

@@ -15,14 +15,15 @@ pub struct LedgerHistory {
     seen: BTreeMap<String, u64>,
     /// The cluster's own ledger entries begin after this number.
     inherited: u64,
-    /// For the cluster and each ancestor, the last ledger entry up to which they had the same
-    /// state.
+    /// For this cluster and each ancestor, the number of the last ledger entry that the two have in
+    /// common.
     line: BTreeMap<String, u64>,
 }
 
 impl LedgerHistory {
     pub(super) fn from_end_marker(cluster: &str, end: &EndMarker) -> Arc<Self> {
-        // A restore by release 0.3.0 stored no fork point, so `inherited` serves as an upper bound.
+        // A restore by release 0.3.0 did not store where the cluster diverged from its ancestor, so
+        // use `inherited` as an upper bound.
         let fork = |ancestor: &String| end.forks.get(ancestor).copied().unwrap_or(end.inherited);
         let line = end
             .ancestors
@@ -56,9 +57,9 @@ impl LedgerHistory {
         Arc::new(other)
     }
 
-    /// Whether this cluster certainly has the ledger entry `number` of the history `of`. Inherited
-    /// entries are renumbered, so the result may be `false` even for the cluster that first wrote
-    /// the entry.
+    /// Whether this cluster certainly has the ledger entry `number` of the cluster `of`. A restore
+    /// renumbers the entries that it re-applies, so the result may be `false` even if this cluster
+    /// first wrote the entry.
     pub fn knows(&self, of: &LedgerHistory, number: u64) -> bool {
         self == of || self.seen.get(&of.cluster).is_some_and(|last| number <= *last)
     }
@@ -75,13 +76,13 @@ impl LedgerHistory {
         self.knows(of, number) || self.has(of, number) || (number <= of.inherited && has_sources)
     }
 
-    /// Whether the entry `number` of the history `of` happened in this cluster's own state, and was
-    /// not only read from a ledger.
+    /// Whether the entry `number` of the cluster `of` is part of this cluster's own past, as
+    /// opposed to an entry that a restore only read from a ledger.
     pub fn has(&self, of: &LedgerHistory, number: u64) -> bool {
         self == of || number <= self.last_shared_entry(of)
     }
 
-    /// The last ledger entry up to which both histories had the same state.
+    /// The number of the last ledger entry before the two clusters diverged.
     pub(super) fn last_shared_entry(&self, other: &LedgerHistory) -> u64 {
         let shared = self
             .line

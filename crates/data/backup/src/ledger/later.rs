@@ -20,10 +20,10 @@ use crate::{BackupError, Keys, Place};
 /// Which clusters' erasures are re-applied to a restored state.
 #[derive(Debug, Clone, Default)]
 pub struct ErasureLineage {
-    /// The cluster that had the state.
+    /// The ID of the cluster whose state is restored.
     pub cluster_id: String,
-    /// For clusters that are related by restores: whether their erasures are re-applied. They are
-    /// for a cluster that has served real users, but not for a test copy.
+    /// For each cluster that is related by a restore: whether to re-apply its erasures. That is
+    /// `true` for a cluster that has served real users, and `false` for a test copy.
     pub relatives: BTreeMap<String, bool>,
     /// The decisions of earlier restores. They apply to the clusters that `relatives` does not
     /// name.
@@ -31,8 +31,8 @@ pub struct ErasureLineage {
 }
 
 impl ErasureLineage {
-    /// For each related cluster, whether its erasures count. Merges the decisions in `stages`,
-    /// `stored` and `relatives`.
+    /// For each related cluster, whether its erasures are re-applied. Decisions in `relatives`
+    /// override those in `stored`, which override those in `stages`.
     pub fn decisions(&self, stages: &Stages) -> BTreeMap<String, bool> {
         let left_out = stages.left_out.iter().map(|cluster| (cluster.clone(), false));
         let mut all: BTreeMap<_, _> = left_out.chain(self.stored.clone()).collect();
@@ -42,8 +42,9 @@ impl ErasureLineage {
     }
 }
 
-/// How much of the restored state is available. With only its meta column family, reading the
-/// ledgers finds only the problems that are certain, and keeps only a sample of the entries.
+/// How much of the restored state is available when the ledgers are read. With only the meta column
+/// family, the reader reports only problems that are certain, and keeps only a sample of the ledger
+/// entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StateScope {
     /// The whole state.
@@ -55,7 +56,7 @@ pub enum StateScope {
     EarlierMeta(Millis),
 }
 
-/// The erasures that came after a state.
+/// The erasures that happened after a restored state, as read from the ledgers.
 #[derive(Default)]
 pub struct LaterErasures {
     /// The ledger entries, oldest first.
@@ -69,19 +70,20 @@ pub struct LaterErasures {
     pub undecided: Vec<String>,
     /// Clusters that the [`ErasureLineage`] names, but that no ledger shows to be related.
     unrelated: Vec<String>,
-    /// Whether entries are missing only because their file is not encrypted.
+    /// Whether a ledger file was skipped because it is not encrypted.
     has_unencrypted: bool,
-    /// For each cluster, the number of its last ledger entry that the state or `entries` has.
+    /// For each cluster, the number of its last ledger entry that is in the restored state or in
+    /// `entries`.
     pub repeated: BTreeMap<String, u64>,
     /// The related clusters whose erasures are not re-applied.
     pub left_out: Vec<String>,
-    /// The entries that earlier restores have re-applied, if a relative has new entries. They show
-    /// which accounts are merged in that relative.
+    /// The ledger entries that earlier restores have re-applied. They show which accounts are
+    /// merged in a related cluster, so they are read only if such a cluster has new entries.
     pub earlier: Vec<(Entry, Arc<LedgerHistory>)>,
-    /// The history of the state.
+    /// The ledger history of the cluster whose state is restored.
     pub own: Arc<LedgerHistory>,
-    /// The history of each entry that was not written in the state's own history, by stamp and
-    /// number.
+    /// For each entry that another cluster wrote, or the same cluster after a rollback: the
+    /// writer's history, keyed by the entry's timestamp and number.
     histories: BTreeMap<(Stamp, u64), Arc<LedgerHistory>>,
     /// The other clusters of the family whose ledgers were found.
     pub related: BTreeSet<String>,
@@ -96,13 +98,14 @@ pub enum LedgerProblem {
     /// The [`ErasureLineage`] names this cluster, but no ledger shows it to be related.
     #[error("no backup location has a ledger that shows cluster {0} to be a relative of the restored one")]
     Unrelated(String),
-    /// There are keys, so files that are not encrypted were not read.
+    /// Backup keys were given, so the unencrypted ledger files were not read.
     #[error("the ledger of erasures is not encrypted, so the key does not prove where it comes from")]
     Unencrypted,
     /// Ledger entries are missing.
     #[error("some erasures cannot be re-applied, so erased people might come back: {0}")]
     Gaps(String),
-    /// The [`ErasureLineage`] must say whether this cluster counts.
+    /// The operator must decide, in the [`ErasureLineage`], whether to re-apply this cluster's
+    /// erasures.
     #[error(
         "cluster {0} is related to this one by a restore, and has erased people since, or changed deletions or holds"
     )]
@@ -154,7 +157,7 @@ impl LaterErasures {
         };
         let (mut found, lost) = reading.find_ledgers(places).await?;
         let own = found.remove(&lineage.cluster_id).unwrap_or_default();
-        later.add(&lineage.cluster_id, reading.read_own_ledger(&own, &found).await?);
+        later.add_cluster_entries(&lineage.cluster_id, reading.read_own_ledger(&own, &found).await?);
         let mut unused = lineage.relatives.clone();
         unused.retain(|cluster, counts| {
             let is_own = *counts && *cluster == lineage.cluster_id;
@@ -180,8 +183,9 @@ impl LaterErasures {
         Ok(later)
     }
 
-    /// Reads the ledgers of related clusters that count, and records those that need a decision.
-    /// Removes each cluster from `unused` for which a decision makes sense.
+    /// Reads the ledgers of the related clusters whose erasures are re-applied, and notes the
+    /// clusters that still need the operator's decision. Removes from `unused` each cluster that
+    /// the operator's decision applies to.
     async fn add_relatives(
         &mut self,
         reading: &LedgerReader<'_>,
@@ -214,7 +218,7 @@ impl LaterErasures {
             }
             if counts.is_some() {
                 read.history = Some(LedgerHistory::from_end_marker(cluster, &end));
-                self.add(cluster, read);
+                self.add_cluster_entries(cluster, read);
             } else if read.gaps.is_empty() && read.entries.iter().all(|one| one.erasure == Erasure::Replaced)
             {
                 // The related cluster has erased nothing, but may still run. Record where its
@@ -246,7 +250,7 @@ impl LaterErasures {
             if shared >= *repeated || self.left_out.contains(cluster) {
                 continue;
             }
-            let mut read = reading.read_after(cluster, copies, shared).await?;
+            let mut read = reading.read_entries_after(cluster, copies, shared).await?;
             read.gaps.retain(|gap| !self.gaps.contains(gap));
             self.gaps.extend(read.gaps);
             self.has_unencrypted |= read.has_unencrypted;
@@ -257,7 +261,8 @@ impl LaterErasures {
         Ok(())
     }
 
-    /// The first problem that stops the restore. `accepts_gaps` is the operator's decision.
+    /// The first problem with the ledgers that must stop the restore. `accepts_gaps` says whether
+    /// the operator has accepted missing entries.
     pub fn distrust_reason(&self, accepts_gaps: bool) -> Option<LedgerProblem> {
         if let Some(cluster) = self.unrelated.first() {
             Some(LedgerProblem::Unrelated(cluster.clone()))
@@ -277,14 +282,14 @@ impl LaterErasures {
             .any(|entry| entry.erasure != Erasure::Replaced)
     }
 
-    /// The history in which an entry was written.
+    /// The ledger history of the cluster that wrote this entry.
     pub fn history_of(&self, entry: &Entry) -> &Arc<LedgerHistory> {
         self.histories
             .get(&(entry.stamp, entry.number))
             .unwrap_or(&self.own)
     }
 
-    fn add(&mut self, cluster: &str, read: ReadEntries) {
+    fn add_cluster_entries(&mut self, cluster: &str, read: ReadEntries) {
         if let Some(history) = &read.history {
             let keys = read.entries.iter().map(|entry| (entry.stamp, entry.number));
             self.histories.extend(keys.map(|key| (key, history.clone())));

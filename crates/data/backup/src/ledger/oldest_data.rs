@@ -2,14 +2,14 @@
 
 use crate::log_archive::{LOG_PREFIX, LogArchive};
 use crate::start::{self, StartRecord};
-use crate::time::scheduled_time;
+use crate::time::scheduled_backup_time;
 use crate::{BackupError, Place};
 
 /// How old the backups and archived logs in a backup location are, as seen by one cluster.
 #[derive(Debug)]
 pub struct OldestBackupTimes {
-    /// No backup and no log entry is from before this log index. 0: some are of another cluster, or
-    /// of unknown age.
+    /// A log index that no backup and no archived log entry precedes. `0`: the location has data of
+    /// another cluster, or of unknown age.
     pub oldest: u64,
     /// Why the backup location may still have data from before `oldest`.
     pub doubt: Option<String>,
@@ -31,33 +31,34 @@ impl OldestBackupTimes {
                 .as_ref()
                 .is_some_and(|of| of.cluster_id == cluster_id)
         });
-        let first_scheduled = own.filter_map(|one| scheduled_time(&one.name)).min();
+        let first_scheduled = own.filter_map(|one| scheduled_backup_time(&one.name)).min();
         for backup in &backups {
             let what = format!("the backup {}", backup.name);
             match &backup.manifest {
                 None => {
-                    // The daily backup is not complete while it runs, but its name shows its age.
-                    if first_scheduled.is_none() || scheduled_time(&backup.name) < first_scheduled {
+                    // A scheduled backup has no manifest while it is being written, but its name
+                    // shows its age.
+                    if first_scheduled.is_none() || scheduled_backup_time(&backup.name) < first_scheduled {
                         found.oldest = 0;
                     }
                     found.add_caveat(format!("{what} is not complete or cannot be read"));
                 }
-                Some(manifest) if manifest.cluster_id != cluster_id => found.add_foreign_data(&what),
+                Some(manifest) if manifest.cluster_id != cluster_id => found.note_data_of_other_cluster(&what),
                 Some(manifest) => found.oldest = found.oldest.min(manifest.shard()?.log_index),
             }
         }
         for cluster in place.subdirectories(LOG_PREFIX).await? {
             match LogArchive::new(place, &cluster).files().await?.first() {
-                Some(_) if cluster != cluster_id => found.add_foreign_data(&format!("{LOG_PREFIX}{cluster}")),
+                Some(_) if cluster != cluster_id => found.note_data_of_other_cluster(&format!("{LOG_PREFIX}{cluster}")),
                 Some(first) => found.oldest = found.oldest.min(first.first.saturating_sub(1)),
                 None => {}
             }
         }
-        // The cluster deletes its own start record before its log, so only those of other clusters
-        // matter.
+        // A start record (the restrictions that a restored cluster began with) has personal data.
+        // This cluster deletes its own before its log, so check only those of other clusters.
         for cluster in place.subdirectories(start::DIRECTORY).await? {
             if cluster != cluster_id && StartRecord::new(place, &cluster).exists().await? {
-                found.add_foreign_data(&format!("{}{cluster}", start::DIRECTORY));
+                found.note_data_of_other_cluster(&format!("{}{cluster}", start::DIRECTORY));
             }
         }
         if place.keeps_versions() {
@@ -70,7 +71,7 @@ impl OldestBackupTimes {
         self.doubt.get_or_insert(why);
     }
 
-    fn add_foreign_data(&mut self, what: &str) {
+    fn note_data_of_other_cluster(&mut self, what: &str) {
         self.oldest = 0;
         self.add_caveat(format!(
             "{what} is of another cluster, and may have the same people"

@@ -8,12 +8,14 @@ use holdfast_types::Erasure;
 use super::Ledger;
 use crate::{BackupError, Keys, Place};
 
-/// How far the leader has read the ledgers of the related clusters that its restores re-applied.
+/// How far the leader has read the ledger of each related cluster whose erasures a restore has
+/// re-applied.
 #[derive(Debug, Default)]
 pub struct RelatedLedgerCursors(BTreeMap<String, LedgerCursor>);
 
 impl RelatedLedgerCursors {
-    /// The id of a cluster whose ledger has entries that the restore did not know.
+    /// Finds a related cluster whose ledger has gained entries that the restore did not see, and
+    /// returns its ID.
     ///
     /// # Errors
     /// If the backup location cannot be reached.
@@ -29,7 +31,7 @@ impl RelatedLedgerCursors {
             }
             let watched = self.0.entry(cluster.clone()).or_default();
             watched.harmless = watched.harmless.max(*repeated);
-            if watched.has_news || watched.poll_changes(&Ledger::new(place, cluster), keys).await? {
+            if watched.has_news || watched.poll_for_new_erasures(&Ledger::new(place, cluster), keys).await? {
                 watched.has_news = true;
                 return Ok(Some(cluster));
             }
@@ -40,12 +42,12 @@ impl RelatedLedgerCursors {
 
 impl Ledger {
     /// Whether this ledger's cluster has done anything that a restore would re-apply.
-    pub(crate) async fn has_own_changes(&self, keys: &Keys) -> Result<bool, BackupError> {
+    pub(crate) async fn has_changes_to_reapply(&self, keys: &Keys) -> Result<bool, BackupError> {
         let mut watched = LedgerCursor {
-            harmless: self.end().await?.map_or(0, |end| end.inherited),
+            harmless: self.read_end_marker().await?.map_or(0, |end| end.inherited),
             has_news: false,
         };
-        watched.poll_changes(self, keys).await
+        watched.poll_for_new_erasures(self, keys).await
     }
 }
 
@@ -58,8 +60,8 @@ struct LedgerCursor {
 
 impl LedgerCursor {
     /// Whether there is a new entry that a restore would re-apply, or one that cannot be read.
-    async fn poll_changes(&mut self, ledger: &Ledger, keys: &Keys) -> Result<bool, BackupError> {
-        let last = match ledger.end().await {
+    async fn poll_for_new_erasures(&mut self, ledger: &Ledger, keys: &Keys) -> Result<bool, BackupError> {
+        let last = match ledger.read_end_marker().await {
             Ok(Some(end)) if end.last > self.harmless => end.last,
             Ok(_) => return Ok(false),
             // The end marker is damaged, so only the files show how far the ledger goes.

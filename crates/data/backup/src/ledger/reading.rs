@@ -12,7 +12,7 @@ use holdfast_types::{Erasure, Millis, Stamp};
 
 use super::{
     DIRECTORY, END_FILE, EndMarker, ErasureLineage, Ledger, LedgerHistory, StateScope, entry_stamp,
-    has_entry, state_read_error,
+    state_has_entry, state_read_error,
 };
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
@@ -28,18 +28,19 @@ pub(super) struct LedgerCopies {
 }
 
 impl LedgerCopies {
-    fn last(&self) -> u64 {
+    fn last_entry_number(&self) -> u64 {
         let ends = self.ends.iter().map(|end| end.last);
         ends.chain(self.files.iter().map(|(file, _)| file.last))
             .max()
             .unwrap_or(0)
     }
 
-    /// The last entry that a state of this time can have. Each file has all entries up to its time.
+    /// An upper bound on the number of the last ledger entry that a state from `time` can have. The
+    /// ledger has all entries up to the time in each file's name.
     fn last_entry_until(&self, time: Millis) -> u64 {
         let files = || self.files.iter().map(|(file, _)| file);
         let Some(next) = files().map(|file| file.time).filter(|one| *one > time).min() else {
-            return self.last();
+            return self.last_entry_number();
         };
         files()
             .filter(|file| file.time <= next)
@@ -54,7 +55,8 @@ impl LedgerCopies {
 pub(super) struct ReadEntries {
     pub(super) entries: Vec<Entry>,
     pub(super) sources: Vec<(Ledger, LogFile, u64)>,
-    /// `None`: the entries continue the history of the state.
+    /// The history that the entries were written in. `None`: they continue the restored state's own
+    /// history.
     pub(super) history: Option<Arc<LedgerHistory>>,
     /// The number of the ledger's last entry.
     pub(super) last: u64,
@@ -106,8 +108,9 @@ impl LedgerReader<'_> {
         shares_origin || (shares_ancestor && !end.has_other_origin(self.origin.as_ref()))
     }
 
-    /// The clusters from which a relative has inherited entries that neither the state nor `found`
-    /// has. Its own ledger does not have them.
+    /// The clusters whose ledger entries a related cluster has inherited, but that are neither in
+    /// the restored state nor in `found`. The related cluster's own ledger does not contain
+    /// inherited entries.
     pub(super) fn missing_source_clusters<'e>(
         &self,
         end: &'e EndMarker,
@@ -118,7 +121,7 @@ impl LedgerReader<'_> {
             !self.is_in_lineage(one) && !found.contains_key(*one) && !self.stages.repeated.contains_key(*one)
         });
         for (source, last) in &end.repeated {
-            let is_enough = |copies: &LedgerCopies| copies.last() >= *last;
+            let is_enough = |copies: &LedgerCopies| copies.last_entry_number() >= *last;
             let known = self.stages.repeated.get(source).copied().unwrap_or(0);
             if *source != self.lineage.cluster_id
                 && known < *last
@@ -130,8 +133,8 @@ impl LedgerReader<'_> {
         missing
     }
 
-    /// The gaps that `relative` reveals in the ledgers of other related clusters that were rolled
-    /// back.
+    /// Describes the ledger entries that the cluster `relative` has inherited, but that their
+    /// source cluster's ledger lacks because that cluster was rolled back.
     async fn gaps_from_rollbacks(
         &self,
         relative: &str,
@@ -156,9 +159,9 @@ impl LedgerReader<'_> {
             {
                 continue;
             }
-            let read = self.read_after(source, copies, number - 1).await?;
+            let read = self.read_entries_after(source, copies, number - 1).await?;
             let differs = |entry: &Entry| entry.number == number && entry.stamp.0 != stamp;
-            if number > copies.last() || read.entries.iter().any(differs) {
+            if number > copies.last_entry_number() || read.entries.iter().any(differs) {
                 gaps.push(format!(
                     "cluster {relative} has taken over erasures that the ledger of cluster {source} lacks"
                 ));
@@ -181,7 +184,7 @@ impl LedgerReader<'_> {
         for place in places {
             for cluster in place.subdirectories(DIRECTORY).await? {
                 let ledger = Ledger::new(place, &cluster);
-                let end = match ledger.end().await {
+                let end = match ledger.read_end_marker().await {
                     Ok(Some(end)) if self.is_related(&cluster, &end) => Ok(end),
                     Ok(Some(_)) => {
                         lost.remove(&cluster);
@@ -211,8 +214,8 @@ impl LedgerReader<'_> {
         Ok((found, lost))
     }
 
-    /// Reads the ledger of the state's own cluster. The ledgers of `relatives` reveal entries that
-    /// it has lost.
+    /// Reads the ledger of the cluster whose state is restored. The ledgers of `relatives` are used
+    /// to detect entries that this ledger has lost.
     pub(super) async fn read_own_ledger(
         &self,
         copies: &LedgerCopies,
@@ -227,20 +230,20 @@ impl LedgerReader<'_> {
                 StateScope::EarlierMeta(time) => last.max(copies.last_entry_until(time)),
                 _ => last,
             };
-            let mut read = self.read_after(cluster, copies, last).await?;
+            let mut read = self.read_entries_after(cluster, copies, last).await?;
             read.gaps.extend(self.truncation_gap(copies));
             return Ok(read);
         }
         // A cluster that was rolled back reuses entry numbers, but has copied none of those entries
         // to the backup location. So only copied or inherited entries certainly match.
         let certain = self.stages.recorded.max(self.stages.inherited).min(last);
-        let mut read = self.read_after(cluster, copies, certain).await?;
+        let mut read = self.read_entries_after(cluster, copies, certain).await?;
         let mut has_forked = false;
         for end in copies.ends.iter().filter(|end| end.last <= last) {
             has_forked |= entry_stamp(self.view, end.last)? != end.last_stamp;
         }
         for entry in std::mem::take(&mut read.entries) {
-            if entry.number > last || !has_entry(self.view, &entry)? {
+            if entry.number > last || !state_has_entry(self.view, &entry)? {
                 has_forked |= entry.number <= last;
                 read.entries.push(entry);
             }
@@ -250,7 +253,7 @@ impl LedgerReader<'_> {
         } else {
             // Read again from `last`, to report only gaps among the entries that the state lacks.
             if !read.gaps.is_empty() {
-                read = self.read_after(cluster, copies, last).await?;
+                read = self.read_entries_after(cluster, copies, last).await?;
             }
             read.last = read.last.max(last);
         }
@@ -293,10 +296,10 @@ impl LedgerReader<'_> {
             return (self.stages.is_kept || recorded > 0)
                 .then(|| format!("cluster {cluster} kept a ledger, but no backup location has it"));
         }
-        (copies.last() < recorded).then(|| {
+        (copies.last_entry_number() < recorded).then(|| {
             format!(
                 "the ledger of cluster {cluster} is an outdated copy: it ends at entry {}, but has had {recorded}",
-                copies.last()
+                copies.last_entry_number()
             )
         })
     }
@@ -308,7 +311,7 @@ impl LedgerReader<'_> {
         copies: &LedgerCopies,
     ) -> Result<Option<ReadEntries>, BackupError> {
         if let Some(repeated) = self.stages.repeated.get(cluster) {
-            return self.read_after(cluster, copies, *repeated).await.map(Some);
+            return self.read_entries_after(cluster, copies, *repeated).await.map(Some);
         }
         let first_file = copies.files.first().map(|(file, _)| file.first.saturating_sub(1));
         let inherited = copies
@@ -331,12 +334,12 @@ impl LedgerReader<'_> {
             let files = copies.files.iter().map(|(file, _)| (file.last, file.time));
             let seen = ends.chain(files).filter(|(_, time)| *time <= until).max();
             let mut read = self
-                .read_after(cluster, copies, seen.map_or(inherited, |(last, _)| last))
+                .read_entries_after(cluster, copies, seen.map_or(inherited, |(last, _)| last))
                 .await?;
             read.entries.retain(|entry| entry.stamp.millis() > until);
             return Ok(Some(read));
         }
-        let read = self.read_after(cluster, copies, inherited).await?;
+        let read = self.read_entries_after(cluster, copies, inherited).await?;
         // Without an end marker, only the entries show whether the ledger's cluster is related.
         if copies.ends.is_empty() && read.gaps == copies.gaps {
             let realms: Vec<_> = realm::all(self.view)
@@ -349,14 +352,14 @@ impl LedgerReader<'_> {
     }
 
     /// Reads a cluster's ledger entries after the number `last`.
-    pub(super) async fn read_after(
+    pub(super) async fn read_entries_after(
         &self,
         cluster: &str,
         copies: &LedgerCopies,
         mut last: u64,
     ) -> Result<ReadEntries, BackupError> {
         let mut read = ReadEntries {
-            last: copies.last().max(last),
+            last: copies.last_entry_number().max(last),
             gaps: copies.gaps.clone(),
             ..ReadEntries::default()
         };

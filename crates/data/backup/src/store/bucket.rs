@@ -11,7 +11,7 @@ use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{Certificate, ClientOptions, Error, ObjectStore, RetryConfig};
 
-use super::real::{Medium, causes, describe};
+use super::real::{Medium, error_chain, describe};
 use super::retry::ATTEMPT_TIMEOUT;
 use super::{Backend, Client, EnvironmentVariables, Versioning};
 use crate::error::{Fault, StoreError};
@@ -196,14 +196,14 @@ impl Bucket {
     /// Classifies the error of a request, and adds a hint.
     pub(super) fn classify(&self, error: &Error) -> StoreError {
         let why = describe(error);
-        let is_unreachable = causes(error)
+        let is_unreachable = error_chain(error)
             .filter_map(|cause| cause.downcast_ref::<reqwest::Error>())
             .any(reqwest::Error::is_connect);
         let fault = if why.contains("invalid peer certificate") {
             Fault::Refused
         } else if is_unreachable {
             Fault::Unreachable
-        } else if causes(error).any(|cause| cause.is::<HttpError>()) {
+        } else if error_chain(error).any(|cause| cause.is::<HttpError>()) {
             Fault::Transient
         } else {
             parse_fault(&why)

@@ -13,11 +13,11 @@ use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
 use super::Backend;
-use super::real::{Medium, causes, describe};
+use super::real::{Medium, error_chain, describe};
 use crate::error::{Fault, StoreError};
 
 /// object_store writes a file as `NAME#NUMBER`, and then renames it.
-const PARTIAL_MARK: char = '#';
+const PARTIAL_FILE_MARKER: char = '#';
 
 /// A folder that was opened.
 #[derive(Clone)]
@@ -73,8 +73,9 @@ impl Folder {
         let (folder, directory) = (self.path.clone(), self.path.join(directory));
         run_blocking(move || {
             let model = fs::metadata(folder)?;
-            // The nodes can write here, so a link must not redirect a command that runs as root.
-            // Only open file descriptors are changed, because a name may become a link at any time.
+            // Do not follow links: the nodes can write here, and a link must not redirect a command
+            // that runs as root. Change files only through open descriptors, because a name may
+            // become a link at any time.
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
             let directory = File::from(rustix::fs::open(&directory, flags, Mode::empty())?);
             for entry in Dir::read_from(&directory)? {
@@ -108,7 +109,7 @@ impl Folder {
                 // A partial file that is still being written may be renamed at any time.
                 let written = || file.metadata().and_then(|found| found.modified()).ok();
                 let is_old = || written().is_some_and(|time| time.elapsed().unwrap_or_default() >= age);
-                if file.file_name().to_string_lossy().contains(PARTIAL_MARK) && is_old() {
+                if file.file_name().to_string_lossy().contains(PARTIAL_FILE_MARKER) && is_old() {
                     fs::remove_file(file.path())?;
                 }
             }
@@ -138,7 +139,7 @@ fn copy_access(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata
 
 /// Classifies the error of a request to a folder.
 pub(super) fn classify(error: &(dyn std::error::Error + 'static)) -> StoreError {
-    let mut kinds = causes(error).filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
+    let mut kinds = error_chain(error).filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
     let fault = if kinds.any(|kind| kind == io::ErrorKind::PermissionDenied) {
         Fault::Denied
     } else {

@@ -85,7 +85,7 @@ impl Medium {
 }
 
 /// An error and its causes.
-pub(super) fn causes<'e>(
+pub(super) fn error_chain<'e>(
     error: &'e (dyn std::error::Error + 'static),
 ) -> impl Iterator<Item = &'e (dyn std::error::Error + 'static)> {
     std::iter::successors(Some(error), |error| error.source())
@@ -94,7 +94,7 @@ pub(super) fn causes<'e>(
 /// The text of an error with those of its causes. Some errors repeat their cause, and some do not.
 pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
-    for cause in causes(error).map(ToString::to_string) {
+    for cause in error_chain(error).map(ToString::to_string) {
         if !text.contains(&cause) {
             text = format!("{text}: {cause}");
         }

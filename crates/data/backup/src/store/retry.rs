@@ -14,15 +14,16 @@ use crate::error::Fault;
 
 /// How long the requests of a backup or a restore are retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
-/// How long a request is retried if giving up loses no work.
+/// How long a request is retried in fail-fast mode, which is for callers that lose no work by
+/// giving up.
 const FAIL_FAST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request is retried if no connection has ever succeeded, so the address may be wrong.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first backoff pause. Each further one is twice as long.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(20);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(20);
 /// Time between two reports about the same request.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout of one attempt, unless `AWS_TIMEOUT` sets another. It allows for a slow network.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -68,7 +69,7 @@ impl RetryPolicy {
     /// The longest time until a request has succeeded or is given up. One attempt may begin just
     /// before the limit, and one after it.
     pub const DURATION_MAX: Duration =
-        Duration::from_secs(RETRY_TIMEOUT.as_secs() + 2 * ATTEMPT_TIMEOUT.as_secs() + PAUSE_MAX.as_secs());
+        Duration::from_secs(RETRY_TIMEOUT.as_secs() + 2 * ATTEMPT_TIMEOUT.as_secs() + BACKOFF_MAX.as_secs());
 
     /// Shortens the retries to a few seconds.
     pub fn with_short_duration(self) -> Self {
@@ -98,7 +99,7 @@ impl RetryPolicy {
             first: self.clock.now(),
             last: Duration::ZERO,
             next_report: Duration::ZERO,
-            pause: PAUSE_MIN,
+            pause: BACKOFF_MIN,
         }
     }
 }
@@ -130,10 +131,10 @@ impl Backoff<'_> {
         }
         if self.last >= self.next_report {
             report(error);
-            self.next_report = self.last + REPORT_INTERVAL;
+            self.next_report = self.last + RETRY_REPORT_INTERVAL;
         }
         clock.sleep(self.pause).await;
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+        self.pause = BACKOFF_MAX.min(self.pause * 2);
         self.last = clock.now().duration_since(self.first);
         true
     }

@@ -16,9 +16,9 @@ use super::{Client, Store};
 use crate::BackupError;
 use crate::error::Fault;
 
-/// Old versions of a file are deleted after this many new ones, as far as the bucket allows it by
-/// then.
-const VERSIONS_PER_PRUNE: u64 = 1_000;
+/// How many new versions of a file are written between two cleanups of its old versions. A cleanup
+/// deletes only those that the bucket no longer locks.
+const VERSIONS_BETWEEN_CLEANUPS: u64 = 1_000;
 
 fn versions_dir(directory: &str, file: &str) -> String {
     format!(".rewritten/{directory}/{file}")
@@ -54,7 +54,7 @@ impl Store {
             },
         };
         self.write(&versions, &version_name(next), content.into()).await?;
-        if next.is_multiple_of(VERSIONS_PER_PRUNE) {
+        if next.is_multiple_of(VERSIONS_BETWEEN_CLEANUPS) {
             // Ignore errors: the retention policy still locks recent versions. A later cleanup
             // deletes them.
             drop(self.delete_versions_before(&versions, next).await);
@@ -70,8 +70,8 @@ impl Store {
     ) -> Result<Option<(Bytes, Millis)>, BackupError> {
         let versions = versions_dir(directory, file);
         match self.newest_version(&versions).await? {
-            Some(newest) => self.read_dated(&versions, &version_name(newest), None).await,
-            None => self.read_dated(directory, file, None).await,
+            Some(newest) => self.read_with_write_time(&versions, &version_name(newest), None).await,
+            None => self.read_with_write_time(directory, file, None).await,
         }
     }
 
@@ -97,8 +97,8 @@ impl Store {
 
     async fn newest_version(&self, versions: &str) -> Result<Option<u64>, BackupError> {
         let prefix = &self.directory(versions);
-        // A bucket lists in order, so its first page is enough. A folder does not, and may be a
-        // copy of a bucket.
+        // A bucket lists files in sorted order, so its first page has the newest version. A folder
+        // does not, and it may hold versions because it is a copy of a bucket.
         let looked_at = if self.is_bucket() { 100 } else { usize::MAX };
         let newest = |client: Client| async move {
             let files: Vec<ObjectMeta> = client.list(Some(prefix)).take(looked_at).try_collect().await?;

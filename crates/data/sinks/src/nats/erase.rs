@@ -22,7 +22,8 @@ use serde_json::Value;
 use crate::Error;
 use crate::outage::AttemptError;
 
-/// The characters of an id that are encoded. A dot or a star would mean something in a subject.
+/// The characters that are percent-encoded in an ID, because `.` and `*` have a special meaning in
+/// a NATS subject.
 const PERCENT_ENCODED_CHARS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 /// `SUBJECT.REALM.ACCOUNT` for the account with this name.
@@ -56,17 +57,17 @@ struct SubjectHistory {
     sequences: Vec<u64>,
     /// The subjects of the accounts that are still merged with this one.
     partners: BTreeSet<String>,
-    /// The last merge, unless it was undone: its message's sequence and the other account's
-    /// subject.
+    /// The account's last merge, unless it was undone: the sequence number of the merge message,
+    /// and the other account's subject.
     last_merge: Option<(u64, String)>,
 }
 
 /// Deletes the messages before the purge, of the purged account and of those merged into it.
-pub(super) async fn erase_history(stream: &Stream<()>, purge: &PurgeMessage) -> Result<(), AttemptError> {
+pub(super) async fn delete_messages_before_purge(stream: &Stream<()>, purge: &PurgeMessage) -> Result<(), AttemptError> {
     let mut doomed = Vec::new();
     let mut waiting = vec![(purge.subject.clone(), None)];
     while let Some((subject, survivor)) = waiting.pop() {
-        let mut found = read_history(stream, &subject, purge.sequence).await?;
+        let mut found = read_subject_history(stream, &subject, purge.sequence).await?;
         if let Some(survivor) = survivor {
             // Follow a merge only if the messages of both accounts record it.
             let Some((merge, _)) = found.last_merge.filter(|(_, partner)| *partner == survivor) else {
@@ -88,7 +89,7 @@ pub(super) async fn erase_history(stream: &Stream<()>, purge: &PurgeMessage) -> 
     Ok(())
 }
 
-async fn read_history(
+async fn read_subject_history(
     stream: &Stream<()>,
     subject: &str,
     before: u64,

@@ -28,7 +28,7 @@ const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
 
 /// Environment variables of `psql` for protections that this command lacks, each with its harmless
 /// values. `PGSERVICE` is refused, because a service file may contain any setting.
-const UNSUPPORTED_VARIABLES: [(&str, &[&str]); 7] = [
+const UNSUPPORTED_PG_ENV_VARS: [(&str, &[&str]); 7] = [
     ("PGSSLCRL", &[]),
     ("PGSSLCRLDIR", &[]),
     ("PGSSLCERTMODE", &["allow"]),
@@ -47,7 +47,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Parses a server's URL. Errors name the URL as `setting`. Does not connect yet.
+    /// Parses a PostgreSQL URL, without connecting. `setting` is the name that error messages use
+    /// for the URL.
     pub fn at(url: &str, setting: &str) -> Result<Self, Error> {
         if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
             let why = format!("{setting} is not a URL such as postgres://USER@HOST/DATABASE");
@@ -72,7 +73,7 @@ impl Server {
         password: Option<String>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Error> {
-        for (name, harmless) in UNSUPPORTED_VARIABLES {
+        for (name, harmless) in UNSUPPORTED_PG_ENV_VARS {
             if variable(name).is_some_and(|value| !harmless.contains(&value.as_str())) {
                 let why = format!("{name} is set, but this command cannot do what it asks for");
                 return Err(Error::invalid(why).hint("unset it if the connection is safe without it"));
@@ -181,8 +182,8 @@ impl From<tokio_postgres::Error> for AttemptError {
             };
         };
         match state.get(..2) {
-            // Classes of errors, in this order: connection, read-only standby, conflict of
-            // transactions, lack of resources, lock, shutdown or cancellation, disk.
+            // These SQLSTATE classes are transient. In order: connection, read-only standby,
+            // transaction conflict, lack of resources, lock, shutdown or cancellation, disk.
             Some("08" | "25" | "40" | "53" | "55" | "57" | "58") => AttemptError::Passing(why),
             Some("28") => AttemptError::Lasting(Error::new(ErrorKind::Denied, why)),
             _ if state == SqlState::INSUFFICIENT_PRIVILEGE.code() => {

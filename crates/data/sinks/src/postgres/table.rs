@@ -13,7 +13,8 @@ const CURSOR_TABLE: &str = "holdfast_cursors";
 /// The maximum length of an SQL identifier. PostgreSQL truncates longer names.
 const NAME_BYTES_MAX: usize = 63;
 
-/// Name and type of each column, and its value from `a`, which is the account's JSON.
+/// Each column's name, its SQL type, and the SQL expression that computes its value from `a`, the
+/// account's JSON.
 const COLUMNS: [(&str, &str, &str); 9] = [
     ("account_id", "text", "a->>'account_id'"),
     ("revision", "bigint", "(a->>'revision')::bigint"),
@@ -108,7 +109,7 @@ impl Table {
     /// Stores an empty cursor for an empty table.
     async fn reset_cursor(&self, transaction: &Transaction<'_>) -> Result<(), AttemptError> {
         if self.has_rows(transaction).await? {
-            return Err(self.foreign_table_error("has rows that `holdfast watch` did not write"));
+            return Err(self.not_accounts_table_error("has rows that `holdfast watch` did not write"));
         }
         // Upsert, because a dropped table of the same name may have left its cursor behind.
         let store = format!(
@@ -129,7 +130,7 @@ impl Table {
     }
 
     /// Replaces the cursor `from` by `to`. Other transactions that try the same wait for this one.
-    pub(super) async fn move_cursor(
+    pub(super) async fn compare_and_set_cursor(
         &self,
         transaction: &Transaction<'_>,
         from: &[u8],
@@ -189,15 +190,15 @@ impl Table {
         Ok(row.map(|row| row.get(0)))
     }
 
-    /// Fails if the table lacks a column. A table that is used for the first time must not have
-    /// others either. Later, its owner may add some.
+    /// Fails if the table lacks a required column. On first use, it also fails if the table has
+    /// extra columns. Later, the table's owner may add some.
     fn check_columns(&self, found: &[(String, String)], is_first_use: bool) -> Result<(), AttemptError> {
         for (name, kind, _) in COLUMNS {
             if !found
                 .iter()
                 .any(|column| (column.0.as_str(), column.1.as_str()) == (name, kind))
             {
-                return Err(self.foreign_table_error(&format!("has no column {name} of type {kind}")));
+                return Err(self.not_accounts_table_error(&format!("has no column {name} of type {kind}")));
             }
         }
         let other = found
@@ -205,13 +206,13 @@ impl Table {
             .find(|(name, _)| COLUMNS.iter().all(|column| column.0 != name));
         match other {
             Some((name, _)) if is_first_use => {
-                Err(self.foreign_table_error(&format!("has a column {name}, which accounts do not have")))
+                Err(self.not_accounts_table_error(&format!("has a column {name}, which accounts do not have")))
             }
             _ => Ok(()),
         }
     }
 
-    fn foreign_table_error(&self, why: &str) -> AttemptError {
+    fn not_accounts_table_error(&self, why: &str) -> AttemptError {
         let why = format!("the table {} is not a copy of accounts: it {why}", self.name);
         let hint = "name another table in the URL with ?table=NAME; it is created if it does not exist";
         AttemptError::Lasting(Error::invalid(why).hint(hint))

@@ -63,7 +63,7 @@ pub(super) fn configure(
     let provider = Arc::new(holdfast_keys::tls::provider());
     let verifier = Verifier {
         algorithms: provider.signature_verification_algorithms,
-        trust: load_trust(checked, file.as_deref())?,
+        trust: load_trust_policy(checked, file.as_deref())?,
     };
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&protocol_versions(version_min.as_deref())?)
@@ -117,7 +117,7 @@ fn protocol_versions(min: Option<&str>) -> Result<Vec<&'static SupportedProtocol
 }
 
 /// Trusts the certificates in a file, or else those that this machine trusts.
-fn load_trust(checked: CertificateCheck, file: Option<&str>) -> Result<Option<TrustPolicy>, Error> {
+fn load_trust_policy(checked: CertificateCheck, file: Option<&str>) -> Result<Option<TrustPolicy>, Error> {
     let refused = |why: &str| Error::invalid(why).hint("name a PEM file in the URL with sslrootcert=FILE");
     match (checked, file) {
         (CertificateCheck::Nothing, _) => Ok(None),

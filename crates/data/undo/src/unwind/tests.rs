@@ -111,7 +111,7 @@ impl Log {
         let (mut ties, mut wanted) = (RevertDependencies::default(), WantedRows::default());
         for request in &requests {
             let events = Vec::from_iter(request.iter().map(|(_, entry)| entry.events[0].clone()));
-            ties.record_requests((&realm, &job), &events, &[], &mut wanted)
+            ties.record_atomic_requests((&realm, &job), &events, &[], &mut wanted)
                 .unwrap();
         }
         let plan = |account: usize| {
@@ -122,7 +122,7 @@ impl Log {
             Plan {
                 edit: Edit {
                     account: format!("a{account}"),
-                    changes: blame.revert_changes(now),
+                    changes: blame.build_reverting_changes(now),
                     ..Edit::default()
                 },
                 account: Default::default(),
@@ -138,7 +138,7 @@ impl Log {
     /// Undoes the job, and is killed after this many requests. Returns whether it saw a conflict.
     fn undo(&mut self, requests_max: usize) -> bool {
         let mut plans = self.plans();
-        let atomic_groups = atomic_groups::build(&mut plans);
+        let atomic_groups = atomic_groups::build_atomic_groups(&mut plans);
         let (mut run, end) = (
             RevertScheduler::new(&mut plans, &atomic_groups),
             self.0.len() + requests_max,
