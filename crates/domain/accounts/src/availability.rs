@@ -3,7 +3,7 @@
 
 use holdfast_types::{AccountId, CanonicalIdentifier, IdentifierKind, Millis, Realm};
 
-use crate::normalize::{is_same, legacy_form_as_typed, other_legacy_forms};
+use crate::normalize::{is_same_identifier, legacy_form_as_typed, other_legacy_forms};
 use crate::{ClaimState, IdentifierRef, View};
 
 /// Whether an account can take an identifier.
@@ -15,10 +15,10 @@ pub enum Availability {
     Taken {
         /// The account.
         owner: AccountId,
-        /// Whether that account has verified it.
+        /// Whether the owner has verified the identifier.
         verified: bool,
     },
-    /// An account had the identifier, and only that account can take it back.
+    /// The identifier was removed from an account, and only that account can take it back.
     Quarantined {
         /// The account.
         owner: AccountId,
@@ -50,7 +50,7 @@ pub fn availability<V: View>(
                 // The claim may be on an older canonical form. Older rules misread some phone
                 // numbers, so the claim's owner may actually have a different number.
                 if listed
-                    .any(|listed| listed.canonical.text == form.text && is_same(listed, named, &realm.config))
+                    .any(|listed| listed.canonical.text == form.text && is_same_identifier(listed, named, &realm.config))
                 {
                     return Ok(Availability::Taken {
                         owner: claim.owner,
@@ -80,14 +80,15 @@ pub(crate) fn forms_checked_for_quarantine(
     forms.filter(move |form| quarantine_applies(form, named))
 }
 
-/// Whether a quarantine on this canonical form applies to the identifier `named`. Older rules
-/// misread some phone numbers as numbers of other people, so a quarantined number in an older form
-/// is ignored.
+/// Whether a quarantine on the canonical form `form` applies to the identifier `named`. A phone
+/// number that is quarantined in an older form is ignored, because older normalisation rules
+/// misread some numbers as those of other people.
 fn quarantine_applies(form: &CanonicalIdentifier, named: &CanonicalIdentifier) -> bool {
     named.kind != IdentifierKind::Phone || form.text == named.text
 }
 
-/// The canonical forms of an identifier under today's and under older rules, without duplicates.
+/// The canonical forms of an identifier under the current and older normalisation rules, without
+/// duplicates.
 fn canonical_forms(
     typed: &IdentifierRef,
     named: &CanonicalIdentifier,

@@ -31,8 +31,8 @@ pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
     hash.put_text("holdfast request digest 1");
     hash.put_number(u64::from(request.realm.0));
     hash.put_text(request.account.as_str());
-    // A retry may go through a node of release 0.6.0, which drops `kept_session` and `end_sessions`
-    // from `AddCredential`. So an optional kept session is left out of its digest.
+    // An optional `kept_session` of `AddCredential` is left out of the digest. A retry may go
+    // through a node of release 0.6.0, which drops `kept_session` and `end_sessions`.
     let adds = matches!(request.operation, Operation::AddCredential { .. });
     let kept = request.operation.kept_session();
     if let Some(KeptSession { place, is_required }) = kept.filter(|kept| kept.is_required || !adds) {
@@ -93,7 +93,7 @@ impl DigestInput {
             }
             Operation::ReplaceCredential(replacement) => {
                 self.put_tag(10);
-                self.put_replacement(replacement);
+                self.put_credential_replacement(replacement);
             }
             Operation::RevokeCredential { id, etag, .. } => {
                 self.put_optional_etag(etag.as_deref());
@@ -125,8 +125,8 @@ impl DigestInput {
         self.put_option(etag, Self::put_text);
     }
 
-    /// Hashes an etag that earlier releases did not support. It precedes the operation's tag, and
-    /// is hashed only if set, so earlier requests keep their digests.
+    /// Hashes the etag of an operation that had none in earlier releases. The etag precedes the
+    /// operation's tag, and is hashed only if set, so that older requests keep their digests.
     fn put_optional_etag(&mut self, etag: Option<&str>) {
         if etag.is_some() {
             self.put_tagged_etag(80, etag);
@@ -231,7 +231,7 @@ impl DigestInput {
     }
 
     fn put_identifier(&mut self, new: &NewIdentifier) {
-        self.put_typed_value(new.kind, &new.issuer, &new.value);
+        self.put_identifier_spelling(new.kind, &new.issuer, &new.value);
         self.put_option(new.primary, Self::put_flag);
         self.put_option(new.login_enabled, Self::put_flag);
         self.put_option(
@@ -257,10 +257,10 @@ impl DigestInput {
     }
 
     fn put_identifier_ref(&mut self, old: &IdentifierRef) {
-        self.put_typed_value(old.kind, &old.issuer, &old.value);
+        self.put_identifier_spelling(old.kind, &old.issuer, &old.value);
     }
 
-    fn put_typed_value(&mut self, kind: IdentifierKind, issuer: &str, value: &str) {
+    fn put_identifier_spelling(&mut self, kind: IdentifierKind, issuer: &str, value: &str) {
         self.put_tag(kind as u8);
         self.put_text(issuer);
         self.put_text(value);
@@ -340,7 +340,7 @@ impl DigestInput {
     /// Adds the request fields that were introduced in release 0.3.0 to the digest, but only if the
     /// request sets any. So requests of earlier releases keep their digests. The fields follow
     /// `EXTENSION_TAG`, which begins no other data at these positions.
-    fn put_newer_fields(&mut self, is_present: bool, parts: impl FnOnce(&mut Self)) {
+    fn put_extension_fields(&mut self, is_present: bool, parts: impl FnOnce(&mut Self)) {
         const EXTENSION_TAG: u8 = 0xf9;
         if is_present {
             self.put_tag(EXTENSION_TAG);
@@ -448,7 +448,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// The digest outlives a release: after an upgrade a retry must still be recognised.
+    /// Digests must not change between releases, so that a retry is recognised after an upgrade.
     #[test]
     fn golden_digest() {
         let digest = digest(&realm([7; 32]), &request(Operation::Create(full_account())));
@@ -522,8 +522,8 @@ pub(crate) mod tests {
             Operation::Undelete { etag: None },
             Operation::Purge { deadline: Millis(1) },
         ];
-        let others = [credential::tests::operations(), lifecycle::tests::operations()].concat();
-        let others = others.into_iter().chain(identifiers::tests::operations());
+        let others = [credential::tests::distinct_operations(), lifecycle::tests::distinct_operations()].concat();
+        let others = others.into_iter().chain(identifiers::tests::distinct_operations());
         let others = others.chain([Create, Upsert, Skip, Patch].map(import));
         let all: Vec<Operation> = all.into_iter().chain(others).collect();
         let digests: BTreeSet<_> = all

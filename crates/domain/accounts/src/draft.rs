@@ -18,7 +18,7 @@ use crate::{
     RequiredRight, Row, RowKey, Versioned, View, kind,
 };
 
-pub(crate) use losses::OtherAccount;
+pub(crate) use losses::OtherAccountChange;
 
 /// The initial capacity for guards. Most plans read no more rows than this.
 const GUARDS_CAPACITY: usize = 8;
@@ -56,11 +56,11 @@ pub(crate) struct AccountEffect {
     pub(crate) after: Account,
     /// The kind of change. `None` if an import skips the account because it exists.
     pub(crate) kind: Option<ChangeKind>,
-    /// The reason for the change log, if Holdfast makes the change by itself. Otherwise the reason
-    /// is that of the request.
+    /// The reason to write to the change log, for a change that Holdfast makes itself. `None`: the
+    /// request's reason is used.
     pub(crate) reason: Option<&'static str>,
-    /// Set if the change concerns an identifier but leaves the account's identifier list unchanged:
-    /// the kind of that identifier.
+    /// The kind of identifier that the change event names, if the change concerns an identifier but
+    /// leaves the account's identifier list unchanged.
     pub(crate) about: Option<IdentifierKind>,
     /// What a transaction did with items.
     pub(crate) items: Option<ItemStepResults>,
@@ -124,13 +124,14 @@ pub(crate) struct PlanDraft<'a, V: View> {
     pub(crate) check: Check<'a>,
     guards: Vec<(RowKey, ExpectedRowState)>,
     writes: Vec<(RowKey, Option<Row>)>,
-    losses: Vec<losses::IdentifierLoss>,
+    losses: Vec<losses::AccountLosingIdentifiers>,
     /// The credentials of accounts as they were read.
     credentials_read: BTreeMap<AccountId, Vec<Credential>>,
     rights: BTreeSet<RequiredRight>,
     growth: BTreeMap<UsageOwner, Usage>,
     erasures: Vec<Erasure>,
-    /// The accounts whose sessions the plan ends explicitly, whatever changes in their records.
+    /// The accounts whose sessions the plan ends explicitly, regardless of how their records
+    /// change.
     sessions_ended: BTreeSet<AccountId>,
     pub(crate) working_set: WorkingSet,
     /// See [`Plan::protective_bytes`].
@@ -167,7 +168,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// Reads a stored row, or `None`, and adds a guard for it to the plan.
     pub(crate) fn find<K: Kind>(&mut self, key: &K::Key) -> OpResult<Option<K::Value>, V> {
-        self.read::<K>(key).map_err(OperationError::View)
+        self.find_with_view_error::<K>(key).map_err(OperationError::View)
     }
 
     /// Like [`Self::find`], but an absent row yields the default (empty) value.
@@ -180,14 +181,14 @@ impl<'a, V: View> PlanDraft<'a, V> {
         &mut self,
         key: &K::Key,
     ) -> OpResult<K::Value, V> {
-        match self.written(&K::key(key.clone())) {
+        match self.pending_write(&K::key(key.clone())) {
             Some(row) => Ok(row.cloned().map(K::value).unwrap_or_default()),
             None => self.read_or_default::<K>(key),
         }
     }
 
     /// Like [`Self::find`], but returns the view's own error type instead of an operation's.
-    pub(crate) fn read<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, V::Error> {
+    pub(crate) fn find_with_view_error<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, V::Error> {
         let key = K::key(key.clone());
         let row = self.view.row(&key)?;
         Ok(self.add_guard(key, row).map(K::value))
@@ -205,7 +206,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// Reads an account's state and revision, and adds a guard. The result may lack the personal
     /// data.
-    pub(crate) fn account_header(&mut self, id: &AccountId) -> OpResult<Option<Account>, V> {
+    pub(crate) fn read_account_for_state(&mut self, id: &AccountId) -> OpResult<Option<Account>, V> {
         let row = self.view.account_header(id).map_err(OperationError::View)?;
         Ok(self.add_guard(RowKey::Account(id.clone()), row))
     }
@@ -245,15 +246,16 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// The credentials of this account before the plan, with their last use times filled in.
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> OpResult<Vec<Credential>, V> {
-        let activity = match self.has(Feature::WholeLogins) {
+        let activity = match self.has_feature(Feature::WholeLogins) {
             true => self.read_or_default::<kind::Activity>(id)?,
             false => LoginActivity::default(),
         };
-        self.credentials_with(id, &activity)
+        self.credentials_with_last_use(id, &activity)
     }
 
-    /// Like [`Self::credentials_of`], for a caller that has read the account's stored activity.
-    pub(crate) fn credentials_with(
+    /// Like [`Self::credentials_of`], but takes the last use time from `activity`, the stored login
+    /// activity that the caller has already read.
+    pub(crate) fn credentials_with_last_use(
         &mut self,
         id: &AccountId,
         activity: &LoginActivity,
@@ -264,8 +266,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
         Ok(found)
     }
 
-    /// The accounts whose credentials the plan has read or written. Only the credentials of a new
-    /// account are written without being read.
+    /// The credentials before and after the plan, for each account whose credentials were read or
+    /// written. Only a new account's credentials are written without being read.
     pub(crate) fn credential_changes(&self) -> Vec<CredentialChange> {
         let written = self.writes.iter().filter_map(|(key, _)| match key {
             RowKey::Credentials(id) => Some(id),
@@ -274,7 +276,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
         let accounts: BTreeSet<&AccountId> = written.chain(self.credentials_read.keys()).collect();
         let change = |account: &AccountId| {
             let before = self.credentials_read.get(account).cloned().unwrap_or_default();
-            let after = match self.written(&RowKey::Credentials(account.clone())) {
+            let after = match self.pending_write(&RowKey::Credentials(account.clone())) {
                 Some(Some(Row::Credentials(after))) => after.clone(),
                 Some(_) => Vec::new(),
                 None => before.clone(),
@@ -288,8 +290,9 @@ impl<'a, V: View> PlanDraft<'a, V> {
         accounts.into_iter().map(change).collect()
     }
 
-    /// The stamp of a row that was read. `None`: it does not exist, or was not read.
-    pub(crate) fn stamp_as_read(&self, key: &RowKey) -> Option<Stamp> {
+    /// The version stamp that a row had when the plan read it. `None`: the row does not exist, or
+    /// was not read.
+    pub(crate) fn row_stamp_when_read(&self, key: &RowKey) -> Option<Stamp> {
         let (_, expect) = self.guards.iter().find(|(guarded, _)| guarded == key)?;
         match expect {
             ExpectedRowState::Stamp(stamp) => Some(*stamp),
@@ -297,9 +300,9 @@ impl<'a, V: View> PlanDraft<'a, V> {
         }
     }
 
-    /// The size up to which the account's record may grow, in bytes. The realm's limit does not
-    /// apply to accounts that come back after a restore or after the undoing of a merge, because it
-    /// may have been lowered since they were created.
+    /// The maximum size of the account's record, in bytes. The realm's limit does not apply when an
+    /// account is restored or unmerged, because it may have been lowered since the account was
+    /// created.
     pub(crate) fn record_bytes_max(&self) -> u64 {
         let limit = match self.request.operation {
             Operation::Restore { .. } | Operation::Lifecycle(Lifecycle::UndoMerge) => RECORD_BYTES_MAX,
@@ -308,9 +311,9 @@ impl<'a, V: View> PlanDraft<'a, V> {
         u64::from(limit)
     }
 
-    /// The account's auxiliary rows (such as its credentials) that the plan writes or deletes, as
-    /// the field names that change events use for them.
-    pub(crate) fn auxiliary_writes(&self, account: &AccountId) -> Vec<&'static str> {
+    /// The change-event field names, such as `credentials`, of the account's auxiliary rows that
+    /// the plan writes or deletes.
+    pub(crate) fn changed_auxiliary_fields(&self, account: &AccountId) -> Vec<&'static str> {
         let name = |(key, _): &(RowKey, _)| match key {
             RowKey::Credentials(of) if of == account => Some("credentials"),
             RowKey::Consents(of) if of == account => Some("consents"),
@@ -320,7 +323,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     /// Whether the cluster's feature level allows this feature.
-    pub(crate) fn has(&self, feature: Feature) -> bool {
+    pub(crate) fn has_feature(&self, feature: Feature) -> bool {
         feature.is_available_at(self.view.feature_level())
     }
 
@@ -337,7 +340,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// Records a change in storage usage, if the feature level tracks usage.
     pub(crate) fn add_usage(&mut self, payer: UsageOwner, by: Usage) {
-        if self.has(Feature::Usage) {
+        if self.has_feature(Feature::Usage) {
             let sum = self.growth.entry(payer).or_default();
             *sum = *sum + by;
         }
@@ -357,8 +360,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
         self.sessions_ended.contains(account)
     }
 
-    /// What the plan writes to this row. `Some(None)`: it deletes the row.
-    pub(crate) fn written(&self, key: &RowKey) -> Option<Option<&Row>> {
+    /// The plan's pending write to this row. `None`: there is none. `Some(None)`: a delete.
+    pub(crate) fn pending_write(&self, key: &RowKey) -> Option<Option<&Row>> {
         let write = self.writes.iter().find(|(written, _)| written == key);
         write.map(|(_, row)| row.as_ref())
     }
@@ -371,7 +374,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
         self.write(key, None);
     }
 
-    /// A plan writes each row once, so a later write replaces an earlier one.
+    /// Adds a write or delete, replacing any earlier one for this row: a plan writes each row once.
     fn write(&mut self, key: RowKey, row: Option<Row>) {
         match self.writes.iter_mut().find(|(written, _)| *written == key) {
             Some((_, written)) => *written = row,

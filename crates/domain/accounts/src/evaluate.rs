@@ -4,7 +4,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Feature, IdentifierKind, Refusal, Rejection, RequestId};
 
 use crate::digest::digest;
-use crate::draft::{AccountEffect, OpResult, OperationError, OtherAccount, PlanDraft};
+use crate::draft::{AccountEffect, OpResult, OperationError, OtherAccountChange, PlanDraft};
 use crate::limits::{ATTRIBUTES_MAX, CLOCK_SKEW_MS_MAX};
 use crate::lookup::stored_id;
 use crate::size::record_bytes;
@@ -47,8 +47,7 @@ pub fn evaluate<V: View>(
     }
 }
 
-/// Evaluates a request whose account id already has the stored spelling, or the one that a new
-/// account would get.
+/// Evaluates a request whose account id is already spelled as it is, or will be, stored.
 fn evaluate_with_stored_id<V: View>(
     view: &V,
     ctx: &Context<'_>,
@@ -61,7 +60,7 @@ fn evaluate_with_stored_id<V: View>(
     let mut draft = PlanDraft::new(view, ctx, request);
     let record_key = RequestKey::of(request).map(|key| (key, digest(ctx.realm, request)));
     if let Some((key, digest)) = &record_key {
-        match draft.read::<kind::Request>(key).map_err(EvaluateError::View)? {
+        match draft.find_with_view_error::<kind::Request>(key).map_err(EvaluateError::View)? {
             Some(record) if record.digest == *digest || planted!("digest-of-request-ignored") => {
                 reached!("request.replayed");
                 return Ok(Evaluation::Replay(record));
@@ -235,7 +234,7 @@ fn write_other_accounts<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Vec<C
     let account = &draft.request.account;
     let mut events = Vec::new();
     for other in draft.take_other_accounts() {
-        let OtherAccount {
+        let OtherAccountChange {
             kind,
             before,
             mut after,
@@ -247,8 +246,8 @@ fn write_other_accounts<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Vec<C
     Ok(events)
 }
 
-/// Writes a changed account as its next revision, and returns the event. `about` is the kind of an
-/// identifier that the event names although the identifier itself has not changed.
+/// Writes a changed account as its next revision, and returns the change event. `about` is an
+/// identifier kind to list in the event even though no identifier of that kind changed.
 fn write_account<V: View>(
     draft: &mut PlanDraft<'_, V>,
     kind: ChangeKind,
@@ -262,14 +261,14 @@ fn write_account<V: View>(
     identifier_kinds.extend(about);
     // A purge deletes the auxiliary rows even if the account has none, so its event does not list
     // them.
-    let mut beside = draft.auxiliary_writes(&after.id);
+    let mut beside = draft.changed_auxiliary_fields(&after.id);
     beside.retain(|_| kind != ChangeKind::Purged);
     if let Operation::Lifecycle(Lifecycle::EndSessions { .. }) = draft.request.operation {
         beside.push(event::SESSIONS_FIELD);
     }
     let key = RowKey::Account(after.id.clone());
     let mut actor = draft.request.actor.clone();
-    actor.import = actor.import.filter(|_| draft.has(Feature::Undo));
+    actor.import = actor.import.filter(|_| draft.has_feature(Feature::Undo));
     let event = ChangeEvent {
         kind,
         account: after.id.clone(),
@@ -279,13 +278,13 @@ fn write_account<V: View>(
         actor,
         caller: Some(draft.request.caller.clone()),
         request_id: draft.request.request_id,
-        previous: draft.stamp_as_read(&key),
+        previous: draft.row_stamp_when_read(&key),
         other_account: None,
         items: Vec::new(),
     };
     side_effects::add_account_effects(draft, kind, before, after)?;
     if let Some(before) = before {
-        retention::track_idle_time(draft, kind, before, after)?;
+        retention::mark_automatic_change(draft, kind, before, after)?;
     }
     draft.put(key, Row::Account(after.clone()));
     Ok(event)

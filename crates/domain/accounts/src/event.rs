@@ -5,8 +5,8 @@ use holdfast_types::{
     Account, AccountId, Actor, Caller, Identifier, IdentifierKind, ItemPlace, RequestId, Stamp,
 };
 
-/// The field name in the event of a change that only ends sessions. Other changes that end sessions
-/// do not list it.
+/// The entry in [`ChangeEvent::fields`] for a change that does nothing but end sessions. Other
+/// changes do not list it, even if they end sessions.
 pub const SESSIONS_FIELD: &str = "sessions";
 
 /// One change of one account.
@@ -30,8 +30,8 @@ pub struct ChangeEvent {
     pub caller: Option<Caller>,
     /// The request id. `None` for changes that Holdfast makes by itself.
     pub request_id: Option<RequestId>,
-    /// The stamp of the account's row before the change. The account's previous event is found by
-    /// this stamp. `None`: there was no row, or release 0.1.0 wrote the event.
+    /// The version stamp of the account's row before the change, which locates the account's
+    /// previous event. `None`: there was no row, or release 0.1.0 wrote the event.
     pub previous: Option<Stamp>,
     /// The other account of a merge.
     pub other_account: Option<AccountId>,
@@ -59,13 +59,12 @@ pub enum ChangeKind {
     IdentifiersChanged,
     /// A credential was added, replaced or revoked.
     CredentialsChanged,
-    /// The account has lost an identifier that it had not verified, because another account has
-    /// verified it.
+    /// The account lost an unverified identifier to another account that verified it.
     IdentifierDisplaced,
-    /// The quarantine of an identifier that the account had was ended early. This can happen after
-    /// the account was purged.
+    /// The quarantine of one of the account's former identifiers was ended early. This can happen
+    /// even after the account was purged.
     IdentifierReleased,
-    /// A code was created with which an identifier of the account can be verified.
+    /// A verification code was created for an identifier of the account.
     VerificationRequested,
     /// The account's deletion was requested.
     DeletionRequested,
@@ -73,7 +72,7 @@ pub enum ChangeKind {
     Undeleted,
     /// The account's personal data was deleted. A tombstone with its id remains.
     Purged,
-    /// The account has taken over another one, or was merged into another one.
+    /// Another account was merged into this one, or this one was merged into another.
     Merged,
     /// The merge of two accounts was undone. Both accounts get this event.
     MergeUndone,
@@ -89,8 +88,8 @@ impl ChangeKind {
     }
 }
 
-/// The fields in which two states of an account differ, by the names that [`ChangeEvent::fields`]
-/// uses. `beside` names the changed fields that are stored outside the account's record.
+/// The names of the fields that differ between `before` and `after`, for [`ChangeEvent::fields`].
+/// `beside` lists the changed fields that are stored outside the account's record.
 pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &Account) -> Vec<String> {
     // A new account is compared with an empty one.
     let nothing = after.to_empty_account();

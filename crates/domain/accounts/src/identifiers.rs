@@ -15,7 +15,7 @@ use crate::check::{IdentifierArg, IdentifierToAdd};
 use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::limits::IDENTIFIERS_MAX;
 use crate::normalize::{
-    current_form, is_legacy_form, is_same, is_same_mailbox, legacy_form_as_typed, other_legacy_forms,
+    current_form, is_legacy_form, is_same_identifier, is_same_mailbox, legacy_form_as_typed, other_legacy_forms,
 };
 use crate::operation::check_count_limit;
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
@@ -24,10 +24,10 @@ use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, 
 /// [`IdentifierList::finish`] chooses the primary ones.
 #[derive(Default)]
 pub(crate) struct IdentifierList {
-    entries: Vec<Entry>,
+    entries: Vec<IdentifierEntry>,
 }
 
-struct Entry {
+struct IdentifierEntry {
     identifier: Identifier,
     /// Whether the request marks the identifier as primary. `None` if the request does not say.
     wish: Option<bool>,
@@ -38,7 +38,7 @@ struct Entry {
 impl IdentifierList {
     /// The current identifiers of an account.
     pub(crate) fn of(identifiers: &[Identifier]) -> Self {
-        let entry = |identifier: &Identifier| Entry {
+        let entry = |identifier: &Identifier| IdentifierEntry {
             identifier: identifier.clone(),
             wish: None,
             index: None,
@@ -49,8 +49,8 @@ impl IdentifierList {
     }
 
     /// Adds an identifier from a request. `before` is the identifier that it replaces, if any. The
-    /// new identifier becomes primary if `before` was. If both are the same identifier, spelled
-    /// differently or not, the creation time stays. So do `login_enabled` and the verification,
+    /// new identifier becomes primary if `before` was. If an identifier replaces itself, in any
+    /// spelling, it keeps its creation time. It also keeps `login_enabled` and its verification,
     /// unless the request sets them.
     pub(crate) fn push(&mut self, wanted: IdentifierToAdd<'_>, before: Option<Identifier>, now: Millis) {
         let IdentifierToAdd { named, new, index } = wanted;
@@ -79,22 +79,22 @@ impl IdentifierList {
             verification,
             create_time: same.map_or(now, |same| same.create_time),
         };
-        self.entries.push(Entry {
+        self.entries.push(IdentifierEntry {
             identifier,
             wish: new.primary,
             index: Some(index),
         });
     }
 
-    /// Adds an identifier that another account has lost to this one. It stays as it is, but it is
-    /// primary only if there is no other of its kind. `index` is its position in the request.
+    /// Adds an identifier that was taken from another account. It is unchanged, except that it is
+    /// primary only if the list has no other of its kind. `index` is its position in the request.
     pub(crate) fn push_moved_identifier(&mut self, moved: Identifier, index: u32, now: Millis) {
         let identifier = Identifier {
             primary: false,
             create_time: now,
             ..moved
         };
-        self.entries.push(Entry {
+        self.entries.push(IdentifierEntry {
             identifier,
             wish: None,
             index: Some(index),
@@ -166,7 +166,7 @@ impl IdentifierList {
     /// is chosen only if there is no other.
     fn choose_primaries(&mut self) {
         let candidate =
-            |(at, entry): (usize, &Entry)| (entry.identifier.canonical.kind, entry.primary_rank(), at);
+            |(at, entry): (usize, &IdentifierEntry)| (entry.identifier.canonical.kind, entry.primary_rank(), at);
         let candidates: Vec<_> = self.entries.iter().enumerate().map(candidate).collect();
         for (entry, own) in self.entries.iter_mut().zip(&candidates) {
             // The first of equal candidates wins, so the request's order decides between new
@@ -186,7 +186,7 @@ impl IdentifierList {
             .collect();
         // Visit the identifiers in the request's order, so that a refusal names the first
         // unavailable one.
-        let mut entries: Vec<&Entry> = self.entries.iter().collect();
+        let mut entries: Vec<&IdentifierEntry> = self.entries.iter().collect();
         entries.sort_by_key(|entry| entry.index);
         let mut taken: Vec<&Identifier> = Vec::new();
         for entry in entries {
@@ -212,7 +212,7 @@ impl IdentifierList {
         // This comes last, because the account may have taken the current form too. That claim has
         // then been written already, and a plan may write each row only once.
         for identifier in taken {
-            touch_current_claim(draft, identifier)?;
+            touch_claim_on_current_form(draft, identifier)?;
         }
         Ok(())
     }
@@ -222,7 +222,7 @@ impl IdentifierArg<'_> {
     /// Whether the request refers to the stored identifier. The stored spelling always matches,
     /// even if the current rules normalise it differently.
     fn refers_to(&self, stored: &Identifier) -> bool {
-        self.is_spelt_like(stored) || is_same(stored, &self.canonical, self.config)
+        self.is_spelt_like(stored) || is_same_identifier(stored, &self.canonical, self.config)
     }
 
     /// Whether the request spells the identifier like the stored value or like its canonical form.
@@ -238,16 +238,16 @@ impl IdentifierArg<'_> {
         (self.canonical.kind, &self.canonical.issuer) == (*kind, issuer) && is_alike
     }
 
-    /// Whether the stored identifier keeps its canonical form although today's rules give it
-    /// another. A phone number keeps it only if its spelling stays the same, because older rules
-    /// may have misread the number.
+    /// Whether the stored identifier keeps its canonical form even though the current normalisation
+    /// rules give a different one. A phone number keeps it only if its spelling is unchanged,
+    /// because older rules may have misread the number.
     fn keeps_old_canonical_form(&self, stored: &Identifier) -> bool {
         let differs = stored.canonical.text != self.canonical.text;
         differs && (stored.canonical.kind != IdentifierKind::Phone || self.is_spelt_like(stored))
     }
 }
 
-impl Entry {
+impl IdentifierEntry {
     /// A lower rank is a better candidate for primary.
     fn primary_rank(&self) -> (u8, Millis) {
         let by_wish = match (self.wish, self.identifier.primary) {
@@ -271,7 +271,7 @@ fn acquire_claim<V: View>(
             if matches!(claim.state, ClaimState::Quarantined { .. }) {
                 reached!("claim.in-quarantine");
             }
-            if !try_take_from_owner(draft, &claim, identifier)? {
+            if !try_take_identifier_from_owner(draft, &claim, identifier)? {
                 return Err(OperationError::Refused(Refusal::IdentifierUnavailable {
                     kind: identifier.canonical.kind,
                     index,
@@ -282,7 +282,7 @@ fn acquire_claim<V: View>(
         Some(_) => reached!("claim.quarantine-over"),
         None => {}
     }
-    if has_other_owner(draft, identifier)? {
+    if has_other_owner_in_another_form(draft, identifier)? {
         reached!("claim.in-an-older-form");
         return Err(OperationError::Refused(Refusal::IdentifierUnavailable {
             kind: identifier.canonical.kind,
@@ -293,9 +293,10 @@ fn acquire_claim<V: View>(
     Ok(())
 }
 
-/// Whether the request's account may take the identifier of this claim. A user who redeems a
-/// `Return` code has just proved control of it, so no quarantine applies, unless the former owner
-/// has a restriction or a legal hold. In a mirrored realm, the source database decides.
+/// Whether the request's account may take the identifier that `claim` reserves. A quarantine does
+/// not apply in two cases. One is mirroring, where the source database decides. The other is a
+/// redeemed `Return` code, which proves control of the identifier, unless the former owner has a
+/// restriction or a legal hold.
 fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bool, V> {
     if claim.is_claimable_by(&draft.request.account, draft.ctx.safe_time()) {
         return Ok(true);
@@ -313,11 +314,10 @@ fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bo
     }
 }
 
-/// Takes an identifier from its current owner if that is allowed, and returns whether it is. It is
+/// Tries to take an identifier from its current owner, and returns whether that was allowed. It is
 /// allowed if the request moves the identifier, or if the realm allows displacement and only the
-/// request's account has verified the identifier. Restored and mirrored accounts never take
-/// anything.
-fn try_take_from_owner<V: View>(
+/// request's account has verified the identifier. A restored or mirrored account never takes one.
+fn try_take_identifier_from_owner<V: View>(
     draft: &mut PlanDraft<'_, V>,
     claim: &Claim,
     identifier: &Identifier,
@@ -340,10 +340,10 @@ fn try_take_from_owner<V: View>(
     Ok(displaces)
 }
 
-/// Whether another account has the same identifier, but in the canonical form of older or newer
-/// rules, and therefore under another claim. Restores are an exception: two accounts may have it if
-/// older rules considered their identifiers different.
-fn has_other_owner<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) -> OpResult<bool, V> {
+/// Whether another account has claimed the same identifier in a different canonical form, from
+/// older or newer normalisation rules. Restores are an exception: two accounts may share an
+/// identifier if older rules considered their spellings different.
+fn has_other_owner_in_another_form<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) -> OpResult<bool, V> {
     let realm = draft.ctx.realm;
     let config = &realm.config;
     let named = current_form(identifier, config);
@@ -371,7 +371,7 @@ fn has_other_owner<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifie
                 let mut listed = owner.iter().flat_map(|owner| &owner.identifiers);
                 listed.any(|listed| {
                     listed.canonical.text == form.text
-                        && is_same(listed, &named, config)
+                        && is_same_identifier(listed, &named, config)
                         && !(is_restored && is_legacy_form(&listed.canonical))
                 })
             }
@@ -389,9 +389,9 @@ fn has_other_owner<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifie
     Ok(false)
 }
 
-/// Records in the realm that it has identifiers in the forms of older rules, so that new claims and
-/// lookups check these forms from now on. Every plan depends on the realm's row, so an earlier plan
-/// fails its guard and is evaluated again.
+/// Marks the realm as having identifiers in older canonical forms, so that later claims and lookups
+/// check those forms too. Every plan has a guard on the realm's row, so a plan that was evaluated
+/// before this change fails its guard and is evaluated again.
 fn record_oldest_normalizer<V: View>(draft: &mut PlanDraft<'_, V>, taken: &[&Identifier]) {
     let realm = draft.ctx.realm;
     let oldest = taken.iter().map(|taken| taken.canonical.normalizer).min();
@@ -411,7 +411,7 @@ fn record_oldest_normalizer<V: View>(draft: &mut PlanDraft<'_, V>, taken: &[&Ide
 /// At the same time, another account may be taking the identifier in today's form. The two plans
 /// claim different forms, so without this write neither would change a row that the other guards,
 /// and both would be applied.
-fn touch_current_claim<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) -> OpResult<(), V> {
+fn touch_claim_on_current_form<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) -> OpResult<(), V> {
     let form = current_form(identifier, &draft.ctx.realm.config);
     if draft.writes_claim(&form) {
         return Ok(());
@@ -485,7 +485,7 @@ mod tests {
 
     #[test]
     fn one_identifier_becomes_primary() {
-        let entry = |(wish, primary, time): (Option<bool>, bool, u64)| Entry {
+        let entry = |(wish, primary, time): (Option<bool>, bool, u64)| IdentifierEntry {
             identifier: Identifier {
                 value: String::new(),
                 canonical: CanonicalIdentifier {

@@ -3,7 +3,7 @@
 
 use holdfast_types::{AccountId, Millis, Secret};
 
-/// A change that decides whether an account may be used, must be kept, or is deleted.
+/// A change to an account's lifecycle: restrictions, sessions, legal holds, purges and merges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lifecycle {
     /// Adds one restriction, or replaces the one with the same code.
@@ -18,7 +18,7 @@ pub enum Lifecycle {
     /// Removes expired restrictions. Holdfast sends this when a deadline is due, without a request
     /// id.
     EndRestrictions {
-        /// The deadline that is due.
+        /// The deadline that triggered this request.
         deadline: Millis,
     },
     /// Ends all sessions of the account.
@@ -55,7 +55,7 @@ pub enum Lifecycle {
     /// Makes the merge of this account final, by deleting the data with which it can be undone.
     /// Holdfast sends this when a deadline is due, without a request id.
     EndMerge {
-        /// The deadline that is due.
+        /// The deadline that triggered this request.
         deadline: Millis,
     },
 }

@@ -1,7 +1,7 @@
 //! The limits that apply in every realm. Sizes are in bytes of UTF-8 unless the name says
 //! otherwise.
 
-/// Maximum number of purposes of a realm.
+/// Maximum number of consent purposes that a realm can declare.
 pub const PURPOSES_MAX: usize = 32;
 /// Number of consent decisions that an account keeps for each purpose.
 pub const DECISIONS_KEPT_PER_PURPOSE: usize = 16;
@@ -46,7 +46,7 @@ pub const SOURCE_BYTES_MAX: usize = 128;
 pub const IDENTIFIER_BYTES_MAX: usize = 1_024;
 /// Maximum length of an external issuer.
 pub const ISSUER_BYTES_MAX: usize = 255;
-/// The highest limit that a realm may set for the record of an account.
+/// The highest value that a realm may set as its size limit for account records.
 pub const RECORD_BYTES_MAX: u32 = 1_048_576;
 /// Maximum number of credentials of an account.
 pub const CREDENTIALS_MAX: usize = 32;
@@ -85,7 +85,7 @@ pub const RECOVERY_CODES_MAX: usize = 32;
 pub const SEARCH_INDEXES_MAX: usize = 32;
 /// Maximum number of values per account in one index, such as the words of its display name.
 pub const INDEXED_VALUES_MAX: usize = 64;
-/// The length up to which a text is indexed.
+/// How many bytes from the start of a text a search index contains.
 pub const INDEXED_TEXT_BYTES_MAX: usize = 256;
 /// Maximum number of verification codes of an account. A further code evicts an existing one,
 /// preferably one that is no longer valid.
@@ -102,13 +102,13 @@ pub const COLLECTION_CALLERS_MAX: usize = 32;
 pub const CALLER_QUOTAS_MAX: usize = 1_000;
 /// Maximum length of an item's key.
 pub const ITEM_KEY_BYTES_MAX: usize = 512;
-/// The highest limit that a collection may set for a value.
+/// The highest value that a collection may set as its size limit for item values.
 pub const ITEM_VALUE_BYTES_MAX: u32 = 262_144;
 /// The longest lifetime of an item that expires: 3,650 days, in milliseconds.
 pub const ITEM_TTL_MS_MAX: u64 = 3_650 * 86_400_000;
 /// Maximum number of accounts in a transaction.
 pub const TRANSACTION_PARTS_MAX: usize = 25;
-/// Maximum number of conditions in a transaction, and also of writes.
+/// Maximum number of conditions in a transaction. The same limit applies to its writes.
 pub const TRANSACTION_STEPS_MAX: usize = 100;
 /// Maximum total size of the values that a transaction writes.
 pub const TRANSACTION_BYTES_MAX: usize = 1_048_576;
@@ -121,6 +121,6 @@ pub const REASON_BYTES_MAX: usize = 1_024;
 pub const TIMESTAMP_SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 /// The longest grace period of a deletion: 3,650 days, in milliseconds.
 pub const DELETION_GRACE_MS_MAX: u64 = 3_650 * 86_400_000;
-/// How many milliseconds in the future a time sent by a caller may be, such as that of a request
-/// id. The caller's clock may be ahead.
+/// How far in the future a caller-supplied time, such as a request id's creation time, may be. This
+/// allows for a caller whose clock is ahead.
 pub const CLOCK_SKEW_MS_MAX: u64 = 300_000;

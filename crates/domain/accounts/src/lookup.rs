@@ -8,7 +8,7 @@ use holdfast_types::{
     LoginActivity, Realm, RealmConfig, UnverifiedPolicy,
 };
 
-use crate::normalize::{canonicalize_for_lookup, is_same, legacy_form_as_typed, other_legacy_forms};
+use crate::normalize::{canonicalize_for_lookup, is_same_identifier, legacy_form_as_typed, other_legacy_forms};
 use crate::secrets::passkey_claim;
 use crate::{Claim, ClaimState, IdentifierRef, Versioned, View, kind};
 
@@ -19,8 +19,8 @@ pub enum LookupResult {
     Found(Box<Account>, Identifier),
     /// No account has the identifier.
     Nothing,
-    /// A claim exists, but its owner does not list the identifier. The two rows were read at
-    /// different times, so the caller should retry.
+    /// The identifier is reserved for an account whose record does not list it. The claim and the
+    /// account were read at different times, so the caller should retry.
     Disagreement,
 }
 
@@ -67,7 +67,7 @@ pub fn look_up<V: View>(
         match (matched.cloned(), account) {
             (Some(matched), Some(account))
                 if !recheck
-                    || is_same(&matched, named, config) && is_findable(&matched, login_only, config) =>
+                    || is_same_identifier(&matched, named, config) && is_findable(&matched, login_only, config) =>
             {
                 return Ok(LookupResult::Found(Box::new(account), matched));
             }
@@ -184,7 +184,7 @@ pub fn find_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Versione
     Ok(None)
 }
 
-/// The account with this id as callers see it.
+/// The account with this id, with its merge undo deadline cleared if it no longer applies.
 ///
 /// # Errors
 /// If a row cannot be read.

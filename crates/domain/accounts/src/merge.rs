@@ -26,9 +26,10 @@ pub struct MovedByMerge {
     pub attributes: BTreeSet<String>,
     /// The codes of the moved restrictions.
     pub restrictions: BTreeSet<String>,
-    /// The survivor's restrictions as this merge and later ones left them. An undo compares against
-    /// them to find those that callers have set since. Releases 0.3.0 and 0.4.0 recorded only those
-    /// that moved, and 0.2.0 none.
+    /// The survivor's restrictions after this merge, plus those that later merges moved to it.
+    /// Undoing the merge compares against this list to find the restrictions that callers have set
+    /// since. Releases 0.3.0 and 0.4.0 recorded only the moved restrictions, and 0.2.0 recorded
+    /// none.
     pub restrictions_as_moved: Vec<Restriction>,
     /// The ids of the moved credentials.
     pub credentials: BTreeSet<CredentialId>,

@@ -24,14 +24,14 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The time that has certainly passed, even if the log clock is ahead. It governs irreversible
-    /// actions, such as a purge or the end of a quarantine.
+    /// The time that has certainly been reached, even if the log clock is ahead. Irreversible
+    /// actions, such as a purge or the end of a quarantine, use this time.
     pub fn safe_time(&self) -> Millis {
         self.log_clock.minus(self.doubt.unconfirmed_ms)
     }
 
-    /// The stamp to store with a lifetime that starts now, if the log clock may be ahead and be set
-    /// back later.
+    /// The stamp to store with an item lifetime that starts now, so that its expiry can be
+    /// corrected if the log clock is set back. `None` if the log clock is confirmed.
     pub(crate) fn unconfirmed_clock_stamp(&self) -> Option<Stamp> {
         (self.doubt.unconfirmed_ms > 0).then(|| self.doubt.era.at(self.now))
     }
@@ -50,19 +50,20 @@ pub struct Plan {
     pub events: Vec<ChangeEvent>,
     /// The response once the plan is applied.
     pub outcome: Outcome,
-    /// The account after the plan is applied. `None` if the request was refused. If only items
-    /// change, it lacks its personal data.
+    /// The account after the plan is applied. `None` if the request was refused. If the plan
+    /// changes only items, the account's personal data is not loaded.
     pub account_after: Option<Account>,
-    /// The creation time of the request id. If it is below the *request floor* when the plan is
-    /// applied, the request is refused: records of requests that old have been deleted.
+    /// The creation time of the request id. The request is refused if, when the plan is applied,
+    /// this time is before the *request floor*: the cutoff before which request records are
+    /// deleted.
     pub request_birth: Option<Millis>,
     /// The rights that the caller needs for this plan, whichever method it has called.
     pub rights: BTreeSet<RequiredRight>,
     /// The plan's change in storage usage. All plans add to the same few counter rows, so these
     /// rows are in neither its guards nor its writes.
     pub growth: BTreeMap<UsageOwner, Usage>,
-    /// The part of the realm's added storage that comes from restrictions and identifier
-    /// verifications. These protect accounts, so quotas never refuse it.
+    /// The bytes that the plan adds for restrictions and identifier verifications. This data
+    /// protects accounts, so it is exempt from the realm's storage quota.
     pub protective_bytes: i64,
     /// The plan's entries for the erasure ledger. They get their sequence numbers later, on the
     /// write path.

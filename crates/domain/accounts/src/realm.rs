@@ -12,14 +12,14 @@ const DAY_MS: u64 = 86_400_000;
 const HOUR_MS: u64 = 3_600_000;
 const MINUTE_MS: u64 = 60_000;
 
-/// The violations in these rules. If there are none, the rules may be proposed. Paths are those of
-/// the public `Realm` message.
+/// Validates a realm's configuration, and returns the violations. If there are none, it may be
+/// proposed. Field paths are those of the public `Realm` message.
 pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
     let checks = account_rule_checks(config)
         .into_iter()
         .chain(list_limit_checks(config));
     let collections = config.collections.iter().filter_map(collection_violation);
-    checks.filter_map(violation).chain(collections).collect()
+    checks.filter_map(to_field_violation).chain(collections).collect()
 }
 
 fn collection_violation((name, rules): (&String, &Collection)) -> Option<FieldViolation> {
@@ -66,14 +66,14 @@ fn session_violation(rules: &Collection) -> Option<(&'static str, &'static str)>
 
 /// The invalid field of a collection that the realm owns and the reason, if any.
 fn realm_owned_violation(rules: &Collection) -> Option<(&'static str, &'static str)> {
-    const TTL_REQUIRED: &str = "is required, or `ttl_max`, because no purge of a person reaches the realm's \
+    const TTL_REQUIRED_MESSAGE: &str = "is required, or `ttl_max`, because no purge of a person reaches the realm's \
         items; if none is about a person, declare `no_personal_data` instead";
     Some(match (rules.ttl_max_ms(), rules.of_realm?.no_personal_data) {
         _ if rules.unique_keys => (
             "unique_keys",
             "is only for items of accounts; the realm has each key once anyway",
         ),
-        (None, false) => ("default_ttl", TTL_REQUIRED),
+        (None, false) => ("default_ttl", TTL_REQUIRED_MESSAGE),
         (Some(max), _) if rules.default_ttl_ms > Some(max) => ("default_ttl", "must be at most `ttl_max`"),
         _ => return None,
     })
@@ -194,7 +194,7 @@ pub fn is_attribute_name(name: &str) -> bool {
     crate::check::is_valid_name(name, "_.")
 }
 
-fn violation((ok, field, rule): FieldCheck) -> Option<FieldViolation> {
+fn to_field_violation((ok, field, rule): FieldCheck) -> Option<FieldViolation> {
     (!ok).then(|| FieldViolation::new(format!("realm.config.{field}"), rule))
 }
 
@@ -207,9 +207,9 @@ fn is_valid_default_region(region: &str) -> bool {
         || (region.len() == 2 && region.bytes().all(|b| b.is_ascii_uppercase()) && is_region(region))
 }
 
-/// Whether the new rules change the keys of claims. Such a change is allowed only before the
-/// realm's first account is created. Otherwise the same address could get a second claim, and with
-/// it a second owner.
+/// Whether the new configuration changes the keys under which identifiers are reserved (claimed).
+/// That is allowed only before the realm's first account is created. Otherwise the same address
+/// could be claimed twice, by two owners.
 pub fn changes_claim_keys(before: &RealmConfig, after: &RealmConfig) -> bool {
     before.email_local_part_case_insensitive != after.email_local_part_case_insensitive
 }

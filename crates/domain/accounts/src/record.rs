@@ -17,8 +17,7 @@ pub struct Claim {
 pub enum ClaimState {
     /// The owner's record lists the identifier.
     Held {
-        /// Whether the owner proved control of the identifier. Always the same as in the owner's
-        /// record.
+        /// Whether the owner has verified the identifier. Always the same as in the owner's record.
         verified: bool,
     },
     /// The owner removed the identifier. Until `until` (log time) only this owner can take it back.
@@ -30,7 +29,7 @@ pub enum ClaimState {
 }
 
 impl Claim {
-    /// Whether `claimant` may take the identifier when the log clock shows `log_clock`.
+    /// Whether `claimant` may take the identifier at log time `log_clock`.
     pub fn is_claimable_by(&self, claimant: &AccountId, log_clock: Millis) -> bool {
         match self.state {
             ClaimState::Held { .. } => false,
@@ -39,8 +38,8 @@ impl Claim {
     }
 }
 
-/// The result of a request, stored under the request id. It is written in the same plan as the
-/// effect, so the record exists exactly if the request ran, until it expires.
+/// The result of a request, stored under the request id. It is written atomically with the
+/// request's effect. So until it expires, it exists if and only if the request ran.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestRecord {
     /// Keyed digest of the request's content. If the same id arrives with a different digest, the
@@ -97,8 +96,8 @@ pub struct ItemStepResults {
     /// The results of the transaction's parts, if it has any.
     pub parts: Vec<PartResult>,
     /// Whether the transaction involves realm-owned items, and all its writes appear in change
-    /// events. `holdfast undo` needs to know this, and cannot infer it from the rows, because many
-    /// requests write such items in one log entry.
+    /// events. `holdfast undo` needs this flag. It cannot infer it from the rows, because one log
+    /// entry may contain writes to such items from many requests.
     pub is_all_announced: bool,
 }
 

@@ -53,11 +53,11 @@ pub enum Operation {
         mode: ImportMode,
         /// The new content of the account.
         account: NewAccount,
-        /// Further conditions and changes for an existing account.
+        /// The etag and attribute removals that apply if the account exists.
         edit: ImportEdit,
     },
-    /// One item of an import that restores accounts. Here a UUID in another spelling is another id,
-    /// because release 0.1.0 allowed an account for each spelling.
+    /// Restores one account from an export. UUIDs that differ only in case count as different ids
+    /// here, because release 0.1.0 allowed an account for each spelling.
     Restore {
         /// If the account exists, leave it unchanged instead of refusing the item.
         skip_existing: bool,
@@ -87,7 +87,7 @@ pub enum Operation {
     /// deadline is due. It has no request id, because the deadline's row shows whether the purge is
     /// still needed.
     Purge {
-        /// The deadline that is due.
+        /// The deadline that triggered this purge.
         deadline: Millis,
     },
     /// Adds a credential.
@@ -119,7 +119,7 @@ pub enum Operation {
     RecordLogin(Login),
     /// Releases or verifies an identifier.
     Identifier(IdentifierOperation),
-    /// Changes whether the account may be used, must be kept, or is deleted.
+    /// Changes the account's restrictions, sessions or legal holds, or purges or merges it.
     Lifecycle(Lifecycle),
     /// Changes items, and optionally the account.
     Transact(Transaction),
@@ -133,7 +133,7 @@ pub enum Operation {
     ExpireSession {
         /// The session.
         place: ItemPlace,
-        /// The deadline that is due.
+        /// The deadline that triggered this request.
         deadline: Millis,
     },
     /// Records consent, applies retention, or re-applies an erasure.
@@ -141,9 +141,9 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether the operation may depend on a deadline that has not passed yet, such as the end of a
-    /// code or of a grace period. If so, the result of evaluating it is valid only until the log
-    /// clock advances.
+    /// Whether the operation may depend on a future deadline, such as the expiry of a verification
+    /// code or the end of a grace period. If so, its evaluation is valid only until the log clock
+    /// advances.
     pub fn depends_on_log_clock(&self) -> bool {
         matches!(
             self,
@@ -154,7 +154,8 @@ impl Operation {
         )
     }
 
-    /// The operation's transaction on items, if any. The caller needs the roles of its collections.
+    /// The operation's item transaction, if any. The caller needs the roles that the transaction's
+    /// collections require.
     pub fn transaction(&self) -> Option<&Transaction> {
         match self {
             Operation::Transact(transaction) => Some(transaction),
@@ -174,7 +175,8 @@ impl Operation {
         }
     }
 
-    /// The session that must be valid, or the operation is refused.
+    /// The session that the operation requires. The operation is refused if that session is not
+    /// valid.
     pub fn required_session(&self) -> Option<&ItemPlace> {
         // `EndSessions` is always refused if the session to keep is not valid. Otherwise a user
         // whose session key was just rotated would be logged out together with the other sessions.
@@ -183,8 +185,8 @@ impl Operation {
         kept.map(|kept| &kept.place)
     }
 
-    /// Whether the operation is refused if it would exceed the realm's storage quota. Logins
-    /// without a session, deletions and restrictions never are.
+    /// Whether the operation is subject to the realm's storage quota. Deletions, restrictions and
+    /// logins without a session never are.
     pub fn adds_data(&self) -> bool {
         match self {
             Operation::Transact(transaction) => transaction.adds_data(),
@@ -208,7 +210,8 @@ impl Operation {
         )
     }
 
-    /// Whether the operation erases data at a person's request. That works in a deleted realm, too.
+    /// Whether the operation erases data at a person's request. Such operations are allowed even in
+    /// a deleted realm.
     pub fn erases(&self) -> bool {
         matches!(
             self,
@@ -234,7 +237,7 @@ impl Operation {
         )
     }
 
-    /// Whether the operation is an item of an import.
+    /// Whether the operation imports one account of a bulk import.
     pub fn imports(&self) -> bool {
         matches!(
             self,
@@ -242,7 +245,8 @@ impl Operation {
         )
     }
 
-    /// Whether the operation only compares. It then writes nothing, not even a request record.
+    /// Whether the operation only compares an account with its source row. It then writes nothing,
+    /// not even a request record.
     pub(crate) fn is_compare_only(&self) -> bool {
         matches!(self, Operation::Mirror(MirrorRequest { generation: None, .. }))
     }
@@ -285,16 +289,16 @@ impl Operation {
 pub enum ImportMode {
     /// The import of this account is refused, as [`Operation::Create`] would be.
     Create,
-    /// The account's fixed fields, attributes, labels, restrictions and identifiers are replaced by
-    /// those of the item. Anything missing in the item is removed. Identifiers and restrictions
-    /// that stay keep their creation times. An identifier keeps its verification if the item gives
+    /// The imported data replaces the account's fixed fields, attributes, labels, restrictions and
+    /// identifiers. Anything that the import lacks is removed. Identifiers and restrictions that
+    /// stay keep their creation times. An identifier keeps its verification if the import gives
     /// none.
     Upsert,
     /// The account is left unchanged, and the outcome is `Done` with its current revision. A
     /// request for a purged account is refused.
     Skip,
-    /// Only fields for which the item has a value change, and nothing is removed. If the account
-    /// does not exist, the item is refused.
+    /// Only the fields for which the import has a value change, and nothing is removed. The import
+    /// of an account that does not exist is refused.
     Patch,
     /// Copies accounts from the source database of a live migration. Each row is an
     /// [`Operation::Mirror`].
@@ -343,8 +347,8 @@ pub struct NewAccount {
 /// A credential of an imported account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportedCredential {
-    /// The credential's id, derived from the import and its item. So the credential is recognised
-    /// if the item is sent again.
+    /// The credential's id. It is derived from the import and its row, so that the credential is
+    /// recognised if the row is sent again.
     pub id: CredentialId,
     /// The credential.
     pub new: NewCredential,
@@ -369,7 +373,7 @@ pub struct RestoredAccountHistory {
     pub restriction_actors: BTreeMap<String, String>,
     /// The account's legal holds.
     pub legal_holds: Vec<LegalHold>,
-    /// The account that this one was merged into. Such a merge is final.
+    /// The account that this one was merged into. A restored merge cannot be undone.
     pub merged_into: Option<AccountId>,
 }
 
@@ -403,7 +407,8 @@ pub struct NewIdentifier {
     /// The value as its owner typed it.
     pub value: String,
     /// Whether the identifier becomes the primary one of its kind. `None`: the current primary one
-    /// stays, or one is chosen. `false`: it becomes primary only if there is no other candidate.
+    /// stays, or one is chosen. `Some(false)`: it becomes primary only if there is no other
+    /// candidate.
     pub primary: Option<bool>,
     /// Whether the identifier may be used to log in. `None`: unchanged if the identifier replaces
     /// itself, otherwise true.
@@ -425,7 +430,7 @@ pub struct ExportedForm {
     pub normalizer: u32,
 }
 
-/// What the caller states about the owner's control of an identifier.
+/// Whether the owner has verified an identifier, according to the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NewVerification {
     /// The owner has not proved control.
@@ -566,7 +571,7 @@ pub enum ConsumedLoginProof {
     Passkey {
         /// The new value, which must be higher than the last one.
         sign_count: u32,
-        /// Whether the passkey has a copy on another device now. `None`: not known.
+        /// Whether the passkey is now backed up to another device. `None`: unknown.
         backup_state: Option<bool>,
         /// Whether the authenticator has verified its user.
         user_verified: bool,

@@ -51,7 +51,7 @@ pub fn expired<V: View>(
     Ok((!names.is_empty()).then_some(ExpiredByRetention::Attributes(names)))
 }
 
-/// Whether the realm's rules delete this account, which the plan has read.
+/// Whether the retention rules delete this account for inactivity. The plan must have read it.
 pub(crate) fn is_inactive<V: View>(draft: &mut PlanDraft<'_, V>, account: &Account) -> OpResult<bool, V> {
     let (ctx, id) = (draft.ctx, &account.id);
     let Some(limit) = inactivity_cutoff(&ctx.realm.config.retention, account, ctx.safe_time()) else {
@@ -60,7 +60,7 @@ pub(crate) fn is_inactive<V: View>(draft: &mut PlanDraft<'_, V>, account: &Accou
     let activity = draft.read_or_default::<kind::Activity>(id)?;
     let items = draft.read_or_default::<kind::Inventory>(id)?;
     let [own, of_items] = [RowKey::Account(id.clone()), RowKey::Inventory(id.clone())]
-        .map(|key| draft.stamp_as_read(&key).unwrap_or_default());
+        .map(|key| draft.row_stamp_when_read(&key).unwrap_or_default());
     Ok(last_use(account, own, &activity).max(items.last_use(of_items)) <= limit)
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn is_inactive<V: View>(draft: &mut PlanDraft<'_, V>, account: &Accou
 /// is exempt.
 fn inactivity_cutoff(rules: &Retention, account: &Account, safe_time: Millis) -> Option<Millis> {
     let limit = Millis(safe_time.0.checked_sub(rules.inactive_ms?)?);
-    // Deleting a suspended account would lift its restriction.
+    // A suspended account is exempt, because deleting it would lift its restriction.
     let is_exempt = account.state() != AccountState::Active || !account.legal_holds.is_empty();
     (!is_exempt && account.create_time <= limit).then_some(limit)
 }
@@ -98,8 +98,8 @@ fn last_change(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Mil
     idle.map_or(stamp.millis(), |idle| idle.since)
 }
 
-/// Records that a change does not count as account activity, unless a caller requested it.
-pub(crate) fn track_idle_time<V: View>(
+/// Marks a change that no caller requested, so that it does not count as account activity.
+pub(crate) fn mark_automatic_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     change: ChangeKind,
     before: &Account,
@@ -115,9 +115,9 @@ pub(crate) fn track_idle_time<V: View>(
             .filter(|one| one.code != LOCKED_OUT)
             .count()
     };
-    if is_upkeep && bans(before) == bans(after) && draft.has(Feature::IdleTime) {
+    if is_upkeep && bans(before) == bans(after) && draft.has_feature(Feature::IdleTime) {
         let mut activity = draft.read_with_pending_writes::<kind::Activity>(&before.id)?;
-        let stamp = draft.stamp_as_read(&RowKey::Account(before.id.clone()));
+        let stamp = draft.row_stamp_when_read(&RowKey::Account(before.id.clone()));
         activity.idle = stamp.map(|stamp| AutomaticChangeMarker {
             since: last_change(before, stamp, &activity),
             revision: before.revision + 1,

@@ -12,7 +12,8 @@ use holdfast_types::{
 
 use crate::{Claim, DueAction, Remains, Request, RequestRecord};
 
-/// A kind of row as a type. It lets one function read every kind, each with its own value type.
+/// A marker type for one kind of row. It lets one generic function read any kind with the right
+/// value type.
 pub trait Kind {
     /// What identifies a row within a realm.
     type Key: Clone;
@@ -186,7 +187,7 @@ impl RequestKey {
     }
 }
 
-/// The key of a deadline. The row is stored beside the account that it is about. An account can
+/// The key of a deadline's row, which is stored in the same shard as its account. An account can
 /// have one deadline for each action.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DueKey {
@@ -220,7 +221,7 @@ impl ItemKey {
 /// The key of an entry in the expiry index.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExpiryKey {
-    /// The expiry time, in the clock era in which the entry was written.
+    /// The expiry time, as a [`Stamp`] in the log clock's era at the time the entry was written.
     pub end: Stamp,
     /// The realm-owned item that expires.
     pub place: ItemPlace,

@@ -82,7 +82,7 @@ pub enum SearchPredicate {
 /// # Errors
 /// What is wrong with the name.
 pub fn search_field(name: &str) -> Result<SearchField, &'static str> {
-    const NOT_A_FIELD: &str = "must be email, phone, username, display_name, create_time, update_time, attributes.NAME or labels.NAME";
+    const UNKNOWN_FIELD_MESSAGE: &str = "must be email, phone, username, display_name, create_time, update_time, attributes.NAME or labels.NAME";
     match SearchField::named(name) {
         Some(SearchField::Attribute(name)) if !is_valid_name(&name, "_.") => {
             Err("must have the name of an attribute after the dot: lower-case letters, digits, _ and dots")
@@ -90,7 +90,7 @@ pub fn search_field(name: &str) -> Result<SearchField, &'static str> {
         Some(SearchField::Label(name)) if !is_valid_name(&name, "_-") => {
             Err("must have the name of a label after the dot: lower-case letters, digits, _ and -")
         }
-        field => field.ok_or(NOT_A_FIELD),
+        field => field.ok_or(UNKNOWN_FIELD_MESSAGE),
     }
 }
 
@@ -117,8 +117,8 @@ pub fn searched_text(field: &SearchField, typed: &str) -> Result<String, String>
 /// The values by which the index of this field finds an account. Empty if the account has none.
 pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<IndexedValue> {
     let texts = match field {
-        SearchField::Email => spellings(account, IdentifierKind::Email),
-        SearchField::Username => spellings(account, IdentifierKind::Username),
+        SearchField::Email => typed_and_canonical_texts(account, IdentifierKind::Email),
+        SearchField::Username => typed_and_canonical_texts(account, IdentifierKind::Username),
         SearchField::Phone => phone_numbers(account),
         SearchField::DisplayName => {
             let name = searchable(&account.display_name);
@@ -159,8 +159,9 @@ fn identifiers_of_kind(account: &Account, kind: IdentifierKind) -> impl Iterator
     identifiers.filter(move |identifier| identifier.canonical.kind == kind)
 }
 
-/// Identifiers as typed and in their canonical form, which differ for `anna@münchen.example`.
-fn spellings(account: &Account, kind: IdentifierKind) -> Vec<String> {
+/// The account's identifiers of this kind, both as typed and in canonical form. The two differ for
+/// an address such as `anna@münchen.example`.
+fn typed_and_canonical_texts(account: &Account, kind: IdentifierKind) -> Vec<String> {
     identifiers_of_kind(account, kind)
         .flat_map(|identifier| [&identifier.value, &identifier.canonical.text])
         .map(|spelling| searchable(spelling))

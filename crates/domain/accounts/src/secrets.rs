@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use crate::normalize::NORMALIZER_VERSION;
 
-/// The secrets of a credential, each with its replay protection as in [`RetiredSecret::used`].
+/// The secrets of a credential, each with its replay counter (see [`RetiredSecret::used`]).
 fn secrets_with_replay_counters(value: &CredentialValue) -> Vec<(&[u8], u64)> {
     match value {
         CredentialValue::PasswordHash(hash) => vec![(hash.0.as_bytes(), 0)],
@@ -21,7 +21,8 @@ fn secrets_with_replay_counters(value: &CredentialValue) -> Vec<(&[u8], u64)> {
         CredentialValue::Totp(totp) => vec![(&totp.secret.0, totp.used_until_s)],
         CredentialValue::RecoveryCodes(codes) => codes
             .iter()
-            // 0 means unused, so a code that was used at time 0 gets the value 1.
+            // A counter of `0` means unused, so a code that was used at time `0` gets the counter
+            // `1`.
             .map(|code| {
                 (
                     code.hash.0.as_bytes(),
@@ -50,7 +51,8 @@ pub(crate) fn has_same_secrets(one: &CredentialValue, other: &CredentialValue) -
     one.kind() == other.kind() && secrets(one).eq(secrets(other))
 }
 
-/// The entries that an account would store if this credential's secrets were retired.
+/// The records that an account keeps of this credential's secrets once they are replaced or
+/// revoked.
 fn to_retired_secrets(realm: &Realm, value: &CredentialValue) -> Vec<RetiredSecret> {
     // Fingerprints are stored, so these tags must not change.
     let tag: &[u8] = match value.kind() {
@@ -75,7 +77,7 @@ fn to_retired_secrets(realm: &Realm, value: &CredentialValue) -> Vec<RetiredSecr
         .collect()
 }
 
-/// The fingerprint and the replay protection of each secret of these credentials.
+/// The fingerprint and replay counter of each secret in these credentials.
 pub(crate) fn secret_replay_counters<'c>(
     realm: &'c Realm,
     credentials: &'c [Credential],
@@ -85,7 +87,7 @@ pub(crate) fn secret_replay_counters<'c>(
         .flat_map(|credential| to_retired_secrets(realm, &credential.value))
 }
 
-/// Whether all secrets of a credential are among the retired ones.
+/// Whether all secrets of a credential are in `retired`, the list of replaced and revoked secrets.
 pub(crate) fn is_retired(realm: &Realm, value: &CredentialValue, retired: &[RetiredSecret]) -> bool {
     let is_among = |secret: &RetiredSecret| retired.iter().any(|old| old.fingerprint == secret.fingerprint);
     !retired.is_empty() && to_retired_secrets(realm, value).iter().all(is_among)

@@ -22,18 +22,18 @@ pub fn record_bytes(account: &Account) -> u64 {
         &account.time_zone,
     ];
     let attributes = account.attributes.iter().map(|(name, attribute)| {
-        OVERHEAD_BYTES + len(name) + len(&attribute.source) + value_bytes(&attribute.value)
+        OVERHEAD_BYTES + text_bytes(name) + text_bytes(&attribute.source) + value_bytes(&attribute.value)
     });
     let labels = account
         .labels
         .iter()
-        .map(|(name, value)| OVERHEAD_BYTES + len(name) + len(value));
+        .map(|(name, value)| OVERHEAD_BYTES + text_bytes(name) + text_bytes(value));
     let legal_holds = account
         .legal_holds
         .iter()
-        .map(|hold| OVERHEAD_BYTES + len(&hold.case_reference) + len(&hold.actor));
+        .map(|hold| OVERHEAD_BYTES + text_bytes(&hold.case_reference) + text_bytes(&hold.actor));
     OVERHEAD_BYTES
-        + texts.into_iter().map(len).sum::<u64>()
+        + texts.into_iter().map(text_bytes).sum::<u64>()
         + account.identifiers.iter().map(identifier_bytes).sum::<u64>()
         + attributes.sum::<u64>()
         + labels.sum::<u64>()
@@ -41,16 +41,16 @@ pub fn record_bytes(account: &Account) -> u64 {
         + legal_holds.sum::<u64>()
 }
 
-/// The part of [`record_bytes`] that restrictions and the verifications of identifiers take.
+/// The bytes of [`record_bytes`] that come from restrictions and identifier verifications.
 pub(crate) fn protective_bytes(account: &Account) -> u64 {
     let restrictions = account.restrictions.iter().map(|restriction| {
-        OVERHEAD_BYTES + len(&restriction.code) + len(&restriction.actor) + len(&restriction.case_reference)
+        OVERHEAD_BYTES + text_bytes(&restriction.code) + text_bytes(&restriction.actor) + text_bytes(&restriction.case_reference)
     });
     let proofs = account.identifiers.iter().flat_map(|one| &one.verification);
-    restrictions.chain(proofs.map(|proof| len(&proof.method))).sum()
+    restrictions.chain(proofs.map(|proof| text_bytes(&proof.method))).sum()
 }
 
-/// What an account adds to the usage of its realm, without its items.
+/// The storage usage that an account's record adds to its realm. Items are not included.
 pub fn usage_of(account: &Account) -> Usage {
     if matches!(account.state(), AccountState::Deleted | AccountState::Merged) {
         return Usage::default();
@@ -65,19 +65,19 @@ pub fn usage_of(account: &Account) -> Usage {
 
 fn identifier_bytes(identifier: &Identifier) -> u64 {
     let canonical = &identifier.canonical;
-    OVERHEAD_BYTES + len(&identifier.value) + len(&canonical.issuer) + len(&canonical.text)
+    OVERHEAD_BYTES + text_bytes(&identifier.value) + text_bytes(&canonical.issuer) + text_bytes(&canonical.text)
 }
 
 fn value_bytes(value: &AttributeValue) -> u64 {
     match value {
-        AttributeValue::String(text) => len(text),
+        AttributeValue::String(text) => text_bytes(text),
         AttributeValue::Bytes(bytes) => bytes.len() as u64,
-        AttributeValue::Strings(texts) => texts.iter().map(|text| 8 + len(text)).sum(),
+        AttributeValue::Strings(texts) => texts.iter().map(|text| 8 + text_bytes(text)).sum(),
         AttributeValue::Int64(_) | AttributeValue::Double(_) | AttributeValue::Timestamp(..) => 8,
         AttributeValue::Bool(_) => 1,
     }
 }
 
-fn len(text: &str) -> u64 {
+fn text_bytes(text: &str) -> u64 {
     text.len() as u64
 }

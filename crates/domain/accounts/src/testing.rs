@@ -8,8 +8,8 @@ use holdfast_types::{Account, AccountId, ExpectedRowState, Feature, Millis, Stam
 
 use crate::{Claim, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, Versioned, View};
 
-/// An invented hash of a password or recovery code. It contains `mark`, which must consist of
-/// letters and digits.
+/// A fake but well-formed hash of a password or recovery code. It contains `mark`, which must
+/// consist of letters and digits.
 pub fn invented_hash(mark: &str) -> String {
     format!("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA{mark}$c3RhbmQtaW4gZm9yIGEgaGFzaA")
 }
@@ -23,7 +23,8 @@ pub struct MemoryView {
     pub feature_level: Option<u32>,
 }
 
-/// The storage key of a row. Claims are identified by the bytes whose keyed hash is the stored key.
+/// The storage key of a row. A claim is keyed by its `claim_bytes`, where real storage uses their
+/// keyed hash.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum StorageKey {
     Claim(Vec<u8>),

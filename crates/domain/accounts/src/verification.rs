@@ -10,8 +10,8 @@ use holdfast_types::{AccountId, Caller, CanonicalIdentifier, Realm, RequestId, S
 /// The length of a code: 128 bits in hexadecimal.
 const CODE_CHARACTERS: usize = 32;
 
-/// The id under which a request for a code is recorded. It has the creation time of the caller's
-/// id, but the caller's id cannot be computed from it.
+/// The id under which a request for a verification code is recorded. It has the same creation time
+/// as the caller's request id, but does not reveal that id.
 pub fn recorded_id(request: RequestId) -> RequestId {
     let hash = blake3::hash(request.as_bytes());
     let mut entropy = [0; 10];
@@ -19,7 +19,7 @@ pub fn recorded_id(request: RequestId) -> RequestId {
     RequestId::from_parts(request.birth(), entropy)
 }
 
-/// The code that a request creates. It is the same for every retry.
+/// Derives the verification code for a request. Every retry gets the same code.
 pub fn verification_code(
     realm: &Realm,
     caller: &Caller,
@@ -37,7 +37,7 @@ pub fn verification_code(
     Secret(hasher.finalize().to_hex()[..CODE_CHARACTERS].to_owned())
 }
 
-/// Whether a stored code is this one.
+/// Whether `code` matches the hash in `stored`.
 pub fn is_code(stored: &VerificationCode, code: &Secret<String>) -> bool {
     stored.hash == hash_of_code(code)
 }
@@ -47,8 +47,8 @@ pub(crate) fn hash_of_code(code: &Secret<String>) -> Secret<[u8; 32]> {
     Secret(*blake3::hash(code.0.as_bytes()).as_bytes())
 }
 
-/// The stored form of the identifier that a code verifies. Identifiers can be guessed, so their
-/// hash has a key.
+/// The hash under which a code stores the identifier that it verifies. The hash is keyed, because
+/// identifiers can be guessed.
 pub(crate) fn hash_of_identifier(realm: &Realm, identifier: &CanonicalIdentifier) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_keyed(&realm.slot_key);
     hasher.update(b"verified-identifier");

@@ -47,8 +47,8 @@ pub trait View {
         Ok(self.account(id)?.is_some())
     }
 
-    /// The account's header: the fields that determine its state. A view may leave out the personal
-    /// data.
+    /// The account, for callers that need only the fields that determine its state. A view may
+    /// leave out the personal data.
     fn account_header(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, Self::Error> {
         self.account(id)
     }
@@ -58,7 +58,7 @@ pub trait View {
         self.get::<kind::Claim>(identifier)
     }
 
-    /// The feature level of the state. A plan has no rows that need a higher one.
+    /// The cluster's feature level. A plan writes no rows that need a higher level.
     fn feature_level(&self) -> u32 {
         Feature::Items.level()
     }

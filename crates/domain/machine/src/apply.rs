@@ -97,8 +97,8 @@ pub fn apply<T: Tables>(
                 state.feature_level = state.feature_level.max(*level);
                 Reply::Applied { stamp }
             }
-            // The command would begin an era that has already begun, so another clock correction
-            // was applied first.
+            // The clock is already in this command's era, so another clock correction was applied
+            // first.
             Body::SetClock { .. } if stamp.era() == state.stamp.era() => Reply::GuardFailed { guard: 0 },
             Body::SetClock {
                 request_floor,
@@ -129,13 +129,13 @@ fn apply_sequenced<T: Tables>(
     let is_expected = sequenced.base == state.digest;
     if !is_expected && !planted!("entry-applied-without-its-predecessor") {
         reached!("machine.predecessor-missing");
-        // The command was evaluated on a different state, which is reported as a failure of its
-        // only guard. The state is left unchanged, so that another command that was evaluated on
-        // the current state is still valid.
+        // The command was evaluated on a different state, so report that its only guard failed.
+        // Leave the state unchanged, so that a command that was evaluated on the current state
+        // stays valid.
         return Ok(Reply::GuardFailed { guard: 0 });
     }
     if is_expected && !sequenced.evaluated.is_empty() {
-        evaluated::verify_rows(sequenced, state, tables)?;
+        evaluated::assert_rows_match_changes(sequenced, state, tables)?;
     }
     let changes = sequenced.write_rows(state.shard, tables, index)?;
     state.extra_changes += u64::from(changes.saturating_sub(1));
@@ -227,8 +227,9 @@ fn trim_changes<T: Tables>(state: &mut State, tables: &mut T, index: u64) {
     }
 }
 
-/// Chains the entry's index, stamp, outcome and rows into the digest, by which replicas are
-/// compared. The digest detects accidental divergence, not attacks, so a fast hash is enough.
+/// Extends the state digest, a hash chain that replicas compare, with the entry's index, stamp,
+/// outcome and rows. The digest detects accidental divergence, not attacks, so a fast hash is
+/// enough.
 ///
 /// Members stop if their digest differs from that of a majority. So a later release may compute
 /// another digest only from a new feature level on.

@@ -16,8 +16,8 @@ pub struct Command {
     pub epoch: ShardEpoch,
     /// The proposer's wall clock. The log clock does not go back if the proposer's clock does.
     pub wall: Millis,
-    /// The era of the log clock as the proposer saw it. A new era begins whenever that clock is set
-    /// back. If one has begun since, `wall` is ignored.
+    /// The log clock's era as the proposer saw it. A new era begins whenever the log clock is set
+    /// back. `wall` is ignored if that has happened since.
     pub era: Era,
     /// The action of the command.
     pub body: Body,
@@ -62,10 +62,10 @@ pub enum Body {
         /// The new level.
         level: u32,
     },
-    /// The rows of many requests, without guards.
+    /// The combined writes of many requests, without per-row guards.
     Sequenced(SequencedWrites),
-    /// Sets the log clock back to the command's time. It begins a later era, so that stamps keep
-    /// rising.
+    /// Sets the log clock back to the command's time, and begins a new era so that stamps keep
+    /// increasing.
     SetClock {
         /// The new era.
         era: Era,
@@ -135,7 +135,7 @@ pub enum Write {
         family: Family,
         /// The row's key.
         key: Bytes,
-        /// The encryption key that sealed the body, or 0 if it is not encrypted.
+        /// The id of the key that encrypted the body, or `0` if the body is not encrypted.
         key_id: u8,
         /// The record.
         body: Bytes,
@@ -180,8 +180,8 @@ impl Write {
     }
 }
 
-/// Leaves out what must not appear in logs: the bodies in families that have secrets, and the keys
-/// and bodies in families that have personal keys.
+/// Omits what must not appear in logs. In column families with secrets, that is the body. In those
+/// whose keys contain personal data, it is the key and the body.
 impl fmt::Debug for Write {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, family, key) = match self {

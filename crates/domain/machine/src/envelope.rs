@@ -11,7 +11,7 @@ pub const HEADER_LEN: usize = 10;
 /// A decoded value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
-    /// The encryption key of the body, or 0 if it is not encrypted.
+    /// The id of the key that encrypted the body, or `0` if the body is not encrypted.
     pub key_id: u8,
     /// When the row was last written.
     pub stamp: Stamp,

@@ -74,7 +74,7 @@ pub fn add_row(rows: &mut BytesMut, family: Family, key: &[u8], value: Option<&B
 /// A row of a sequenced command: its family, its key, and its value. `None` deletes the row.
 pub type SequencedRow = (Family, Bytes, Option<Bytes>);
 
-/// Takes the next row. `None`: the bytes are not what [`add_row`] writes.
+/// Decodes and consumes the next row. `None`: the bytes are not in the format of [`add_row`].
 fn next_row(rows: &mut Bytes) -> Option<SequencedRow> {
     let family = Family::from_u8(rows.try_get_u8().ok()?)?;
     let key = next_field(rows)?;
@@ -121,7 +121,8 @@ impl SequencedWrites {
         })
     }
 
-    /// Writes the rows, as those of the log entry at `index`. Returns the number of change events.
+    /// Writes the rows to `tables`, with `index` as the log index of their change events. Returns
+    /// the number of change events.
     pub(crate) fn write_rows<T: Tables>(
         &self,
         shard: ShardId,

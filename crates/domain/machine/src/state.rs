@@ -25,8 +25,8 @@ pub struct State {
     /// Chained hash (XXH3, 128 bits) of everything applied. It is equal on replicas that applied
     /// the same entries with the same results.
     pub digest: [u8; 16],
-    /// The number of changes minus the number of log entries, since an entry can have many changes.
-    /// The log index plus this number is the total count of changes.
+    /// The total number of changes minus the number of log entries. One entry can contain many
+    /// changes, so the total is the log index plus this number.
     pub extra_changes: u64,
 }
 
@@ -64,7 +64,7 @@ impl State {
         feature.is_available_at(self.feature_level)
     }
 
-    /// What the log clock shows once this command is applied, whether it has an effect or not.
+    /// The log clock after this command is applied, whether or not the command has an effect.
     pub fn clock_after(&self, command: &Command) -> Stamp {
         match &command.body {
             Body::Sequenced(sequenced) if command.epoch == self.epoch => {

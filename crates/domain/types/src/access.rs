@@ -23,7 +23,7 @@ pub enum Role {
     Login,
     /// May do everything.
     Operator,
-    /// May do nothing. It exempts a caller from the default rule (`*`).
+    /// Grants nothing. It keeps the default rule (`*`) from applying to a caller.
     None,
     /// Combined with other roles: migrates accounts in or out, including their secrets.
     Mover,
@@ -119,7 +119,7 @@ pub type RealmRoles = BTreeMap<String, BTreeMap<RealmId, BTreeSet<Role>>>;
 /// The roles of callers. Without a rule, every caller may do everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccessRules {
-    /// Grows by one with each change, from 1. 0: there has never been a rule.
+    /// Starts at `1` and grows by one with each change. `0`: no rule was ever set.
     pub revision: u64,
     /// The roles by the caller's name.
     pub roles: BTreeMap<String, BTreeSet<Role>>,
@@ -186,8 +186,8 @@ impl AccessRules {
         let name = self.rule_name_for(caller);
         let there = realm.and_then(|realm| self.realm_roles.get(name)?.get(realm));
         let roles = self.roles.get(name).into_iter().chain(there).flatten();
-        // An earlier release treated a pattern as a plain name, and so may have stored any role for
-        // it.
+        // An earlier release treated a pattern as a plain caller name, so a stored pattern may have
+        // any role.
         let is_pattern = name.starts_with(CALLER_PATTERN_PREFIX);
         roles.copied().filter(move |role| match role {
             Role::None => false,
@@ -248,8 +248,8 @@ impl AccessRules {
         self.roles.contains_key(caller) || self.realm_roles.contains_key(caller)
     }
 
-    /// Gives the role `none` to each of these callers that has no rule left. Otherwise losing a
-    /// role in one realm would give the caller the roles of a pattern or of the default rule.
+    /// Gives the role `none` to each of these callers that has no rule left. Otherwise a caller
+    /// that loses its last realm role would fall back to a pattern's or the default rule's roles.
     fn deny_callers_without_rule<'a>(&mut self, callers: impl Iterator<Item = &'a String>) {
         for caller in callers {
             let has_wider_rule = self.has_rule(OTHER_CALLERS) || self.patterns().next().is_some();

@@ -36,8 +36,8 @@ pub struct Account {
     /// Set while the account is merged into another one. Meanwhile, the record has no other data
     /// than the id, the revision and the times.
     pub merge: Option<Merge>,
-    /// When the account's sessions were last ended. It increases each time. 0: never. Not visible
-    /// to callers.
+    /// When the account's sessions were last ended, in milliseconds since the Unix epoch. The value
+    /// increases each time. `0`: never. Callers cannot see it.
     #[serde(default)]
     pub sessions_ended_ms: u64,
     /// When the account was created.
@@ -70,7 +70,7 @@ impl Account {
         self.revision.to_string()
     }
 
-    /// What is left of the account without its data: the id, the revision and the times.
+    /// A copy of the account with only its id, revision and times.
     #[must_use]
     pub fn to_empty_account(&self) -> Account {
         Account::without_data(self.id.clone(), self.revision, self.create_time, self.update_time)
@@ -150,7 +150,7 @@ impl Restriction {
     }
 }
 
-/// A case for which the data of an account must be kept.
+/// A legal case that requires an account's data to be kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LegalHold {
     /// The reference of the legal case. It is unique among the account's holds.

@@ -8,7 +8,7 @@ use crate::{Millis, NodeId};
 pub enum AuditKind {
     /// An operator made an administrative change, or tried to.
     Act = 1,
-    /// Accounts were exported, or their changes were followed.
+    /// Accounts were exported, or their change feed was read.
     Export = 2,
     /// The credentials of an account were read with their secrets.
     CredentialRead = 3,
@@ -78,7 +78,8 @@ pub struct AuditEntry {
     pub time: Millis,
     /// The request as JSON, if it was recorded.
     pub request: String,
-    /// The name of the account that the record is about. Empty: none, or many.
+    /// The name of the account that the record is about. Empty if it is about no account or
+    /// several.
     pub account: String,
     /// Number of consecutive identical calls that this record represents.
     pub count: u32,

@@ -2,8 +2,8 @@
 
 /// The name of a caller that presents no certificate and gives no name.
 pub const ANONYMOUS: &str = "anonymous";
-/// The prefix for a name that a caller without a certificate declares, on a node that asks for
-/// certificates. It keeps such a name from ever matching one from a certificate.
+/// The prefix that is added to the self-declared name of a caller without a certificate, if the
+/// node asks for certificates. It keeps that name from matching a name from a certificate.
 pub const UNVERIFIED_CALLER_PREFIX: &str = "unverified:";
 /// The prefix of a caller name that comes from a JWT. It is followed by the issuer's name, a colon,
 /// and the value of the JWT claim that identifies the caller.
@@ -17,7 +17,8 @@ pub fn is_reserved_name(name: &str) -> bool {
     name.starts_with(TOKEN_CALLER) || name.starts_with(CALLER_PATTERN_PREFIX)
 }
 
-/// Whether a caller name comes from a certificate or a token, on a node that asks for them.
+/// Whether a caller name was authenticated by a certificate or a token. Meaningful only on a node
+/// that asks for them.
 pub fn is_verified_name(name: &str) -> bool {
     name != ANONYMOUS && !name.starts_with(UNVERIFIED_CALLER_PREFIX)
 }

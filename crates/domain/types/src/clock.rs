@@ -31,8 +31,8 @@ impl Millis {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Stamp(pub u64);
 
-/// The span between two corrections of the log clock. Each correction begins a new era, so that
-/// stamps keep rising.
+/// The period between two corrections that set the log clock back. Each correction begins a new
+/// era, so that stamps keep increasing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Era(u8);
 
@@ -73,11 +73,11 @@ const COUNTER_BITS: u32 = 16;
 const TIME_BITS: u32 = 42;
 
 impl Stamp {
-    /// The latest time that a leader stamps: the beginning of the year 2109.
+    /// The latest time that a leader puts in a stamp: the beginning of the year 2109.
     pub const TIME_MAX: Millis = Millis(4_386_441_600_000);
 
-    /// The stamp of the change after the one stamped `self`, if the leader's clock shows `wall`. It
-    /// is later than `self`, even if that clock is behind.
+    /// The stamp for the next change, at the leader's wall-clock time `wall`. It is greater than
+    /// `self`, even if the wall clock is behind.
     pub fn next(self, wall: Millis) -> Self {
         Stamp(self.0 + 1).max(self.era().at(wall))
     }
@@ -128,9 +128,9 @@ pub struct Correction {
 pub struct Corrections(pub Vec<Correction>);
 
 impl Correction {
-    fn covers(&self, stamp: Stamp) -> bool {
-        // A leader of an earlier release may have written wrong times before `from`. So also cover
-        // earlier stamps whose time is later than the time to which the clock was set back.
+    fn applies_to(&self, stamp: Stamp) -> bool {
+        // Also include stamps before `from` whose time is later than the corrected clock, because a
+        // leader of an earlier release may have written wrong times before `from`.
         stamp.era() == self.from.era() && (stamp >= self.from || stamp.millis() > self.next.millis())
     }
 }
@@ -140,7 +140,7 @@ impl Corrections {
     /// error may have been corrected in several steps.
     pub fn corrected(&self, stamp: Stamp) -> Stamp {
         self.0.iter().fold(stamp, |stamp, one| {
-            let by_ms = if one.covers(stamp) { one.by_ms } else { 0 };
+            let by_ms = if one.applies_to(stamp) { one.by_ms } else { 0 };
             stamp.era().max(one.next.era()).at(stamp.millis().minus(by_ms))
         })
     }
@@ -150,9 +150,10 @@ impl Corrections {
         self.corrected(stamp).millis()
     }
 
-    /// Corrects the expiry `end` of a row that was written with the stamp `row`, perhaps while the
-    /// log clock was ahead. An expiry far earlier than the wrong clock's time was computed before
-    /// the clock jumped, and is left unchanged. Any other is moved back by the clock's error.
+    /// Corrects the expiry `end` of a row that was written at stamp `row`, when the log clock may
+    /// have been ahead. The expiry is moved back by the clock's error. The exception is an expiry
+    /// far earlier than the wrong time: it was computed before the clock jumped, and is left
+    /// unchanged.
     pub fn corrected_expiry(&self, row: Stamp, end: Millis) -> Millis {
         let error_ms = row.millis().0 - self.time_of(row).0;
         let near = row.millis().minus(error_ms / 2);
@@ -174,7 +175,7 @@ impl Corrections {
     /// changing the time.
     fn first_correction_of(&self, mut stamp: Stamp) -> Option<(&Correction, Stamp)> {
         for one in &self.0 {
-            if one.by_ms > 0 && one.covers(stamp) {
+            if one.by_ms > 0 && one.applies_to(stamp) {
                 return Some((one, stamp));
             }
             stamp = stamp.max(one.next.era().at(stamp.millis()));
@@ -182,7 +183,8 @@ impl Corrections {
         None
     }
 
-    /// The earliest stamp that a change at this true time can have.
+    /// The earliest stamp that a change can have if it happened at the real (corrected) time
+    /// `time`.
     pub fn stamp_at(&self, time: Millis) -> Stamp {
         let Some(end) = self.0.iter().find(|one| time < one.next.millis()) else {
             return self.0.last().map_or(Era::FIRST, |one| one.next.era()).at(time);

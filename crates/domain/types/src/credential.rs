@@ -8,8 +8,8 @@ use uuid::Uuid;
 use crate::ids::InvalidName;
 use crate::{Millis, RequestId};
 
-/// A value that must not appear in logs, traces and error messages. Its `Debug` text is always the
-/// same.
+/// A value that must not appear in logs, traces or error messages. Its `Debug` output is a fixed
+/// placeholder.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret<T>(pub T);
 
@@ -70,7 +70,7 @@ pub struct Credential {
     pub last_use_time: Option<Millis>,
     /// Whether an import stored the credential's value. Only then may another import replace it.
     pub imported: bool,
-    /// When the password was set, if an earlier revision set it. `None`: this revision did.
+    /// The earlier revision that set the password. `None`: the current revision set it.
     pub password_set: Option<PasswordSetRevision>,
     /// The value that logins are verified against.
     pub value: CredentialValue,
@@ -144,8 +144,8 @@ impl CredentialValue {
         }
     }
 
-    /// Whether an account cannot have both credentials. It has at most one password and one set of
-    /// recovery codes, and each passkey only once.
+    /// Whether the two credentials conflict, so that an account cannot have both. An account has at
+    /// most one password and one set of recovery codes, and each passkey only once.
     pub fn excludes(&self, other: &Self) -> bool {
         match (self, other) {
             (CredentialValue::PasswordHash(_), CredentialValue::PasswordHash(_))
@@ -171,8 +171,8 @@ pub struct Passkey {
     pub details: Box<PasskeyDetails>,
 }
 
-/// The parts of WebAuthn's credential record that not every login service keeps. A part that is
-/// empty or `None` is not known.
+/// The optional parts of WebAuthn's credential record, which not every login service stores. An
+/// empty or `None` field is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PasskeyDetails {
     /// Whether the authenticator may copy the passkey to other devices.
@@ -204,8 +204,8 @@ pub struct Totp {
     pub digits: u32,
     /// How long a code is valid, seconds.
     pub period_seconds: u32,
-    /// The end of the last time step that a login used, in seconds since the Unix epoch, or 0.
-    /// Unlike the number of the step, it keeps its meaning if the period changes.
+    /// The end of the last time step that a login used, in seconds since the Unix epoch, or `0`. It
+    /// is a time instead of a step number, so that it stays correct if the period changes.
     pub used_until_s: u64,
 }
 
@@ -236,8 +236,8 @@ pub struct RecoveryCode {
 pub struct RetiredSecret {
     /// A keyed hash of the secret.
     pub fingerprint: [u8; 16],
-    /// The secret's replay protection: a passkey's counter, [`Totp::used_until_s`], or the time at
-    /// which a recovery code was used. 0: unused.
+    /// The secret's replay counter: a passkey's signature counter, [`Totp::used_until_s`], or the
+    /// time at which a recovery code was used. `0`: unused.
     pub used: u64,
 }
 
@@ -275,8 +275,8 @@ impl LoginActivity {
 pub struct PasswordUse {
     /// The id of the password credential.
     pub credential: CredentialId,
-    /// The password's revision. The next change of the password copies the last use into the
-    /// credential.
+    /// The password credential's revision at the time of the login. The next password change copies
+    /// the last use time into the credential.
     pub revision: u64,
     /// The time of the login.
     pub time: Millis,

@@ -7,8 +7,8 @@
 /// Declares the features, by level.
 macro_rules! features {
     ($($level:literal => { $($(#[doc = $doc:literal])+ $name:ident,)+ })+) => {
-        /// Something that a cluster may use only from some feature level on. Features are ordered
-        /// by their level.
+        /// A feature that a cluster may use only from a certain feature level on. Features are
+        /// ordered by their level.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Feature {
             $($($(#[doc = $doc])+ $name,)+)+
@@ -36,8 +36,8 @@ features! {
     }
     // Release 0.2.0.
     2 => {
-        /// Log entries with the rows of many requests, and request records embedded in new
-        /// accounts.
+        /// Log entries that combine the writes of many requests, and request records that are
+        /// stored inside the rows of new accounts.
         Sequencer,
         /// Credentials, logins and lockouts.
         Logins,
@@ -103,8 +103,8 @@ features! {
         /// Live migration: realms that mirror another database, the `mover` role, and logins by the
         /// user names of an external issuer.
         Moves,
-        /// What undoing changes needs: etags on credentials, restrictions and imports, and the id
-        /// of the import in a change event.
+        /// Support for undoing changes: etags on credentials, restrictions and imports, and the
+        /// import id in change events.
         Undo,
         /// Unique keys, updates of items, and transactions across accounts.
         Transactions,

@@ -56,9 +56,9 @@ impl IdentifierKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum LoginNamespace {
-    /// What people type into the login field.
+    /// Email addresses, phone numbers and user names.
     Login = 1,
-    /// (issuer, subject) pairs.
+    /// External identifiers, each a pair of issuer and subject.
     External = 2,
 }
 
@@ -100,8 +100,8 @@ pub struct Identifier {
     pub value: String,
     /// The identifier's canonical form (and kind, issuer, normaliser version).
     pub canonical: CanonicalIdentifier,
-    /// Whether it is the default identifier of its kind. An account has exactly one default for
-    /// each kind of identifier it has.
+    /// Whether this is the primary (default) identifier of its kind. An account has exactly one
+    /// primary for each kind of identifier that it has.
     pub primary: bool,
     /// Whether the identifier may be used to log in.
     pub login_enabled: bool,

@@ -185,9 +185,9 @@ impl AccountId {
     /// The spelling under which a new account with this caller-chosen id is stored. Usually the id
     /// is unchanged.
     ///
-    /// A UUID in mixed case and a version-8 UUID in upper case are changed to lower case. Their
-    /// lower-case spelling does not [lead back](Self::other_spellings) to them, so it could become
-    /// the id of a second account.
+    /// A mixed-case UUID and an upper-case version-8 UUID are converted to lower case. Otherwise
+    /// the lower-case spelling could become the id of a second account, because
+    /// [`Self::other_spellings`] of that spelling does not include them.
     pub fn spelling_for_new_account(&self) -> AccountId {
         let leads_here = |other: &AccountId| other.other_spellings().contains(self);
         match self.other_spellings().iter().all(leads_here) {

@@ -38,7 +38,7 @@ pub struct Collection {
     pub feed: bool,
     /// What a merge of accounts does with the collection's items.
     pub on_merge: OnMerge,
-    /// The operator's explicit setting for [`Self::is_secret`].
+    /// An operator's override of [`Self::is_secret`]. `None`: the default applies.
     pub secret: Option<bool>,
     /// Whether a key belongs to at most one account of the realm.
     pub unique_keys: bool,
@@ -63,8 +63,9 @@ pub struct OfRealm {
 }
 
 impl Collection {
-    /// Whether the collection may hold authentication secrets. By default it may if only the login
-    /// and operator roles can read it, or if it is limited to named callers.
+    /// Whether the collection may hold authentication secrets. Unless an operator overrides it,
+    /// this is true if only the login and operator roles can read the collection, or if it is
+    /// limited to named callers.
     pub fn is_secret(&self) -> bool {
         let is_for_logins = self
             .read_roles
@@ -208,15 +209,14 @@ pub struct Item {
     pub update_time: Millis,
     /// The item expires when the log clock reaches this time.
     pub expire_time: Option<Millis>,
-    /// The start of the item's lifetime, if the log clock was unconfirmed then. If the clock is
-    /// corrected, so is the expiry.
+    /// The start of the item's lifetime, set only if the log clock may have been ahead then. It
+    /// lets a later clock correction adjust the expiry.
     pub counted_from: Option<Stamp>,
     /// The merged account that the item came from. The item goes back there if the merge is undone.
     pub origin: Option<AccountId>,
     /// The caller whose quota the item counts against.
     pub payer: Option<String>,
-    /// Whether a claim, the row that reserves a unique key for one account, was written with the
-    /// item.
+    /// Whether the item was written together with a claim, the row that reserves its unique key.
     pub is_claimed: bool,
     /// Set if the item is a session. For sessions of release 0.6.0, it is derived when the item is
     /// read.
@@ -248,22 +248,22 @@ pub struct Inventory {
     pub revision: u64,
     /// The item counts of each collection that has stored rows.
     pub collections: BTreeMap<String, CollectionCounts>,
-    /// The account is merged into another one, so its items are hidden.
+    /// Whether the items are hidden because the account is merged into another one.
     pub is_set_aside: bool,
     /// Set while a merge or its undo moves the items to another account. Requests for the items
     /// have to wait until then.
     pub moving: Option<ItemTransfer>,
     /// When the next cleanup of the items is due. It stays set until that cleanup has finished.
     pub due: Option<Millis>,
-    /// The earliest time at which another cleanup is needed, among the items that were scanned or
-    /// written since the last cleanup began.
+    /// When the following cleanup is needed: the earliest such time among the items that were
+    /// scanned or written since the last cleanup began.
     pub soonest: Option<Millis>,
     /// The last item that the current cleanup has scanned.
     pub visited: Option<ItemPlace>,
     /// The stamp of the last change event for these items. Ignored if [`Self::has_event`] is set.
     pub last_event: Option<Stamp>,
-    /// Whether a change event was written together with this row. The event then has the row's
-    /// stamp.
+    /// Whether a change event was written together with this inventory row. If so, the event has
+    /// the same stamp as the row.
     pub has_event: bool,
     /// When a caller last changed the items. Set only if Holdfast itself has rewritten the
     /// inventory since.
@@ -314,17 +314,19 @@ impl Inventory {
         tally.is_none_or(|tally| item.revision <= tally.floor)
     }
 
-    /// Whether a stored item exists when the log clock shows this time.
+    /// Whether a stored item is live at `log_clock`: neither expired nor deleted with its
+    /// collection.
     pub fn has(&self, collection: &str, item: &Item, log_clock: Millis) -> bool {
         !self.has_deleted(collection, item) && !item.has_expired(log_clock)
     }
 
-    /// When a caller last changed the items. `stamp` is that of the inventory's row.
+    /// When a caller last changed the items. `stamp` is the stamp of the inventory's row.
     pub fn last_use(&self, stamp: Stamp) -> Millis {
         self.idle_since.unwrap_or(stamp.millis())
     }
 
-    /// The stamp of the last event about the items. `stamp` is that of the inventory's row.
+    /// The stamp of the last change event for the items. `stamp` is the stamp of the inventory's
+    /// row.
     pub fn newest_event(&self, stamp: Stamp) -> Option<Stamp> {
         if self.has_event {
             Some(stamp)
@@ -337,7 +339,8 @@ impl Inventory {
 /// The item counts of one collection of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CollectionCounts {
-    /// The number of items whose revision is above `floor`. Some may have expired.
+    /// The number of items written since the collection was last deleted (revision above `floor`).
+    /// Some may have expired.
     pub items: u64,
     /// How many of [`Self::items`] were written with a claim that reserves their unique key.
     pub claimed: u64,
@@ -345,7 +348,7 @@ pub struct CollectionCounts {
     pub deleted: u64,
     /// The revision of the inventory at which the collection was last deleted.
     pub floor: u64,
-    /// The session stamp, if the items above `floor` are sessions.
+    /// The session stamp under which the current items were written, if they are sessions.
     pub stamp: Option<SessionStamp>,
     /// The keys of the sessions that logins have created, if [`Collection::tracks_login_sessions`].
     /// Evaluating a request cannot scan rows, so a login picks sessions to evict from this list. A
@@ -354,7 +357,7 @@ pub struct CollectionCounts {
 }
 
 impl CollectionCounts {
-    /// Deletes the items that were written up to this revision of the inventory.
+    /// Marks the items written up to the inventory revision `floor` as deleted.
     pub fn clear(&mut self, floor: u64) {
         *self = CollectionCounts {
             deleted: self.deleted + self.items,

@@ -16,7 +16,8 @@ pub struct Location {
 }
 
 impl Location {
-    /// Whether both nodes are in the same named zone. Regions may use the same names for zones.
+    /// Whether both nodes are in the same named zone. The regions must match too, because two
+    /// regions may use the same zone name.
     pub fn shares_zone(&self, other: &Location) -> bool {
         !self.zone.is_empty() && (&self.zone, &self.region) == (&other.zone, &other.region)
     }

@@ -20,8 +20,8 @@ pub struct Placement(pub u16);
 pub struct Slot(pub u16);
 
 impl Slot {
-    /// The slot of a value that callers may choose. `key` is the realm's secret, so callers cannot
-    /// target a slot.
+    /// The slot for caller-chosen `bytes`. The hash uses the realm's secret `key`, so that callers
+    /// cannot target a slot.
     pub fn keyed(key: &[u8; 32], bytes: &[u8]) -> Self {
         let hash = blake3::keyed_hash(key, bytes);
         Slot(u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]))

@@ -33,7 +33,7 @@ pub fn span_text(ms: u64) -> String {
     format!("{} {name}", ms.saturating_add(size / 2) / size)
 }
 
-/// `1234567` as `1,234,567`.
+/// Formats a number with thousands separators: `1234567` becomes `1,234,567`.
 pub fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();

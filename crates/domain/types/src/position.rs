@@ -21,8 +21,8 @@ impl StreamPosition {
     const REALM_PURGED_SEQUENCE: u32 = u32::MAX;
 
     /// The position of a change stream whose realm is purged. The stream stopped reading the log at
-    /// `index`, and now delivers a purge event for each account, in id order. `accounts` says how
-    /// far it has got.
+    /// `index`, and now delivers a purge event for each account, in id order. `accounts` records
+    /// which of them it has delivered.
     pub fn ending(index: u64, accounts: SnapshotDelivery) -> Self {
         StreamPosition {
             index,
@@ -45,10 +45,10 @@ impl StreamPosition {
 pub enum SnapshotDelivery {
     /// All accounts of the snapshot were delivered, or the stream began without a snapshot.
     All,
-    /// The stream began without a snapshot, and was asked to begin at this time, which the log had
-    /// not reached yet. Changes before this time are skipped.
+    /// The stream has no snapshot, and was asked to start at this time, which the log had not yet
+    /// reached. Earlier changes are skipped.
     Since(Millis),
-    /// The accounts up to this one, in the order of their keys. `None`: none yet.
+    /// The accounts up to this one were delivered, in key order. `None`: none yet.
     Through(Option<AccountId>),
 }
 

@@ -22,8 +22,8 @@ pub struct Retention {
     pub attributes_ms: BTreeMap<String, u64>,
     /// The rules change at most this many accounts per day.
     pub accounts_per_day_max: u64,
-    /// A separate daily limit on accounts that lose attributes. 0: they count against
-    /// `accounts_per_day_max`.
+    /// A separate daily limit on the accounts whose expired attributes are removed. `0`: those
+    /// accounts count against `accounts_per_day_max`.
     pub attribute_removals_per_day_max: u64,
 }
 
@@ -45,8 +45,8 @@ pub struct Consents {
     pub keys: Vec<PurposeKey>,
 }
 
-/// The chain of merged accounts through which a decision or a key came, starting with the one that
-/// it was recorded for. Empty: it is the account's own.
+/// The chain of merged accounts from which a consent decision or key was inherited, starting with
+/// its original account. Empty: it belongs to the current account.
 pub type Origin = Vec<AccountId>;
 
 /// One grant or withdrawal of consent.
@@ -145,8 +145,8 @@ impl LegalHold {
     }
 }
 
-/// An entry of the erasure ledger: an event that a restore must re-apply, or must know of in order
-/// to re-apply another.
+/// An entry of the erasure ledger: an event that must be re-applied after a restore from backup, or
+/// that is needed to re-apply another event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Erasure {
     /// An account was purged.

@@ -20,8 +20,8 @@ pub struct Realm {
     /// The secret key for the hash that places an account in the key space (its slot), for derived
     /// ids, and for request digests. It never rotates, because it determines where rows are stored.
     pub slot_key: [u8; 32],
-    /// Secret keys, oldest first. They hash the identifiers in the storage keys of claims, the rows
-    /// that reserve identifiers. New claims use the last secret key.
+    /// The secret keys, oldest first, that hash identifiers for the storage keys of claims (the
+    /// rows that reserve identifiers). New claims use the newest.
     pub claim_keys: Vec<ClaimKey>,
     /// The rules.
     pub config: RealmConfig,
@@ -32,7 +32,8 @@ pub struct Realm {
     pub oldest_normalizer: u32,
     /// Set once the realm is deleted. It counts as purged as soon as its purge begins.
     pub deletion: Option<Deletion>,
-    /// A part of each [`SessionStamp`](crate::SessionStamp). Changing it ends all sessions.
+    /// An input to every [`SessionStamp`](crate::SessionStamp) of the realm. Changing it ends all
+    /// sessions.
     #[serde(default)]
     pub session_seed: [u8; 16],
     /// A restore increments this counter, which invalidates earlier
@@ -44,7 +45,7 @@ pub struct Realm {
 /// One of the secret keys that hash identifiers in claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimKey {
-    /// Part of each claim's storage key. Starts at 1.
+    /// The key's id, which is part of each claim's storage key. Starts at `1`.
     pub id: u8,
     /// 256 random bits.
     pub key: [u8; 32],
@@ -75,17 +76,19 @@ pub struct RealmConfig {
     /// The region (ISO 3166-1 alpha-2) for phone numbers without `+`. If empty, such numbers are
     /// refused.
     pub default_phone_region: String,
-    /// How long changes are kept, in milliseconds of log time.
+    /// How long change log events are kept, in milliseconds of log time.
     pub change_retention_ms: u64,
-    /// The approximate size of the changes kept, in bytes.
+    /// The approximate maximum size of the change log, in bytes.
     pub change_log_bytes_max: u64,
     /// The fields by which accounts can be searched.
     pub search: SearchIndexes,
-    /// After this many failed logins in a row, the account is restricted for a while. 0: never.
+    /// The number of consecutive failed logins after which the account is locked for
+    /// `login_lockout_ms`. `0`: never.
     pub login_failures_max: u32,
     /// How long the lockout after failed logins lasts, in milliseconds.
     pub login_lockout_ms: u64,
-    /// Whether a login may have a passkey counter of 0 although the stored one is higher.
+    /// Whether a login is accepted with a passkey signature counter of `0` if the stored counter is
+    /// higher.
     pub passkey_counter_may_reset: bool,
     /// If a login name matches no other identifier, it is looked up as an external identifier of
     /// this issuer. Empty: there is no such fallback.

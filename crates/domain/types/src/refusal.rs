@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{AccountState, IdentifierKind, Millis};
 
-/// A negative result that depends on the state. It is recorded under the request id, and contains
-/// no personal data.
+/// A request failure that depends on the stored state. It is recorded under the request id, and
+/// contains no personal data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     /// Create: the id is in use, or was once (ids are never reused).
@@ -42,8 +42,8 @@ pub enum Refusal {
     CredentialNotFound,
     /// The account already has a password or recovery codes, or any account has this passkey.
     CredentialExists,
-    /// The recovery code or the time step was used before, or the passkey's signature counter has
-    /// not risen.
+    /// The login is a replay: the recovery code or TOTP time step was used before, or the passkey's
+    /// signature counter has not increased.
     CredentialUsed,
     /// The account has no such verification code. It may have expired long ago.
     VerificationCodeNotFound,
@@ -61,7 +61,7 @@ pub enum Refusal {
     LegalHold,
     /// Two accounts cannot be merged, or their merge cannot be undone.
     MergeForbidden(MergeObstacle),
-    /// The request has an etag that the account or the credential does not have yet. Unlike a stale
+    /// The request's etag is newer than the revision of the account or credential. Unlike a stale
     /// etag, it could match later, so this result must be recorded. A multi-account transaction
     /// also reports a stale etag this way.
     EtagAhead {
@@ -122,19 +122,18 @@ pub enum ItemObstacle {
     LifetimeMissing,
 }
 
-/// Why a merge, or the undoing of one, is refused. *Source* is the account that is merged into the
-/// other one, the survivor.
+/// Why a merge, or the undoing of one, is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MergeObstacle {
-    /// The source does not exist.
+    /// The account to merge does not exist.
     NotFound,
-    /// The source was purged, or waits for its purge.
+    /// The account to merge was purged, or is pending deletion.
     Deleted,
-    /// The source is already merged into another account.
+    /// The account to merge is already merged into another account.
     Merged,
-    /// The source has a legal hold, so its data must stay where it is.
+    /// The account to merge has a legal hold, so its data must stay where it is.
     LegalHold,
-    /// Other accounts were merged into the source, and these merges can still be undone.
+    /// The account to merge is itself the survivor of merges that can still be undone.
     HasMerges,
     /// There is no merge to undo: the account is not merged into another one.
     NotMerged,
@@ -142,7 +141,7 @@ pub enum MergeObstacle {
     Final,
 }
 
-/// A negative result for which nothing is written, not even a request record. The caller can
+/// A request failure for which nothing is written, not even a request record. The caller can
 /// correct the request, or read the account again if it has changed, and retry with a new request
 /// id.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 
 use crate::{Family, ShardId};
 
-/// The length of a prefix: a shard and a letter.
+/// The length of a key prefix: the shard id and the letter of the row kind.
 const PREFIX_BYTES: usize = 5;
 /// The length of the part of an account's key before its id: placement, slot and realm.
 const ACCOUNT_KEY_PREFIX_BYTES: usize = 8;
@@ -24,8 +24,8 @@ const SEPARATOR: u8 = b'/';
 /// number begins with this byte.
 const AFTER_BUCKETS_MARKER: u8 = 0xff;
 
-/// How the keys of a kind differ from the other keys in its family. The letters are stored, and
-/// must never change.
+/// How the keys of one row kind are told apart from the other keys in its column family. The
+/// letters are stored, and must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KeyFormat {
     /// The family has no other kind of row, so its keys need no marker.
@@ -34,7 +34,7 @@ enum KeyFormat {
     Single(u8),
     /// The key begins with a shard and this letter.
     Prefix(u8),
-    /// The key is the same as that of the account's own row.
+    /// The key is the same as the key of the account's record.
     OfAccount,
     /// The key begins with the key of an account, `/` and this letter.
     Suffix(u8),
@@ -57,8 +57,7 @@ pub enum Owner {
     Node,
 }
 
-/// How sensitive the key or the record of a row is. Each level may also contain what the lower ones
-/// do.
+/// How sensitive a row's key or record is. Each level may also include data of the lower levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Content {
     /// Ids, times, counts, rules and keyed hashes.
@@ -163,7 +162,7 @@ row_kinds! {
 
     /// The rules and keys of a realm. Key: prefix, realm.
     Realm: Meta, Prefix(b'r'), Realm, Plain, Secret;
-    /// Marks a realm that has ever had an account. Key: prefix, realm.
+    /// Marks a realm in which an account was created at some point. Key: prefix, realm.
     Inhabited: Meta, Prefix(b'a'), Realm, Plain, Plain;
     /// The progress of an import. Key: prefix, realm, import id, the caller's hash.
     Import: Meta, Prefix(b'i'), Realm, Plain, Plain;
@@ -273,7 +272,7 @@ impl RowKind {
         }
     }
 
-    /// The exclusive upper bound of the keys that begin with the [prefix](Self::prefix).
+    /// The exclusive upper bound of the keys that begin with this kind's [prefix](Self::prefix).
     pub const fn prefix_end(self, shard: ShardId) -> [u8; PREFIX_BYTES] {
         let [a, b, c, d, letter] = self.prefix(shard);
         [a, b, c, d, letter + 1]
@@ -319,9 +318,9 @@ impl RowKind {
         KINDS[&family].iter().copied()
     }
 
-    /// Whether the row with this key is sealed with a data key, if the cluster has one. Sealed rows
-    /// hold the secrets of accounts. A realm's own secret keys are not sealed, because every call
-    /// needs them.
+    /// Whether the row with this key is encrypted at rest (sealed), if the cluster has a data key.
+    /// Sealed rows hold the secrets of accounts. A realm's own secret keys are not sealed, because
+    /// every call needs them.
     pub fn is_sealed(family: Family, key: &[u8]) -> bool {
         let is_secret =
             |kind: &RowKind| (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret);
@@ -331,7 +330,7 @@ impl RowKind {
                 .any(|kind| kind.has_key(key))
     }
 
-    /// Whether a family may have keys that must not appear in logs.
+    /// Whether a column family may have keys that must not appear in logs.
     pub fn hides_keys_of(family: Family) -> bool {
         RowKind::in_family(family).any(|kind| kind.key_content() > Content::Plain)
     }

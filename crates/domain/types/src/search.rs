@@ -73,8 +73,8 @@ pub struct SearchIndexes {
     pub fields: BTreeSet<SearchField>,
     /// The fields whose index is complete. Only these fields can be searched.
     pub ready: BTreeSet<SearchField>,
-    /// Whether a sweep is due: some accounts may lack index rows, or have rows of an index that was
-    /// dropped.
+    /// Whether a background scan of all accounts (a sweep) is due: some may lack index rows, or
+    /// have rows of an index that was dropped.
     pub sweeping: bool,
 }
 
@@ -89,7 +89,7 @@ impl SearchIndexes {
         }
     }
 
-    /// Called when a sweep has visited every account.
+    /// Marks the indexes as complete, after a sweep has visited every account.
     pub fn complete(&mut self) {
         self.ready.clone_from(&self.fields);
         self.sweeping = false;

@@ -29,8 +29,8 @@ pub struct Session {
     /// Whether a login created the session. At the collection's item limit, only such sessions
     /// evict others or are evicted.
     pub is_login: bool,
-    /// When the session is next checked for expiry. `None`: release 0.6.0 wrote it, so the
-    /// account's cleanup removes it.
+    /// When the session is next checked for expiry. `None` for a session written by release 0.6.0,
+    /// which the cleanup of the account's items removes instead.
     pub due: Option<Millis>,
 }
 
@@ -55,8 +55,8 @@ impl Session {
         }
     }
 
-    /// The time from which validating the session should also extend it. `written` is the time of
-    /// its last write, and `end` is its current expiry.
+    /// The time after which a session check should also extend the session. `written` is the time
+    /// of its last write, and `end` is its current expiry.
     pub fn slide_time(&self, rules: &Collection, written: Millis, end: Millis) -> Millis {
         let Some(idle_ms) = self.idle_ms(rules) else {
             return written.plus(RENEWAL_INTERVAL_MS_MAX);
@@ -84,9 +84,9 @@ impl Session {
 pub struct SessionId(pub [u8; 12]);
 
 impl SessionId {
-    /// The ID of the session that began under this key, at this revision of the inventory. A
-    /// session of release 0.6.0 uses revision 0 and stores no ID, so this derivation must never
-    /// change.
+    /// Derives a session's ID from its first key and the inventory revision at which it began. The
+    /// derivation must never change, because sessions of release 0.6.0 store no ID and derive it
+    /// with revision `0`.
     pub fn derive(realm: &Realm, account: &AccountId, place: &ItemPlace, revision: u64) -> Self {
         let named = [account.as_str(), &place.collection, &place.key].join("/");
         let mut id = [0; 12];
@@ -136,9 +136,9 @@ pub struct Raise {
 }
 
 impl SessionRules {
-    /// The inventory lists a collection's login sessions as eviction candidates only if its
-    /// `items_max` is at most this. The limit is small, because each session check that misses the
-    /// cache decodes that list.
+    /// The largest `items_max` for which the inventory lists a collection's login sessions as
+    /// eviction candidates. It is small, because each session check that misses the cache decodes
+    /// that list.
     pub const TRACKED_ITEMS_MAX: u64 = 32;
 
     /// Records an increase of the absolute timeout, if there is one when these rules replace `old`
@@ -159,7 +159,7 @@ impl SessionRules {
     }
 }
 
-/// The one session of an account that a change does not end.
+/// The one session that stays valid when a change ends the account's other sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptSession {
     /// The session.

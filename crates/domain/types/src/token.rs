@@ -29,12 +29,12 @@ pub struct ConsistencyToken {
 pub struct InvalidToken;
 
 const FORMAT: u8 = 1;
-const LEN: usize = 1 + 8 + 4 + 2 + 4 + 8 + 8 + 4;
+const TOKEN_BYTES: usize = 1 + 8 + 4 + 2 + 4 + 8 + 8 + 4;
 
 impl ConsistencyToken {
     /// Encodes the token as fixed-width big-endian fields, followed by their CRC-32.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(LEN);
+        let mut out = BytesMut::with_capacity(TOKEN_BYTES);
         out.put_u8(FORMAT);
         out.put_slice(&self.cluster);
         out.put_u32(self.realm.0);
@@ -50,7 +50,7 @@ impl ConsistencyToken {
     /// Decodes a token.
     pub fn decode(bytes: &[u8]) -> Result<Self, InvalidToken> {
         let (body, crc) = bytes.split_last_chunk::<4>().ok_or(InvalidToken)?;
-        if bytes.len() != LEN || body[0] != FORMAT || crc32fast::hash(body) != u32::from_be_bytes(*crc) {
+        if bytes.len() != TOKEN_BYTES || body[0] != FORMAT || crc32fast::hash(body) != u32::from_be_bytes(*crc) {
             return Err(InvalidToken);
         }
         Ok(ConsistencyToken {

@@ -4,12 +4,12 @@ use std::ops::{Add, Sub};
 
 use serde::{Deserialize, Serialize};
 
-/// The rate limit and quota of a realm or a caller. 0: no limit.
+/// The rate limit and storage quota of a realm or a caller. In each field, `0` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Share {
     /// Requests per second on each node.
     pub requests_per_second_max: u32,
-    /// [Stored bytes](Usage::bytes).
+    /// The quota for [`Usage::bytes`].
     pub stored_bytes_max: u64,
 }
 

@@ -21,7 +21,7 @@ pub enum CodePurpose {
 }
 
 impl CodePurpose {
-    /// Whether a person who has such a code can get into the account.
+    /// Whether a code with this purpose lets its holder log in to the account.
     pub fn grants_access(self) -> bool {
         matches!(self, Self::LogIn | Self::SetPassword | Self::Return)
     }
@@ -32,8 +32,8 @@ impl CodePurpose {
     }
 }
 
-/// The record of a code. It has only a hash of the code, and only hashes of the account's
-/// identifiers.
+/// The stored record of a verification code. The code and the account's identifiers appear in it
+/// only as hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VerificationCode {
     /// The hash of the code.

@@ -6,7 +6,7 @@ use std::fmt;
 
 use holdfast_types::{CredentialValue, FieldViolation, Passkey, PasskeyDetails, Secret, Totp};
 
-use super::{Check, NAME_RULE, hash, is_bidi_control, is_valid_name};
+use super::{Check, INVALID_NAME_MESSAGE, hash, is_bidi_control, is_valid_name};
 use crate::limits::*;
 use crate::{ImportedCredential, Login, NewCredential};
 
@@ -14,7 +14,7 @@ impl Check<'_> {
     /// Checks a credential. `value` is `None` if only the name changes.
     pub(crate) fn validate_credential(&mut self, display_name: &str, value: Option<&CredentialValue>) {
         self.violations
-            .extend(field_violations("credential", display_name, value));
+            .extend(credential_field_violations("credential", display_name, value));
     }
 
     /// Checks the hash of a new password that is set by redeeming a verification code.
@@ -38,7 +38,7 @@ impl Check<'_> {
 
     /// Checks a login.
     pub(crate) fn validate_login(&mut self, login: &Login) {
-        self.require(is_valid_name(&login.method, "_"), "method", NAME_RULE);
+        self.require(is_valid_name(&login.method, "_"), "method", INVALID_NAME_MESSAGE);
         let latest = self.ctx.now.plus(CLOCK_SKEW_MS_MAX);
         self.require(
             login.time.is_none_or(|time| time <= latest),
@@ -53,14 +53,15 @@ impl Check<'_> {
     }
 }
 
-/// Why an account cannot be imported with this credential after the `earlier` ones. Empty if it
-/// can. `path` is that of the credential in the request. The texts never repeat a secret.
+/// The violations that keep the credential `new` from being imported after the `earlier` ones.
+/// Empty if it is valid. `path` is the credential's field path in the request. The messages never
+/// contain a secret.
 pub fn credential_violations<'c>(
     path: &str,
     new: &NewCredential,
     earlier: impl IntoIterator<Item = &'c NewCredential>,
 ) -> Vec<FieldViolation> {
-    let mut faults = field_violations(path, &new.display_name, Some(&new.value));
+    let mut faults = credential_field_violations(path, &new.display_name, Some(&new.value));
     let (mut count, mut is_excluded) = (0, false);
     for earlier in earlier {
         count += 1;
@@ -78,7 +79,7 @@ pub fn credential_violations<'c>(
 }
 
 /// The violations in the fields of one credential.
-fn field_violations(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Vec<FieldViolation> {
+fn credential_field_violations(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Vec<FieldViolation> {
     let mut form = CredentialCheck {
         path,
         faults: Vec::new(),

@@ -17,13 +17,13 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use self::forms::{HASH_FORMATS, SCHEME_LABELS, SuffixRule};
 
-const TRUNCATED_HASH: &str = "is not a whole hash: it begins like one, but the rest is missing or damaged";
+const TRUNCATED_HASH_MESSAGE: &str = "is not a whole hash: it begins like one, but the rest is missing or damaged";
 
 /// A known hash format with its compiled patterns.
 struct HashFormat {
     name: &'static str,
     start: Regex,
-    /// The pattern of a complete hash. `None`: the rules of the modular crypt format apply.
+    /// The pattern of a complete hash. `None`: the hash is checked as a modular crypt string.
     whole: Option<Regex>,
 }
 
@@ -42,12 +42,12 @@ static KNOWN_FORMATS: LazyLock<Vec<HashFormat>> = LazyLock::new(|| {
 static LABEL_PATTERN: LazyLock<Regex> = LazyLock::new(|| compile_pattern(&format!("^(?:{SCHEME_LABELS})")));
 
 fn compile_pattern(text: &str) -> Regex {
-    let mut builder = RegexBuilder::new(&forms::expand_pattern(text));
+    let mut builder = RegexBuilder::new(&forms::expand_regex_abbreviations(text));
     let built = builder.unicode(false).build();
     built.expect("the patterns are constants, and a test compiles them")
 }
 
-/// The classification of a text that should be a hash.
+/// Whether a text is a complete password hash, a partial one, or no hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
     /// A complete hash in a known format, with the format's name.
@@ -60,7 +60,7 @@ pub enum Reading {
     Other,
 }
 
-/// Classifies a text that should be a hash.
+/// Classifies a text as a complete password hash, a partial one, or no hash.
 pub fn read(text: &str) -> Reading {
     let text = strip_scheme_label(text);
     let mut found = Reading::Other;
@@ -70,7 +70,7 @@ pub fn read(text: &str) -> Reading {
     {
         let is_whole = match &form.whole {
             Some(whole) => whole.is_match(text.as_bytes()),
-            None => crypt::violation(text).is_none(),
+            None => crypt::format_violation(text).is_none(),
         };
         if is_whole {
             return Reading::Whole(form.name);
@@ -80,22 +80,22 @@ pub fn read(text: &str) -> Reading {
         }
     }
     match found {
-        Reading::Other if crypt::violation(text).is_none() => Reading::Unlisted,
+        Reading::Other if crypt::format_violation(text).is_none() => Reading::Unlisted,
         found => found,
     }
 }
 
-/// Why a text is not a complete hash, as the description of a violation. `None` if it is valid.
+/// The violation message if `text` is not a complete hash. `None` if it is one.
 pub fn fault(text: &str) -> Option<&'static str> {
-    let otherwise = crypt::violation(text)?;
+    let otherwise = crypt::format_violation(text)?;
     match read(text) {
         Reading::Whole(_) | Reading::Unlisted => None,
-        Reading::Part(_) if !text.starts_with('$') => Some(TRUNCATED_HASH),
+        Reading::Part(_) if !text.starts_with('$') => Some(TRUNCATED_HASH_MESSAGE),
         Reading::Part(_) | Reading::Other => Some(otherwise),
     }
 }
 
-/// Strips a label such as `{bcrypt}` if the hash names its scheme itself.
+/// Strips a label such as `{bcrypt}` if the hash after it has its own scheme prefix.
 pub fn strip_scheme_label(text: &str) -> &str {
     let rest = LABEL_PATTERN
         .find(text.as_bytes())
@@ -197,7 +197,7 @@ mod tests {
         ] {
             assert_eq!(
                 (read(text), fault(text)),
-                (Reading::Other, Some(crypt::NOT_A_HASH)),
+                (Reading::Other, Some(crypt::NOT_A_HASH_MESSAGE)),
                 "{text}"
             );
         }

@@ -3,7 +3,7 @@
 
 use holdfast_types::{CodePurpose, Rejection};
 
-use super::{Check, IdentifierArg, IdentifierToAdd, NAME_RULE, SeenIdentifiers, is_valid_name};
+use super::{Check, IdentifierArg, IdentifierToAdd, INVALID_NAME_MESSAGE, SeenIdentifiers, is_valid_name};
 use crate::limits::VERIFICATION_CODE_MS;
 use crate::{IdentifierRef, NewIdentifier, NewVerificationCode, Redemption};
 
@@ -26,11 +26,11 @@ impl<'a> Check<'a> {
 
     /// Validates the identifier for which a verification code is created, and the one that it
     /// replaces.
-    pub(crate) fn validate_new_code(
+    pub(crate) fn validate_new_verification_code(
         &mut self,
         new: &'a NewVerificationCode,
     ) -> Result<(IdentifierArg<'a>, Option<IdentifierArg<'a>>), Rejection> {
-        self.require(is_valid_name(&new.method, "_"), "method", NAME_RULE);
+        self.require(is_valid_name(&new.method, "_"), "method", INVALID_NAME_MESSAGE);
         self.require(
             VERIFICATION_CODE_MS.contains(&new.lifetime_ms),
             "ttl",
@@ -49,7 +49,7 @@ impl<'a> Check<'a> {
                 field,
                 "must have the kind of the new identifier",
             );
-            self.check_reference(&field, old)
+            self.check_identifier_ref(&field, old)
         });
         Ok((self.finish_with_identifier(&new.identifier)?, replaced))
     }
@@ -93,10 +93,10 @@ impl<'a> Check<'a> {
         &mut self,
         identifier: &'a IdentifierRef,
     ) -> Result<IdentifierArg<'a>, Rejection> {
-        let named = self.check_reference(&"identifier", identifier);
+        let named = self.check_identifier_ref(&"identifier", identifier);
         self.finish()?;
-        // `check_reference` adds a violation if it returns `None`, so `finish` has failed in that
-        // case.
+        // `check_identifier_ref` adds a violation if it returns `None`, so `finish` has failed in
+        // that case.
         named.ok_or_else(|| Rejection::Invalid(Vec::new()))
     }
 }

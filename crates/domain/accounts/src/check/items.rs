@@ -5,12 +5,12 @@ use std::fmt;
 
 use holdfast_types::{AccountId, Collection, ItemPlace, ItemValue};
 
-use super::{Check, CheckedChange};
+use super::{Check, CheckedIdentifierChange};
 use crate::limits::{CLOCK_SKEW_MS_MAX, ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
 use crate::{Expiry, ItemAction, ItemCondition, ItemStep, SessionAction, StepPath, Transaction};
 
 /// The clock skew allowed for a caller that computes the maximum expiry from its own clock.
-const CALLER_SKEW_MS: u64 = 1_000;
+const CALLER_CLOCK_SKEW_MS: u64 = 1_000;
 
 impl<'a> Check<'a> {
     /// Returns the transaction's identifier changes, if any. `is_realm`: the transaction targets
@@ -19,12 +19,12 @@ impl<'a> Check<'a> {
         &mut self,
         transaction: &'a Transaction,
         is_realm: bool,
-    ) -> Option<Vec<CheckedChange<'a>>> {
+    ) -> Option<Vec<CheckedIdentifierChange<'a>>> {
         let first = self.violations.len();
         let changes = transaction
             .identifiers
             .as_ref()
-            .map(|change| self.validate_changes(change));
+            .map(|change| self.validate_identifier_changes(change));
         self.prefix_violation_paths(first, format_args!("identifier_"));
         if let Some(new) = &transaction.create {
             let first = self.violations.len();
@@ -39,7 +39,7 @@ impl<'a> Check<'a> {
             match self.ctx.realm.config.collections.get(name) {
                 Some(collection) => {
                     self.check_owner(step, collection, transaction.by_key, is_realm);
-                    self.check_step(step, collection);
+                    self.check_item_step(step, collection);
                 }
                 None => {
                     let why = format_args!("the realm has not declared the collection \"{name}\"");
@@ -64,8 +64,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Requires a collection of sessions. Otherwise a caller would wrongly expect Holdfast to end
-    /// this item like a session.
+    /// Requires that `place` is in a session collection. Otherwise the caller would wrongly expect
+    /// Holdfast to revoke the item like a session.
     fn require_session_collection(&mut self, place: &ItemPlace, field: impl fmt::Display) {
         let name = &place.collection;
         let why = format_args!(
@@ -113,7 +113,7 @@ impl<'a> Check<'a> {
         );
     }
 
-    fn check_step(&mut self, step: &ItemStep, collection: &Collection) {
+    fn check_item_step(&mut self, step: &ItemStep, collection: &Collection) {
         match &step.action {
             ItemAction::Put {
                 value,
@@ -127,7 +127,7 @@ impl<'a> Check<'a> {
                     self.require_session_collection(&step.place, field);
                 }
                 let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
-                self.check_value(step, value, limit);
+                self.check_item_value(step, value, limit);
                 // An operator may restore an item whose expiry exceeds the maximum lifetime,
                 // because that limit may have been lowered since the export.
                 let ttl_max_ms = collection
@@ -139,7 +139,7 @@ impl<'a> Check<'a> {
             }
             ItemAction::Update { value, expiry } => {
                 if let Some(value) = value {
-                    self.check_value(step, value, collection.value_bytes_max);
+                    self.check_item_value(step, value, collection.value_bytes_max);
                 }
                 self.check_expiry(step.path, *expiry, collection.ttl_max_ms());
             }
@@ -153,14 +153,14 @@ impl<'a> Check<'a> {
                     );
                 }
                 if let Some(value) = step.value() {
-                    self.check_value(step, value, collection.value_bytes_max);
+                    self.check_item_value(step, value, collection.value_bytes_max);
                 }
             }
             ItemAction::Keep | ItemAction::Delete | ItemAction::Take | ItemAction::Clear => {}
         }
     }
 
-    fn check_value(&mut self, step: &ItemStep, value: &ItemValue, limit: u32) {
+    fn check_item_value(&mut self, step: &ItemStep, value: &ItemValue, limit: u32) {
         let (bytes, limit) = (value.as_bytes().len(), limit as usize);
         if bytes > limit {
             self.require_at_most(step.value_field(), bytes, limit, "bytes in this collection");
@@ -171,7 +171,7 @@ impl<'a> Check<'a> {
         let (field, ttl_ms) = match expiry {
             Expiry::Default => return,
             Expiry::After(ms) => ("ttl", ms),
-            Expiry::At(time) => ("expire_time", time.minus(self.ctx.now.0 + CALLER_SKEW_MS).0),
+            Expiry::At(time) => ("expire_time", time.minus(self.ctx.now.0 + CALLER_CLOCK_SKEW_MS).0),
             Expiry::Never => ("expire_time", u64::MAX),
         };
         if let Some(max) = ttl_max_ms.filter(|max| ttl_ms > *max) {

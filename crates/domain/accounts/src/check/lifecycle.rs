@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_types::LegalHold;
 
-use super::{Check, NAME_RULE, is_valid_name};
+use super::{Check, INVALID_NAME_MESSAGE, is_valid_name};
 use crate::limits::{ACTOR_BYTES_MAX, CASE_REFERENCE_BYTES_MAX, LEGAL_HOLDS_MAX, TIMESTAMP_SECONDS};
 use crate::{NewRestriction, RestrictionEnd, RestrictionTerms};
 
@@ -36,7 +36,7 @@ impl Check<'_> {
 
     /// Checks the code of a single restriction.
     pub(crate) fn validate_restriction_code(&mut self, code: &str) {
-        self.require(is_valid_name(code, "_"), "code", NAME_RULE);
+        self.require(is_valid_name(code, "_"), "code", INVALID_NAME_MESSAGE);
     }
 
     /// Checks the expiries and case references of restrictions that are set together with other
@@ -87,7 +87,7 @@ impl Check<'_> {
 
     /// Checks who set the restrictions of an account to restore. `actors` maps each restriction's
     /// code to its actor.
-    pub(crate) fn validate_actors(&mut self, actors: &BTreeMap<String, String>) {
+    pub(crate) fn validate_restriction_actors(&mut self, actors: &BTreeMap<String, String>) {
         let field = "account.restrictions.actor";
         for actor in actors.values() {
             self.require_at_most(field, actor.len(), ACTOR_BYTES_MAX, "bytes");

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Check, NAME_RULE, is_valid_name};
+use super::{Check, INVALID_NAME_MESSAGE, is_valid_name};
 use crate::NewAccount;
 use crate::limits::{CLOCK_SKEW_MS_MAX, CONSENT_DECISIONS_MAX, CONSENT_TEXT_BYTES_MAX};
 
 impl Check<'_> {
     pub(super) fn check_secrets(&mut self, new: &NewAccount) {
-        const IN_THE_FUTURE: &str = "is in the future";
+        const FUTURE_TIME_MESSAGE: &str = "is in the future";
         let Some(secrets) = &new.secrets else {
             return;
         };
@@ -28,13 +28,13 @@ impl Check<'_> {
             self.require(
                 is_valid_name(&attempt.method, "_"),
                 format_args!("secrets.activity.{name}.method"),
-                NAME_RULE,
+                INVALID_NAME_MESSAGE,
             );
-            // A login time in the future would keep failed logins from counting until then.
+            // Reject a future login time: failed logins would not be counted until that time.
             self.require(
                 attempt.time <= latest,
                 format_args!("secrets.activity.{name}.time"),
-                IN_THE_FUTURE,
+                FUTURE_TIME_MESSAGE,
             );
         }
         let is_count = u32::try_from(activity.failures).is_ok();
@@ -57,7 +57,7 @@ impl Check<'_> {
                 field("purpose"),
                 "must match [a-z][a-z0-9_-]{0,62}",
             );
-            self.require(one.time <= latest, field("time"), IN_THE_FUTURE);
+            self.require(one.time <= latest, field("time"), FUTURE_TIME_MESSAGE);
             for (name, text) in [("text_version", &one.text_version), ("source", &one.source)] {
                 self.require_at_most(field(name), text.len(), CONSENT_TEXT_BYTES_MAX, "bytes");
             }

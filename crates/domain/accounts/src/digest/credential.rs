@@ -12,9 +12,9 @@ use crate::{
 const CREDENTIALS_TAG: u8 = 0xfa;
 
 impl DigestInput {
-    /// Credentials are hashed only if there are any, because the requests of release 0.1.0 had
-    /// none, and must keep their digests. The ids of the credentials follow from that of the
-    /// request, which the digest leaves out.
+    /// Hashes the imported credentials only if there are any, so that requests of release 0.1.0
+    /// keep their digests. Credential ids are left out, because they are derived from the request
+    /// id, which the digest also omits.
     pub(super) fn put_imported_credentials(&mut self, credentials: &[ImportedCredential]) {
         if credentials.is_empty() {
             return;
@@ -30,7 +30,7 @@ impl DigestInput {
         self.put_credential_value(&new.value);
     }
 
-    pub(super) fn put_replacement(&mut self, replacement: &ReplaceCredential) {
+    pub(super) fn put_credential_replacement(&mut self, replacement: &ReplaceCredential) {
         let ReplaceCredential {
             id,
             etag,
@@ -59,7 +59,7 @@ impl DigestInput {
         } = login;
         // These fields are hashed first, and only if they are set, so that the digests of earlier
         // releases stay the same.
-        self.put_newer_fields(password.is_some() || session.is_some(), |hash| {
+        self.put_extension_fields(password.is_some() || session.is_some(), |hash| {
             hash.put_option(password.as_ref(), Self::put_credential_use);
             hash.put_option(session.as_deref(), Self::put_transaction);
         });
@@ -83,7 +83,7 @@ impl DigestInput {
         self.put_tag(tag);
         self.put_bytes(used.id.as_bytes());
         self.put_number(number);
-        self.put_newer_fields(used.etag.is_some() || flags != (None, false), |hash| {
+        self.put_extension_fields(used.etag.is_some() || flags != (None, false), |hash| {
             hash.put_option(used.etag.as_deref(), Self::put_text);
             hash.put_option(flags.0, Self::put_flag);
             hash.put_flag(flags.1);
@@ -133,7 +133,7 @@ impl DigestInput {
                 self.put_bytes(public_key);
                 self.put_number(u64::from(*sign_count));
                 self.put_list(transports, |hash, transport| hash.put_text(transport));
-                self.put_newer_fields(**details != PasskeyDetails::default(), |hash| {
+                self.put_extension_fields(**details != PasskeyDetails::default(), |hash| {
                     hash.put_passkey_details(details)
                 });
             }
@@ -285,7 +285,7 @@ pub(super) mod tests {
     }
 
     /// Sample operations that differ in one field each, and so must have different digests.
-    pub(in crate::digest) fn operations() -> Vec<Operation> {
+    pub(in crate::digest) fn distinct_operations() -> Vec<Operation> {
         let id = CredentialId::from_bytes([1; 16]);
         let replace = |etag: Option<&str>, value| {
             Operation::ReplaceCredential(ReplaceCredential {

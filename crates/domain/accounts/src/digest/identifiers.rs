@@ -23,7 +23,7 @@ impl DigestInput {
             }) => {
                 self.put_tag(3);
                 self.put_text(&code.0);
-                self.put_newer_fields(*purpose != CodePurpose::Verify || password.is_some(), |hash| {
+                self.put_extension_fields(*purpose != CodePurpose::Verify || password.is_some(), |hash| {
                     hash.put_code_purpose(*purpose);
                     // The password's id is derived from the request id, which the digest leaves
                     // out.
@@ -48,7 +48,7 @@ impl DigestInput {
         self.put_identifier_ref(identifier);
         self.put_text(method);
         self.put_number(*lifetime_ms);
-        self.put_newer_fields(*purpose != CodePurpose::Verify || replaced.is_some(), |hash| {
+        self.put_extension_fields(*purpose != CodePurpose::Verify || replaced.is_some(), |hash| {
             hash.put_code_purpose(*purpose);
             hash.put_option(replaced.as_ref(), Self::put_identifier_ref);
         });
@@ -73,7 +73,7 @@ pub(super) mod tests {
     use crate::{ChangeIdentifiers, IdentifierChange, IdentifierRef, Operation};
 
     /// Sample operations that differ in one field each, and so must have different digests.
-    pub(in crate::digest) fn operations() -> Vec<Operation> {
+    pub(in crate::digest) fn distinct_operations() -> Vec<Operation> {
         let email = |value: &str| IdentifierRef {
             kind: IdentifierKind::Email,
             issuer: String::new(),

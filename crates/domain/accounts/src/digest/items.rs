@@ -20,7 +20,7 @@ impl DigestInput {
         self.put_option(transaction.identifiers.as_ref(), |hash, change| {
             hash.put_list(&change.changes, Self::put_identifier_change);
         });
-        self.put_list(&transaction.steps, Self::put_step);
+        self.put_list(&transaction.steps, Self::put_item_step);
         // Hashed only if used, so that the digests of release 0.3.0 do not change.
         if transaction.by_key || !transaction.parts.is_empty() {
             self.put_flag(transaction.by_key);
@@ -31,7 +31,7 @@ impl DigestInput {
         }
     }
 
-    fn put_step(&mut self, step: &ItemStep) {
+    fn put_item_step(&mut self, step: &ItemStep) {
         self.put_text(&step.place.collection);
         self.put_text(&step.place.key);
         match &step.condition {

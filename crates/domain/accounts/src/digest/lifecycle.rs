@@ -14,9 +14,9 @@ use super::DigestInput;
 use crate::{Lifecycle, NewRestriction, Privacy, RestoredAccountHistory, RestrictionEnd, RestrictionTerms};
 
 const RESTRICTION_TERMS_TAG: u8 = 0xfe;
-const ACTORS_TAG: u8 = 0xfd;
+const RESTRICTION_ACTORS_TAG: u8 = 0xfd;
 const LEGAL_HOLDS_TAG: u8 = 0xfc;
-const MERGED_TAG: u8 = 0xfb;
+const MERGED_INTO_TAG: u8 = 0xfb;
 
 impl DigestInput {
     pub(super) fn put_lifecycle_change(&mut self, change: &Lifecycle) {
@@ -102,7 +102,7 @@ impl DigestInput {
     pub(super) fn put_restored_lifecycle_fields(&mut self, past: &RestoredAccountHistory) {
         let (actors, holds) = (&past.restriction_actors, &past.legal_holds);
         if !actors.is_empty() {
-            self.put_tag(ACTORS_TAG);
+            self.put_tag(RESTRICTION_ACTORS_TAG);
             self.put_list(actors, |hash, (code, actor)| {
                 hash.put_text(code);
                 hash.put_text(actor);
@@ -117,7 +117,7 @@ impl DigestInput {
             });
         }
         if let Some(survivor) = &past.merged_into {
-            self.put_tag(MERGED_TAG);
+            self.put_tag(MERGED_INTO_TAG);
             self.put_text(survivor.as_str());
         }
     }
@@ -136,7 +136,7 @@ pub(super) mod tests {
         AccountId::new(text).unwrap()
     }
 
-    fn changes() -> Vec<Operation> {
+    fn sample_lifecycle_operations() -> Vec<Operation> {
         let add = |code: &str, end, case: &str| {
             Lifecycle::AddRestriction(NewRestriction {
                 code: code.into(),
@@ -183,7 +183,7 @@ pub(super) mod tests {
     }
 
     /// Sample operations that differ in one field each, and so must have different digests.
-    pub(in crate::digest) fn operations() -> Vec<Operation> {
+    pub(in crate::digest) fn distinct_operations() -> Vec<Operation> {
         let codes = || BTreeSet::from(["fraud".to_owned()]);
         let terms = |expire_time, case: &str| {
             let terms = RestrictionTerms {
@@ -210,7 +210,7 @@ pub(super) mod tests {
             create_time: Millis(1),
             kept_revision: None,
         };
-        let mut all = changes();
+        let mut all = sample_lifecycle_operations();
         all.extend([
             create(BTreeMap::new()),
             create(terms(None, "7")),

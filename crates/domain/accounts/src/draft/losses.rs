@@ -19,20 +19,20 @@ use crate::lookup::stored_id;
 use crate::{ChangeKind, View};
 
 /// An account that loses identifiers.
-pub(super) struct IdentifierLoss {
+pub(super) struct AccountLosingIdentifiers {
     before: Account,
     /// The account after the change. Its identifiers are ignored, because the field `kept` has
     /// them.
     rest: Account,
     /// The identifiers that the account keeps.
     kept: IdentifierList,
-    /// The identifiers that the account loses, as `claim_bytes`.
+    /// The identifiers that the account loses, each as its [`CanonicalIdentifier::claim_bytes`].
     lost: Vec<Vec<u8>>,
     kind: ChangeKind,
 }
 
 /// Another account that the request changes, before and after the change.
-pub(crate) struct OtherAccount {
+pub(crate) struct OtherAccountChange {
     pub(crate) kind: ChangeKind,
     pub(crate) before: Account,
     pub(crate) after: Account,
@@ -45,8 +45,8 @@ impl<V: View> PlanDraft<'_, V> {
         Ok(stored.unwrap_or_else(|| id.clone()))
     }
 
-    /// Takes the identifier that a request names from another account. `None`: that account does
-    /// not have it.
+    /// Removes the identifier `named` from the account `owner`, and returns it. `None`: that
+    /// account does not have it.
     pub(crate) fn take_identifier_from(
         &mut self,
         owner: &AccountId,
@@ -81,15 +81,15 @@ impl<V: View> PlanDraft<'_, V> {
         )))
     }
 
-    /// Changes another account, which the request has read. The request's account can take the
-    /// identifiers that `after` lacks.
+    /// Records a change to an account other than the request's. The plan must have read that
+    /// account. The request's account can then take the identifiers that `after` lacks.
     pub(crate) fn change_other_account(&mut self, kind: ChangeKind, before: Account, after: Account) {
         let kept = IdentifierList::of(&after.identifiers);
         let claim = |identifier: &Identifier| identifier.canonical.claim_bytes();
         let stays: BTreeSet<Vec<u8>> = after.identifiers.iter().map(claim).collect();
         let mut lost: Vec<Vec<u8>> = before.identifiers.iter().map(claim).collect();
         lost.retain(|claim| !stays.contains(claim));
-        self.losses.push(IdentifierLoss {
+        self.losses.push(AccountLosingIdentifiers {
             before,
             rest: after,
             kept,
@@ -107,9 +107,9 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// Removes the other accounts that the request changes from the draft, and returns them in the
     /// order of their first change.
-    pub(crate) fn take_other_accounts(&mut self) -> Vec<OtherAccount> {
+    pub(crate) fn take_other_accounts(&mut self) -> Vec<OtherAccountChange> {
         let losses = std::mem::take(&mut self.losses).into_iter();
-        let other = |loss: IdentifierLoss| OtherAccount {
+        let other = |loss: AccountLosingIdentifiers| OtherAccountChange {
             kind: loss.kind,
             after: Account {
                 identifiers: loss.kept.into_remaining(),
@@ -122,7 +122,7 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// The record of the identifiers that `owner` loses in this request. The first call for an
     /// account reads it and creates the record. `None`: there is no such account.
-    fn identifier_loss_entry(&mut self, owner: &AccountId) -> OpResult<Option<&mut IdentifierLoss>, V> {
+    fn identifier_loss_entry(&mut self, owner: &AccountId) -> OpResult<Option<&mut AccountLosingIdentifiers>, V> {
         let known = self.losses.iter().position(|loss| loss.before.id == *owner);
         let at = match known {
             Some(at) => at,
@@ -130,7 +130,7 @@ impl<V: View> PlanDraft<'_, V> {
                 let Some(before) = self.account_by_id(owner)? else {
                     return Ok(None);
                 };
-                self.losses.push(IdentifierLoss {
+                self.losses.push(AccountLosingIdentifiers {
                     kept: IdentifierList::of(&before.identifiers),
                     rest: before.clone(),
                     before,

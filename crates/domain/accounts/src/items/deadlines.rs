@@ -13,7 +13,7 @@ use crate::{ItemKey, SessionDueKey, View};
 
 impl<V: View> PlanDraft<'_, V> {
     /// Updates the deadline index for an item that is about to change.
-    pub(super) fn update_deadline(&mut self, key: &ItemKey, old: Option<&Item>, new: Option<&mut Item>) {
+    pub(super) fn update_session_deadline(&mut self, key: &ItemKey, old: Option<&Item>, new: Option<&mut Item>) {
         let before = old.and_then(Item::due);
         let after = new.and_then(|new| {
             let due = earliest(before, self.session_deadline(key, new));
@@ -23,7 +23,7 @@ impl<V: View> PlanDraft<'_, V> {
         self.move_session_deadline(key, [before, after]);
     }
 
-    /// Sets a new deadline for a session that is still live at its current deadline.
+    /// Postpones the expiry check of a session that turned out to be live at its deadline.
     pub(crate) fn postpone_session_deadline(&mut self, key: &ItemKey, mut item: Item) {
         let (before, after) = (item.due(), self.session_deadline(key, &item));
         item.session.iter_mut().for_each(|session| session.due = after);

@@ -49,9 +49,8 @@ impl<V: View> PlanDraft<'_, V> {
         let due = |end: Stamp| -> Millis { if end.era() < era { now } else { end.millis() } };
         let inventory = self.inventory_mut(&AccountId::realm());
         let index = &mut inventory.expiries;
-        // Ignore a scan that is older than the last recorded one. It may have missed entries that
-        // `first_new` does not cover, because that tracks only those written since the last
-        // recorded scan.
+        // Ignore a scan that is older than the last recorded scan. It may have missed entries, and
+        // `first_new` tracks only the entries written since the last recorded scan.
         if revision >= index.revision {
             index.first = earliest(first, index.first_new.take());
             (index.revision, index.due) = (inventory.revision, index.first.map(due));

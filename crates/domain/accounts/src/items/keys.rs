@@ -28,9 +28,9 @@ pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
     }
 }
 
-/// The placeholder account id for a request that names an item only by its key. It determines where
-/// the request record is stored, so a retry finds the record even if the key has a new owner. It is
-/// stored, so the derivation must not change.
+/// The placeholder account id for a request that names an item only by its key. The request record
+/// is stored under this id, so a retry finds the record even if the key has a new owner. The id is
+/// persisted, so its derivation must not change.
 pub fn placeholder_account_for_key(realm: &Realm, place: &ItemPlace) -> AccountId {
     let hash = blake3::keyed_hash(&realm.slot_key, &key_claim(place).claim_bytes());
     AccountId::new(&hash.to_hex()[..16]).expect("hexadecimal digits are a valid id")
@@ -43,7 +43,7 @@ pub fn placeholder_account_for_key(realm: &Realm, place: &ItemPlace) -> AccountI
     reason = "a box would cost each check an allocation"
 )]
 pub enum ItemKeyLookup {
-    /// An account with its state, and its item.
+    /// The owner's id, the owner's state, and the item.
     Item(AccountId, AccountState, Item),
     /// No account has the key, or its item is hidden because its account was merged.
     Nothing,
@@ -85,8 +85,8 @@ pub fn look_up_item<V: View>(
 impl<V: View> PlanDraft<'_, V> {
     /// The account that owns a unique key, including the plan's pending writes. The item may be
     /// hidden because that account was merged.
-    pub(crate) fn key_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
-        let Some(owner) = self.claim_owner(place)? else {
+    pub(crate) fn unique_key_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
+        let Some(owner) = self.key_claim_owner(place)? else {
             return Ok(None);
         };
         self.load_account_inventory(&owner)?;
@@ -100,9 +100,9 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// The account for which this unique key is reserved, whether or not the item still exists.
-    fn claim_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
+    fn key_claim_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
         let name = key_claim(place);
-        Ok(match self.written(&RowKey::Claim(name.clone())) {
+        Ok(match self.pending_write(&RowKey::Claim(name.clone())) {
             Some(Some(Row::Claim(claim))) => Some(claim.owner.clone()),
             Some(_) => None,
             None => self.claim(&name)?.map(|claim| claim.owner),
@@ -118,12 +118,13 @@ impl<V: View> PlanDraft<'_, V> {
     ) -> OpResult<(), V> {
         let [had, has] = [old, new].map(|item| item.is_some_and(|item| item.is_claimed));
         let name = || RowKey::Claim(key_claim(&key.place));
-        // Write the claim unless the old item is still live and has it. Once an item has expired or
-        // been deleted, another account may have taken its claim.
+        // Write the claim that reserves the unique key, unless the old item is live and already
+        // holds it. If the old item has expired or was deleted, another account may have taken the
+        // key.
         if has && !(had && self.item(key)?.is_some()) {
             let (owner, state) = (key.account.clone(), ClaimState::Held { verified: false });
             self.put(name(), Row::Claim(Claim { owner, state }));
-        } else if had && !has && self.claim_owner(&key.place)?.as_ref() == Some(&key.account) {
+        } else if had && !has && self.key_claim_owner(&key.place)?.as_ref() == Some(&key.account) {
             let is_forgotten = planted!("key-outlives-its-purge")
                 && self
                     .load_account_inventory(&key.account)?

@@ -11,12 +11,12 @@ use crate::draft::{OpResult, PlanDraft};
 use crate::{RequiredRight, View, kind};
 
 /// Applies the effects of an account change to the account's items.
-pub(crate) fn update_items<V: View>(
+pub(crate) fn update_items_on_account_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: &Account,
     after: &Account,
 ) -> OpResult<(), V> {
-    if !draft.has(Feature::Items) {
+    if !draft.has_feature(Feature::Items) {
         return Ok(());
     }
     if after.state() == AccountState::Deleted && before.state() != AccountState::Deleted {
@@ -31,11 +31,11 @@ pub(crate) fn update_items<V: View>(
             .map(|remains| &remains.account.id)
             .chain([&after.id])
         {
-            open_items_unless_moving(draft, id)?;
+            load_inventory_unless_moving(draft, id)?;
             draft.clear_items(id, |_| true);
         }
-        // Mark an existing inventory as changed, so that it is deleted with its account if it has
-        // no items.
+        // If the account has an inventory, mark it as changed. The plan then deletes it with the
+        // account, provided that no items remain.
         if draft.inventory(&after.id).revision > 1 {
             draft.inventory_mut(&after.id);
         }
@@ -96,9 +96,9 @@ pub(crate) fn unmerge_items<V: View>(
     begin_item_move(draft, survivor, merged, ItemTransfer::BackTo(merged.clone()))
 }
 
-/// If the collection `name` may hold tokens, deletes its items in the accounts that were merged
-/// into `survivor`, where they are hidden. Otherwise undoing the merge would bring back a session
-/// after "log out everywhere".
+/// If the collection `name` may hold tokens, deletes its hidden items from the accounts that were
+/// merged into `survivor`. Otherwise undoing a merge would bring back a session after "log out
+/// everywhere".
 pub(crate) fn delete_tokens_of_merged_accounts<V: View>(
     draft: &mut PlanDraft<'_, V>,
     survivor: &AccountId,
@@ -107,7 +107,7 @@ pub(crate) fn delete_tokens_of_merged_accounts<V: View>(
     let rules = draft.ctx.realm.config.collections.get(name);
     if rules.is_some_and(holdfast_types::Collection::may_have_tokens) {
         for remains in draft.read_or_default::<kind::Remains>(survivor)? {
-            open_items_unless_moving(draft, &remains.account.id)?;
+            load_inventory_unless_moving(draft, &remains.account.id)?;
             draft.clear_items(&remains.account.id, |collection| collection == name);
         }
     }
@@ -123,14 +123,14 @@ pub(crate) fn end_merge<V: View>(draft: &mut PlanDraft<'_, V>, merged: &AccountI
 }
 
 fn has_ever_had_items<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<bool, V> {
-    if !draft.has(Feature::Items) {
+    if !draft.has_feature(Feature::Items) {
         return Ok(false);
     }
-    open_items_unless_moving(draft, id)?;
+    load_inventory_unless_moving(draft, id)?;
     Ok(draft.inventory(id).revision > 1)
 }
 
-fn open_items_unless_moving<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
+fn load_inventory_unless_moving<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
     draft.load_account_inventory(id)?;
     Ok(draft.require_no_item_move(id)?)
 }
@@ -143,8 +143,8 @@ fn begin_item_move<V: View>(
     to: &AccountId,
     moving: ItemTransfer,
 ) -> OpResult<(), V> {
-    open_items_unless_moving(draft, from)?;
-    open_items_unless_moving(draft, to)?;
+    load_inventory_unless_moving(draft, from)?;
+    load_inventory_unless_moving(draft, to)?;
     draft.inventory_mut(to).moving = Some(ItemTransfer::ArrivingFrom(from.clone()));
     let now = draft.ctx.now;
     let inventory = draft.inventory_mut(from);

@@ -48,8 +48,8 @@ pub(super) fn update_login_session_list(
 }
 
 impl<V: View> PlanDraft<'_, V> {
-    /// If the new session at `key` exceeds the collection's limit, removes other sessions. Expired
-    /// sessions go first, then the oldest if the collection evicts.
+    /// Removes other sessions if the new session at `key` exceeds the collection's item limit.
+    /// Expired sessions are removed first, then the oldest live ones if eviction is enabled.
     pub(crate) fn evict_sessions_for(&mut self, key: &ItemKey) -> OpResult<(), V> {
         let ItemKey { account, place } = key;
         let rules = self.ctx.realm.config.collections.get(&place.collection);
@@ -70,8 +70,8 @@ impl<V: View> PlanDraft<'_, V> {
         let others = others.map(|listed| ItemKey::new(account, &ItemPlace::new(&place.collection, listed)));
         let mut candidates = Vec::new();
         for other in others.collect::<Vec<_>>() {
-            // A surely expired session has no start, so it sorts first. Next come those that have
-            // expired only if an unconfirmed clock jump is right.
+            // Sort order: sessions that have certainly expired (`start` is `None`), then those that
+            // have expired only according to an unconfirmed log clock, then live ones.
             let stored = self.item_unless_surely_expired(&other)?;
             let start = stored.and_then(|item| item.session).map(|session| session.start);
             candidates.push((self.item(&other)?.is_some(), start, other));

@@ -33,7 +33,7 @@ use holdfast_types::{
 
 pub use self::keys::{ItemKeyLookup, key_claim, look_up_item, placeholder_account_for_key};
 pub(crate) use self::lifecycle::{
-    delete_tokens_of_merged_accounts, end_merge, merge_items, unmerge_items, update_items,
+    delete_tokens_of_merged_accounts, end_merge, merge_items, unmerge_items, update_items_on_account_change,
 };
 pub use self::sessions::end_stale_sessions;
 pub(crate) use self::sessions::{keep_session, require_session};
@@ -54,7 +54,8 @@ pub enum Found<T> {
     Moving,
 }
 
-/// Reads an item. The account is read only to validate a session, or to explain a miss.
+/// Reads an item. The account's row is read only to validate a session, or to report why the item
+/// was not found.
 ///
 /// # Errors
 /// If a row cannot be read.
@@ -123,7 +124,7 @@ pub(crate) fn require_usable_account(state: Option<AccountState>) -> Result<(), 
     }
 }
 
-/// Whether readers see a stored item now.
+/// Whether a stored item is visible to readers at `log_clock`.
 pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_clock: Millis) -> bool {
     let log_clock = if planted!("expired-item-is-read") {
         Millis(0)
@@ -139,7 +140,7 @@ pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_cloc
 /// The copy of a replaced or removed item that is kept under a legal hold, with its address.
 pub fn legal_hold_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
     let key = format!("{}/{}/{}", place.collection, place.key, item.revision);
-    // The caller has removed the item, so the copy does not count against the writer's quota.
+    // The held copy counts against no caller's quota, because its writer no longer has the item.
     let copy = Item {
         expire_time: None,
         payer: None,

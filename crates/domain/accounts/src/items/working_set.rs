@@ -36,7 +36,7 @@ pub(crate) struct WorkingSet {
 
 /// An inventory that the plan has read, with its account and its pending changes.
 struct LoadedInventory {
-    /// The account before the plan, perhaps without its personal data.
+    /// The account as stored before the plan. Its personal data may not have been loaded.
     account: Option<Account>,
     stored: Option<Inventory>,
     /// The inventory, with its revision already incremented.
@@ -55,7 +55,7 @@ impl<V: View> PlanDraft<'_, V> {
             let mut stored = self.find::<kind::Inventory>(id)?;
             let account = match id.is_realm() {
                 true => Some(Account::of_realm()),
-                false => self.account_header(id)?,
+                false => self.read_account_for_state(id)?,
             };
             let is_blind = planted!("extension-revives-a-session");
             let has_ended_sessions = (stored.as_mut().filter(|_| !is_blind))
@@ -85,12 +85,13 @@ impl<V: View> PlanDraft<'_, V> {
         opened.account = Some(after.clone());
     }
 
-    /// The inventory with the plan's pending changes. Items that the plan writes get its revision.
+    /// The account's inventory, including the plan's pending changes. Its revision becomes the
+    /// revision of each item that the plan writes.
     pub(crate) fn inventory(&self, id: &AccountId) -> &Inventory {
         &self.working_set.accounts[id].inventory
     }
 
-    /// The inventory for modification. The plan will write it.
+    /// The account's inventory, marked as changed so that the plan writes it.
     pub(crate) fn inventory_mut(&mut self, id: &AccountId) -> &mut Inventory {
         let opened = self.loaded_inventory_mut(id);
         opened.is_changed = true;
@@ -102,9 +103,9 @@ impl<V: View> PlanDraft<'_, V> {
         opened.expect("an inventory is opened before it is used")
     }
 
-    /// The number of items that count against a collection's limit, before the plan and now. If the
-    /// collection evicts, login sessions are not counted.
-    pub(crate) fn item_counts(&self, id: &AccountId, collection: &str) -> (u64, u64) {
+    /// The number of items that count against a collection's limit, before the plan and with its
+    /// pending writes. Login sessions are not counted if the collection evicts them.
+    pub(crate) fn item_counts_before_and_after(&self, id: &AccountId, collection: &str) -> (u64, u64) {
         let LoadedInventory {
             stored, inventory, ..
         } = &*self.working_set.accounts[id];
@@ -135,17 +136,18 @@ impl<V: View> PlanDraft<'_, V> {
         Ok(row)
     }
 
-    /// An item, if it exists.
+    /// The item at `key`. `None` if it is absent, expired, or deleted with its collection.
     pub(crate) fn item(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
         self.item_with_expiry_grace(key, 0)
     }
 
-    /// An item, if it is live, or has expired only according to a log clock that may be ahead.
+    /// Like [`Self::item`], but also returns an item that has expired only according to a log clock
+    /// that may be ahead.
     pub(crate) fn item_unless_surely_expired(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
         self.item_with_expiry_grace(key, self.ctx.doubt.unconfirmed_ms)
     }
 
-    /// An item, if it had not yet expired `ms` milliseconds before the log clock.
+    /// Like [`Self::item`], but also returns an item that expired less than `ms` milliseconds ago.
     fn item_with_expiry_grace(&mut self, key: &ItemKey, ms: u64) -> OpResult<Option<Item>, V> {
         let row = self.item_row(key)?;
         let inventory = self.inventory(&key.account);
@@ -169,17 +171,17 @@ impl<V: View> PlanDraft<'_, V> {
         Ok(())
     }
 
-    /// Whether a legal hold covers an item. A survivor's holds also cover the items that its merges
-    /// have set aside.
+    /// Whether a legal hold covers an item. The hidden items of a merged account are covered by the
+    /// holds of the surviving account.
     fn is_under_legal_hold(&mut self, key: &ItemKey, item: &Item) -> OpResult<bool, V> {
         let has_holds = |account: Option<&Account>| account.is_some_and(|one| !one.legal_holds.is_empty());
         let LoadedInventory {
             account, inventory, ..
         } = &*self.working_set.accounts[&key.account];
         let merge = account.as_ref().and_then(|account| account.merge.as_ref());
-        // A deleted item is covered by the surviving account's legal holds only if it is a token
-        // that the merge has hidden. Only such items can be deleted through the survivor. Any other
-        // deleted item was deleted by the merge itself.
+        // The surviving account's legal holds cover a deleted item only if it is a token that the
+        // merge had hidden, because a request on the survivor can delete only those. Any other item
+        // was deleted by the merge itself.
         let rules = self.ctx.realm.config.collections.get(&key.place.collection);
         let is_token = rules.is_some_and(|rules| {
             rules.may_have_tokens() && rules.on_merge == holdfast_types::OnMerge::SetAside
@@ -227,11 +229,11 @@ impl<V: View> PlanDraft<'_, V> {
         let stamp = owner.map(|owner| SessionStamp::of(realm, owner));
         if let Some(new) = new
             .as_mut()
-            .filter(|_| stamp.is_none() || !self.has(Feature::WholeSessions))
+            .filter(|_| stamp.is_none() || !self.has_feature(Feature::WholeSessions))
         {
             new.session = None;
         }
-        self.update_deadline(key, old, new.as_mut());
+        self.update_session_deadline(key, old, new.as_mut());
         let inventory = self.inventory_mut(account);
         let tally = inventory.collections.entry(place.collection.clone()).or_default();
         let rules = realm.config.collections.get(&place.collection);
@@ -281,13 +283,13 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// Updates a session's times without changing its etag. Usually the plan writes no other row.
-    pub(crate) fn slide_item(&mut self, key: &ItemKey, old: &Item, mut new: Item) {
+    pub(crate) fn write_extended_session(&mut self, key: &ItemKey, old: &Item, mut new: Item) {
         let ItemKey { account, place } = key;
-        new.session = new.session.filter(|_| self.has(Feature::WholeSessions));
-        self.update_deadline(key, Some(old), Some(&mut new));
+        new.session = new.session.filter(|_| self.has_feature(Feature::WholeSessions));
+        self.update_session_deadline(key, Some(old), Some(&mut new));
         let rules = &self.ctx.realm.config.collections[&place.collection];
         let inventory = self.inventory(account);
-        let stamp = self.stamp_as_read(&RowKey::Inventory(account.clone()));
+        let stamp = self.row_stamp_when_read(&RowKey::Inventory(account.clone()));
         // Retention rules count a write of the inventory as activity of the account.
         let last_use = inventory.last_use(stamp.unwrap_or_default());
         let is_unused = last_use.plus(ACCOUNT_USE_RESOLUTION_MS) <= new.update_time
@@ -312,7 +314,8 @@ impl<V: View> PlanDraft<'_, V> {
         self.working_set.written.insert(key.clone());
     }
 
-    /// Deletes the items of the collections that `chosen` accepts. Returns whether there were any.
+    /// Deletes all items in the collections for which `chosen` returns true. Returns whether there
+    /// were any.
     pub(crate) fn clear_items(&mut self, id: &AccountId, chosen: impl Fn(&str) -> bool) -> bool {
         let has_items = |name: &str, tally: &CollectionCounts| tally.items > 0 && chosen(name);
         let mut collections = self.inventory(id).collections.iter();
@@ -335,8 +338,8 @@ impl<V: View> PlanDraft<'_, V> {
     pub(crate) fn is_at_item_limit(&self, id: &AccountId) -> bool {
         self.inventory(id).collections.iter().any(|(name, tally)| {
             let rules = self.ctx.realm.config.collections.get(name);
-            // If all items are listed as login sessions, a new login evicts one itself, so no
-            // cleanup is needed to make room.
+            // If every item is a tracked login session, a new login makes room by evicting one, so
+            // no cleanup is needed.
             let is_listed = tally.items <= tally.logins.len() as u64;
             let is_full =
                 |rules: &Collection| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max;
@@ -346,7 +349,7 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// Whether the removal of expired items is delayed, because the log clock may be ahead or has
     /// been set back.
-    pub(crate) fn is_cleanup_late(&self, id: &AccountId) -> bool {
+    pub(crate) fn is_cleanup_delayed_by_clock(&self, id: &AccountId) -> bool {
         let (doubt, now) = (self.ctx.doubt, self.ctx.log_clock);
         let is_late =
             |stored: &Inventory| stored.soonest.is_some_and(|time| time <= now) && stored.due > Some(now);
@@ -445,10 +448,10 @@ impl<V: View> PlanDraft<'_, V> {
             .collections
             .retain(|_, tally| tally.items + tally.deleted > 0);
         inventory.last_event = self
-            .stamp_as_read(&key)
+            .row_stamp_when_read(&key)
             .and_then(|stamp| inventory.newest_event(stamp));
-        let is_upkeep = self.has(Feature::IdleTime) && self.request.operation.is_maintenance();
-        let stamp = self.stamp_as_read(&key).unwrap_or_default();
+        let is_upkeep = self.has_feature(Feature::IdleTime) && self.request.operation.is_maintenance();
+        let stamp = self.row_stamp_when_read(&key).unwrap_or_default();
         inventory.idle_since = is_upkeep.then(|| inventory.last_use(stamp));
         inventory.has_event = !changes.is_empty();
         let previous = inventory.last_event;
@@ -467,7 +470,7 @@ impl<V: View> PlanDraft<'_, V> {
             .map(|name| format!("items.{name}"))
             .collect();
         (!changes.is_empty()).then(|| ChangeEvent {
-            actor: self.actor_for(&id),
+            actor: self.item_event_actor(&id),
             kind: ChangeKind::ItemsChanged,
             account: id,
             revision: self.revision_after(account),
@@ -481,9 +484,9 @@ impl<V: View> PlanDraft<'_, V> {
         })
     }
 
-    /// The actor to record in an item event. Purging an account does not redact the events of
-    /// realm-owned items, so these events omit any reason that may be about an account.
-    fn actor_for(&self, owner: &AccountId) -> Actor {
+    /// The actor to record in an item event. For realm-owned items, it omits any reason text that
+    /// may be about an account, because purging that account would not redact these events.
+    fn item_event_actor(&self, owner: &AccountId) -> Actor {
         let mut actor = self.request.actor.clone();
         if owner.is_realm()
             && self
@@ -517,7 +520,7 @@ impl<V: View> PlanDraft<'_, V> {
     /// The revision of an account once the plan has changed it.
     fn revision_after(&self, account: Option<&Account>) -> u64 {
         account.map_or(0, |account| {
-            match self.written(&RowKey::Account(account.id.clone())) {
+            match self.pending_write(&RowKey::Account(account.id.clone())) {
                 Some(Some(Row::Account(after))) => after.revision,
                 _ => account.revision,
             }

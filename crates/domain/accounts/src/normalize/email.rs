@@ -11,7 +11,7 @@ use unicode_normalization::UnicodeNormalization;
 use super::text;
 
 /// Maximum length of the part before the @ (RFC 5321, 4.5.3.1.1).
-const LOCAL_BYTES_MAX: usize = 64;
+const LOCAL_PART_BYTES_MAX: usize = 64;
 /// The longest address that fits into the path of a mail transaction (RFC 5321, 4.5.3.1.3).
 const ADDRESS_BYTES_MAX: usize = 254;
 
@@ -47,18 +47,18 @@ fn local_part(local: &str, case_insensitive: bool) -> Result<String, String> {
     let local = match case_insensitive {
         true if local.is_ascii() => local.to_ascii_lowercase(),
         false if local.is_ascii() => local.to_owned(),
-        _ => text::fold(local, case_insensitive).ok_or(BAD_CHARACTERS)?,
+        _ => text::fold(local, case_insensitive).ok_or(BAD_CHARACTERS_MESSAGE)?,
     };
-    if local.is_empty() || local.len() > LOCAL_BYTES_MAX {
+    if local.is_empty() || local.len() > LOCAL_PART_BYTES_MAX {
         return Err(format!(
-            "the part before the @ must have 1 to {LOCAL_BYTES_MAX} bytes"
+            "the part before the @ must have 1 to {LOCAL_PART_BYTES_MAX} bytes"
         ));
     }
     if local.starts_with('.') || local.ends_with('.') || local.contains("..") {
         return Err("the part before the @ must not start or end with a dot, or have two in a row".into());
     }
     if !local.chars().all(is_local_char) {
-        return Err(BAD_CHARACTERS.into());
+        return Err(BAD_CHARACTERS_MESSAGE.into());
     }
     if local.is_ascii() {
         return Ok(local);
@@ -66,16 +66,16 @@ fn local_part(local: &str, case_insensitive: bool) -> Result<String, String> {
     let mut readable = String::with_capacity(local.len());
     for word in local.split_inclusive(|c| !text::is_name_char(c)) {
         if text::mixes_scripts(word) {
-            return Err(MIXED_SCRIPTS.into());
+            return Err(MIXED_SCRIPTS_MESSAGE.into());
         }
         readable.push_str(&text::to_latin_homoglyphs(word.to_owned()));
     }
     Ok(readable)
 }
 
-const BAD_CHARACTERS: &str =
+const BAD_CHARACTERS_MESSAGE: &str =
     "the part before the @ may contain only letters, digits, dots and any of !#$%&'*+-/=?^_`{|}~";
-const MIXED_SCRIPTS: &str = "a word of an email address must not mix look-alike letters of different alphabets, such as Latin and Cyrillic";
+const MIXED_SCRIPTS_MESSAGE: &str = "a word of an email address must not mix look-alike letters of different alphabets, such as Latin and Cyrillic";
 
 /// Whether the part before the @ may contain the character: `atext` of RFC 5322, or a dot. Outside
 /// ASCII, only characters of names are allowed, although RFC 6531 would allow any.
@@ -98,7 +98,7 @@ fn domain_part(domain: &str) -> Result<String, String> {
         let (readable, _) =
             Uts46::new().to_unicode(name.as_bytes(), AsciiDenyList::STD3, Hyphens::CheckFirstLast);
         if readable.split(['.', '-']).any(text::mixes_scripts) {
-            return Err(MIXED_SCRIPTS.into());
+            return Err(MIXED_SCRIPTS_MESSAGE.into());
         }
     }
     Ok(name)

@@ -61,10 +61,10 @@ pub fn canonicalize(
         IdentifierKind::Email => email::canonicalize(trimmed, config.email_local_part_case_insensitive)?,
         IdentifierKind::Phone => phone::canonicalize(trimmed, &config.default_phone_region)?,
         IdentifierKind::Username => username::canonicalize(value)?,
-        IdentifierKind::External => external_subject(value)?,
+        IdentifierKind::External => validate_external_subject(value)?,
     };
-    // The canonical text can be longer than the value. It must also fit, because it is accepted as
-    // a value, too.
+    // Check the canonical text's length too. It can be longer than the input, and must itself be
+    // valid input.
     check_length(&text)?;
     Ok(CanonicalIdentifier {
         kind,
@@ -87,18 +87,18 @@ pub(crate) struct InvalidField {
     pub(crate) why: String,
 }
 
-/// The canonical form of a restored identifier. If older rules produced the exported form, that
-/// form is kept. Otherwise today's rules apply.
+/// The canonical form of a restored identifier. The exported form is kept if older normalisation
+/// rules produced it. Otherwise the current rules apply.
 pub(crate) fn canonicalize_restored(
     new: &NewIdentifier,
     config: &RealmConfig,
 ) -> Result<CanonicalIdentifier, InvalidField> {
-    legacy_form(new, config).map_or_else(|| canonicalize_new(new, config), Ok)
+    legacy_form(new, config).map_or_else(|| canonicalize_new_identifier(new, config), Ok)
 }
 
-/// The canonical form of an identifier to add. An exported canonical form in the request helps to
-/// read the spelling: `044 668 18 00` means different numbers in different default regions.
-pub(crate) fn canonicalize_new(
+/// The canonical form of an identifier to add. If the request has an exported canonical form, that
+/// resolves an ambiguous spelling: `044 668 18 00` means different numbers in different regions.
+pub(crate) fn canonicalize_new_identifier(
     new: &NewIdentifier,
     config: &RealmConfig,
 ) -> Result<CanonicalIdentifier, InvalidField> {
@@ -129,8 +129,8 @@ pub(crate) fn canonicalize_new(
                 }),
         };
     }
-    // Today's rules decide. If they reject an identifier that older rules accepted, it keeps its
-    // exported form, so that the account can be imported again.
+    // Use the current rules. If they reject an identifier that older rules accepted, keep its
+    // exported form, so that the account can still be imported.
     read.or_else(|wrong| legacy_form(new, config).ok_or(wrong))
 }
 
@@ -142,8 +142,8 @@ fn legacy_form(new: &NewIdentifier, config: &RealmConfig) -> Option<CanonicalIde
         .filter(|before| (&before.text, before.normalizer) == (&exported.text, exported.normalizer))
 }
 
-/// The canonical form of an identifier to look up, or to find in an account. If today's rules
-/// reject it, the form that older rules gave it, because an account may still have it.
+/// The canonical form under which to look up an identifier. If the current rules reject the
+/// identifier, returns its form under older rules, because an account may still have that.
 ///
 /// # Errors
 /// What is wrong with it under today's rules.
@@ -156,7 +156,7 @@ pub fn canonicalize_for_lookup(
 }
 
 /// Whether a stored identifier is the same as `named` under today's rules.
-pub(crate) fn is_same(stored: &Identifier, named: &CanonicalIdentifier, config: &RealmConfig) -> bool {
+pub(crate) fn is_same_identifier(stored: &Identifier, named: &CanonicalIdentifier, config: &RealmConfig) -> bool {
     if stored.canonical.kind != named.kind || stored.canonical.issuer != named.issuer {
         return false;
     }
@@ -200,7 +200,7 @@ pub fn check_issuer(kind: IdentifierKind, issuer: &str) -> Result<(), String> {
 
 /// Validates the subject of an external identifier. It is not normalised, because OpenID Connect
 /// and SAML compare it exactly.
-fn external_subject(value: &str) -> Result<String, String> {
+fn validate_external_subject(value: &str) -> Result<String, String> {
     if value.chars().any(char::is_control) {
         return Err("must not contain control characters".into());
     }

@@ -24,7 +24,7 @@ const PARSE_ROUNDS_MAX: usize = 3;
 
 pub(super) fn canonicalize(value: &str, default_region: &str) -> Result<String, String> {
     let dialled = dialled_digits(value)?;
-    let region = region(default_region);
+    let region = parse_region(default_region);
     if !dialled.starts_with('+') {
         if default_region.is_empty() {
             return Err(
@@ -34,15 +34,15 @@ pub(super) fn canonicalize(value: &str, default_region: &str) -> Result<String, 
         }
         region.ok_or("the realm's default phone region is unknown; use + and the country code")?;
     }
-    parse_number(&dialled, region).ok_or_else(|| NOT_A_NUMBER.into())
+    parse_number(&dialled, region).ok_or_else(|| INVALID_NUMBER_MESSAGE.into())
 }
 
-const NOT_A_NUMBER: &str =
+const INVALID_NUMBER_MESSAGE: &str =
     "this is not a valid phone number of its country; check the country code and the length";
 
 /// Whether this code can be a realm's default phone region (ISO 3166-1 alpha-2, upper case).
 pub fn is_region(code: &str) -> bool {
-    region(code).is_some()
+    parse_region(code).is_some()
 }
 
 /// Whether the number includes its country code, so that it has the same meaning everywhere.
@@ -50,13 +50,13 @@ pub(super) fn is_international(value: &str) -> bool {
     dialled_digits(value).is_ok_and(|dialled| dialled.starts_with('+'))
 }
 
-/// Whether this spelling means this number (E.164) in some region.
+/// Whether the typed `value` parses to the E.164 `number` in any region.
 pub(super) fn matches_in_any_region(value: &str, number: &str, default_region: &str) -> bool {
     let Ok(dialled) = dialled_digits(value) else {
         return false;
     };
     let is_it = |region| parse_number(&dialled, region).as_deref() == Some(number);
-    if is_it(region(default_region)) {
+    if is_it(parse_region(default_region)) {
         return true;
     }
     if dialled.starts_with('+') {
@@ -88,8 +88,8 @@ fn regions_of_country_code(number: &str) -> Vec<Region> {
 }
 
 /// The ways in which people in the default region write and dial a number.
-pub(super) fn spellings(number: &str, default_region: &str) -> Vec<String> {
-    let Some((region, parsed)) = region(default_region).zip(PHONE_NUMBER_UTIL.parse(number, None).ok())
+pub(super) fn common_spellings(number: &str, default_region: &str) -> Vec<String> {
+    let Some((region, parsed)) = parse_region(default_region).zip(PHONE_NUMBER_UTIL.parse(number, None).ok())
     else {
         return Vec::new();
     };
@@ -103,7 +103,7 @@ pub(super) fn spellings(number: &str, default_region: &str) -> Vec<String> {
     spellings
 }
 
-fn region(code: &str) -> Option<Region> {
+fn parse_region(code: &str) -> Option<Region> {
     let region = Region::from_code(code).ok()?;
     PHONE_NUMBER_UTIL.get_country_code_for_region(region)?;
     Some(region)
@@ -111,13 +111,13 @@ fn region(code: &str) -> Option<Region> {
 
 /// Parses dialled digits into E.164. `None` if they are not a valid number.
 fn parse_number(dialled: &str, region: Option<Region>) -> Option<String> {
-    let mut text = e164(dialled, region)?;
+    let mut text = parse_to_e164(dialled, region)?;
     // The region is ignored after a `+`, so another round would give the same result.
     if text == dialled {
         return Some(text);
     }
     for _ in 0..PARSE_ROUNDS_MAX {
-        let again = e164(&text, None)?;
+        let again = parse_to_e164(&text, None)?;
         if again == text {
             return Some(text);
         }
@@ -126,7 +126,7 @@ fn parse_number(dialled: &str, region: Option<Region>) -> Option<String> {
     None
 }
 
-fn e164(dialled: &str, region: Option<Region>) -> Option<String> {
+fn parse_to_e164(dialled: &str, region: Option<Region>) -> Option<String> {
     let number: PhoneNumber = PHONE_NUMBER_UTIL.parse(dialled, region).ok()?;
     let length = PHONE_NUMBER_UTIL.is_possible_number_with_reason(&number);
     let text = PHONE_NUMBER_UTIL.format(&number, PhoneNumberFormat::E164);

@@ -16,7 +16,7 @@ use unicode_normalization::char::{canonical_combining_class, is_combining_mark};
 
 use super::{phone, text};
 
-/// The form of a text in which searches compare it.
+/// Normalises a text for searching, by removing differences of case, accents and white space.
 pub(crate) fn searchable(value: &str) -> String {
     let folded = match value.is_ascii() {
         true => value.to_ascii_lowercase(),

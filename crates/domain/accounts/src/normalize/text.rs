@@ -24,8 +24,9 @@ use unicode_security::{MixedScript, RestrictionLevel, RestrictionLevelDetection}
 /// produce characters that another one changes. Real names are stable after two rounds.
 const FOLD_ROUNDS_MAX: usize = 6;
 
-/// Displays all following text in reverse, so a reader sees another identifier than the stored one.
-/// Identifiers that contain it are rejected. Other invisible characters are ignored.
+/// A control character that displays the following text in reverse, so that an identifier looks
+/// like a different one. Identifiers that contain it are rejected. Other invisible characters are
+/// ignored.
 pub(super) const RIGHT_TO_LEFT_OVERRIDE: char = '\u{202e}';
 
 /// The text without white space and invisible characters around it.

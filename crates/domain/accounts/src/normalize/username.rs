@@ -24,7 +24,7 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
         true => text::trim(value).to_ascii_lowercase(),
         // In some scripts the last letter ends with an invisible character, which trimming would
         // remove. So such letters are replaced by their usual form first.
-        false => text::fold(text::trim(&text::to_usual_encoding(value)), true).ok_or(BAD_CHARACTERS)?,
+        false => text::fold(text::trim(&text::to_usual_encoding(value)), true).ok_or(BAD_CHARACTERS_MESSAGE)?,
     };
     // Each printable ASCII character is one grapheme cluster, and most names have no other
     // characters.
@@ -36,7 +36,7 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
         return Err(format!("a username must have 1 to {CHARACTERS_MAX} characters"));
     }
     if !has_name_chars_only(&name) {
-        return Err(BAD_CHARACTERS.into());
+        return Err(BAD_CHARACTERS_MESSAGE.into());
     }
     if name.contains('@') {
         return Err(
@@ -64,7 +64,7 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
     Ok(text::to_latin_homoglyphs(name))
 }
 
-const BAD_CHARACTERS: &str = "a username may contain only letters, digits and ASCII punctuation, and no spaces, symbols or invisible characters";
+const BAD_CHARACTERS_MESSAGE: &str = "a username may contain only letters, digits and ASCII punctuation, and no spaces, symbols or invisible characters";
 
 fn has_name_chars_only(name: &str) -> bool {
     // Catalan names contain `l·l`, as in `col·legi`, and Japanese names a middle dot, as in

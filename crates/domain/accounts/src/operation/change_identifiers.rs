@@ -7,7 +7,7 @@
 
 use holdfast_types::{Account, AccountId, FieldViolation, Identifier, IdentifierKind, Refusal, Rejection};
 
-use crate::check::{CheckedChange, IdentifierArg};
+use crate::check::{CheckedIdentifierChange, IdentifierArg};
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeIdentifiers, ChangeKind, Operation, View};
@@ -16,7 +16,7 @@ pub(crate) fn change_identifiers<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     change: &'a ChangeIdentifiers,
 ) -> OpResult<AccountEffect, V> {
-    let changes = draft.check.validate_changes(change);
+    let changes = draft.check.validate_identifier_changes(change);
     draft.check.finish()?;
     let before = super::read_account_to_change(draft, change.etag.as_deref())?;
     let mut after = before.clone();
@@ -31,7 +31,7 @@ pub(crate) fn change_identifiers<'a, V: View>(
 /// Applies validated changes, and returns the account's new identifiers.
 pub(super) fn apply_changes<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
-    changes: Vec<CheckedChange<'a>>,
+    changes: Vec<CheckedIdentifierChange<'a>>,
     before: &Account,
 ) -> OpResult<Vec<Identifier>, V> {
     let now = draft.ctx.now;
@@ -39,16 +39,16 @@ pub(super) fn apply_changes<'a, V: View>(
     let mut list = IdentifierList::of(&before.identifiers);
     for change in changes {
         match change {
-            CheckedChange::Add(new) => {
+            CheckedIdentifierChange::Add(new) => {
                 if list.contains(&new.named) {
                     return Err(OperationError::Refused(unavailable(new.new.kind, new.index)));
                 }
                 list.push(new, None, now);
             }
-            CheckedChange::Remove { old, index } => {
+            CheckedIdentifierChange::Remove { old, index } => {
                 list.remove(&old).ok_or(Refusal::IdentifierNotFound { index })?;
             }
-            CheckedChange::Replace { old, new } => {
+            CheckedIdentifierChange::Replace { old, new } => {
                 let old = list
                     .remove(&old)
                     .ok_or(Refusal::IdentifierNotFound { index: new.index })?;
@@ -57,7 +57,7 @@ pub(super) fn apply_changes<'a, V: View>(
                 }
                 list.push(*new, Some(old), now);
             }
-            CheckedChange::Move { from, moved, index } => {
+            CheckedIdentifierChange::Move { from, moved, index } => {
                 let moved = take_identifier(draft, from, &moved, index)?;
                 list.push_moved_identifier(moved, index, now);
             }

@@ -80,7 +80,8 @@ pub(crate) fn clean_up_items<V: View>(
     Ok(AccountEffect::none(account))
 }
 
-/// Moves an item, unless the other account has one with its key. Returns whether it has moved.
+/// Moves an item to the account `to`, unless that account has an item with the same key. Returns
+/// whether the item was moved.
 fn move_item<V: View>(
     draft: &mut PlanDraft<'_, V>,
     key: &ItemKey,

@@ -24,13 +24,13 @@ pub(super) fn create_code<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     new: &'a NewVerificationCode,
 ) -> OpResult<AccountEffect, V> {
-    let (named, replaced) = draft.check.validate_new_code(new)?;
-    let account = account_for_code(draft, new.purpose)?;
+    let (named, replaced) = draft.check.validate_new_verification_code(new)?;
+    let account = read_account_for_code(draft, new.purpose)?;
     let realm = draft.ctx.realm;
     let mut list = IdentifierList::of(&account.identifiers);
     let listed = list.remove(&named);
     if let Some(listed) = &listed {
-        require_trusted_address(&account, listed, new.purpose)?;
+        require_trusted_code_recipient(&account, listed, new.purpose)?;
     }
     let replaced = replaced
         .map(|old| list.remove(&old).ok_or(IDENTIFIER_NOT_FOUND))
@@ -76,8 +76,8 @@ pub(super) fn create_code<'a, V: View>(
     ))
 }
 
-/// The account, if its state allows a code with this purpose.
-fn account_for_code<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
+/// Reads the request's account, and refuses if its state forbids a code with this purpose.
+fn read_account_for_code<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
     let account = super::read_existing_account(draft)?;
     match account.deletion {
         Some(_) if purpose == CodePurpose::Return => {
@@ -94,9 +94,9 @@ fn may_add_identifier<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpos
     Ok(purpose.adds_identifier() && (!purpose.grants_access() || draft.credentials()?.is_empty()))
 }
 
-/// If the account has a verified identifier, a code that grants access may not go to an unverified
-/// one. That identifier may be mistyped, or belong to someone else.
-fn require_trusted_address(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
+/// Refuses a code that grants access if its recipient `to` is unverified and the account has a
+/// verified identifier. The unverified identifier may be mistyped, or belong to someone else.
+fn require_trusted_code_recipient(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
     let has_owner = account.identifiers.iter().any(|one| one.verification.is_some());
     match purpose.grants_access() && has_owner && to.verification.is_none() {
         true => Err(IDENTIFIER_NOT_FOUND),
@@ -131,7 +131,7 @@ pub(super) fn redeem<V: View>(
 ) -> OpResult<AccountEffect, V> {
     draft.check.validate_redemption(redemption);
     draft.check.finish()?;
-    let before = account_for_code(draft, redemption.purpose)?;
+    let before = read_account_for_code(draft, redemption.purpose)?;
     let code = consume_code(draft, &before, redemption)?;
     let mut after = before.clone();
     after.deletion = None;
@@ -208,7 +208,7 @@ fn verified_identifiers<V: View>(
         &code.pending,
     ) {
         (Some(own), _) => {
-            require_trusted_address(account, own, code.purpose)?;
+            require_trusted_code_recipient(account, own, code.purpose)?;
             let proof = Verification {
                 method: code.method.clone(),
                 time: now,

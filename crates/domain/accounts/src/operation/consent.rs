@@ -39,7 +39,8 @@ pub(super) fn record_decision<V: View>(
     }
     check.finish()?;
     let before = super::read_existing_account(draft)?;
-    // A merge by release 0.3.0 may have left keys for withdrawn purposes.
+    // A merge by release 0.3.0 may have left encryption keys for purposes whose consent was
+    // withdrawn.
     destroy_withdrawn_keys(draft, id, &mut consents);
     match &new.key {
         Some((key_id, key)) => {
@@ -57,7 +58,7 @@ pub(super) fn record_decision<V: View>(
             destroy_keys(draft, id, &mut consents, |key| key.purpose == new.purpose);
             // Record the withdrawal for all keys of the purpose. A backup may still contain a key
             // that the current state has lost, through a restore or because secrets were discarded.
-            if draft.has(Feature::RequestsInLedger) || draft.has_discarded_secrets()? {
+            if draft.has_feature(Feature::RequestsInLedger) || draft.has_discarded_secrets()? {
                 draft.log_erasure(Erasure::Withdrawn {
                     accounts: vec![id.clone()],
                     key: wildcard_key_id(draft.ctx.realm, &new.purpose),
@@ -115,8 +116,8 @@ pub(super) fn reapply_withdrawal<V: View>(
     ))
 }
 
-/// Replaces the decisions of the request's account by imported ones. A key is kept as long as its
-/// consent was never withdrawn. `before` is `None` for a new account.
+/// Replaces the account's consent decisions by imported ones. A purpose keeps its encryption key
+/// unless its consent was withdrawn at some point. `before` is `None` for a new account.
 pub(super) fn replace_consents<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: Option<Consents>,
@@ -193,7 +194,7 @@ fn granted_purposes(consents: &Consents) -> BTreeSet<String> {
     purposes
 }
 
-/// Destroys the keys of all purposes without consent.
+/// Destroys the encryption keys of all purposes to which the person does not consent.
 fn destroy_withdrawn_keys<V: View>(
     draft: &mut PlanDraft<'_, V>,
     holder: &AccountId,
@@ -203,7 +204,8 @@ fn destroy_withdrawn_keys<V: View>(
     destroy_keys(draft, holder, consents, |key| !granted.contains(&key.purpose));
 }
 
-/// A new key. The seed is never stored, so the key cannot be derived again.
+/// Derives a new encryption key for a consent purpose. The seed is never stored, so the key cannot
+/// be derived again.
 fn derive_purpose_key(seed: &Secret<[u8; 32]>, purpose: String) -> PurposeKey {
     let (mut id, mut key) = ([0; 8], [0; 32]);
     let mut bytes = blake3::Hasher::new_keyed(&seed.0)
@@ -237,8 +239,8 @@ fn destroy_keys<V: View>(
     gone
 }
 
-/// Adds the newest decision, and drops the oldest one of its purpose and origin if there are too
-/// many.
+/// Appends a consent decision. If its purpose and origin then have too many decisions, drops the
+/// oldest of them.
 fn add_decision(consents: &mut Consents, mut new: Decision) {
     let all = &mut consents.decisions;
     // Keep times monotonic: the last decision wins, and a merge sorts by time. An earlier leader's
@@ -264,7 +266,7 @@ pub(super) fn merge_consents<V: View>(
     let Some(mut moved) = draft.find::<kind::Consents>(merged)? else {
         return Ok(());
     };
-    origins(&mut moved).for_each(|origin| origin.push(merged.clone()));
+    origins_mut(&mut moved).for_each(|origin| origin.push(merged.clone()));
     let mut all = draft.read_or_default::<kind::Consents>(survivor)?;
     destroy_withdrawn_keys(draft, survivor, &mut moved);
     destroy_withdrawn_keys(draft, survivor, &mut all);
@@ -306,7 +308,7 @@ pub(super) fn unmerge_consents<V: View>(
     if back == Consents::default() {
         return Ok(());
     }
-    origins(&mut back).for_each(|origin| drop(origin.pop()));
+    origins_mut(&mut back).for_each(|origin| drop(origin.pop()));
     // If only the merged account consents to a purpose, the survivor's key was created for that
     // consent, and services have since encrypted the merged account's data with it. So give the key
     // to the merged account. Its `origin` is set so that undoing a later merge does not move it.
@@ -318,8 +320,9 @@ pub(super) fn unmerge_consents<V: View>(
         back.keys.push(PurposeKey { origin, ..key });
     }
     for (account, mut consents) in [(merged, back), (survivor, rest)] {
-        // A withdrawal by either account during the merge destroyed the keys of both. So record it
-        // for an account that would otherwise have consent but no key.
+        // If either account withdrew consent while they were merged, the keys of both were
+        // destroyed. So copy the withdrawal to an account that would otherwise have consent but no
+        // key.
         for withdrawal in joint.iter().rev().filter(|one| !one.is_granted) {
             if consents.is_granted(&withdrawal.purpose) && consents.keys_for(&withdrawal.purpose).is_empty() {
                 let origin = Origin::new();
@@ -338,7 +341,7 @@ pub(super) fn unmerge_consents<V: View>(
     Ok(())
 }
 
-fn origins(consents: &mut Consents) -> impl Iterator<Item = &mut Origin> {
+fn origins_mut(consents: &mut Consents) -> impl Iterator<Item = &mut Origin> {
     let of_keys = consents.keys.iter_mut().map(|key| &mut key.origin);
     of_keys.chain(consents.decisions.iter_mut().map(|one| &mut one.origin))
 }

@@ -24,7 +24,7 @@ pub(crate) fn create<'a, V: View>(
     create_account(draft, new, identifiers)
 }
 
-/// Refuses a new account if its id is in use in another spelling.
+/// Refuses a new account if its id is a UUID that is already in use in a different letter case.
 pub(super) fn check_id_spellings_unused<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
     for spelling in draft.request.account.other_spellings() {
         if draft.account_by_id(&spelling)?.is_some() {
@@ -47,7 +47,7 @@ pub(super) fn create_account<V: View>(
     }
     let identifiers = list.finish(draft, &[])?;
     match new.secrets {
-        Some(_) => super::imported_secrets::store(draft, new, true)?,
+        Some(_) => super::imported_secrets::store_imported_secrets(draft, new, true)?,
         None => super::imported_credentials::add_imported_credentials(draft, &new.credentials),
     }
     Ok(AccountEffect::new(

@@ -29,7 +29,7 @@ pub(crate) fn add_credential<V: View>(
     }
     super::check_count_limit(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
     credentials.push(build_credential(id, new, draft.ctx.now, false));
-    Ok(write_changes(draft, account, credentials))
+    Ok(write_credential_change(draft, account, credentials))
 }
 
 /// Builds the stored record of a credential that is added now.
@@ -75,7 +75,7 @@ pub(crate) fn replace_credential<V: View>(
     let old = &credentials[at];
     super::check_etag(draft, old.revision, etag.as_deref())?;
     if let Some(value) = value {
-        check_replacement::<V>(&old.value, value)?;
+        check_credential_replacement::<V>(&old.value, value)?;
         let mut others = credentials.iter().filter(|other| other.id != *id);
         if others.any(|other| other.value.excludes(value)) {
             return Err(OperationError::Refused(Refusal::CredentialExists));
@@ -84,18 +84,18 @@ pub(crate) fn replace_credential<V: View>(
     let value = value.as_ref().unwrap_or(&old.value).clone();
     let is_same = *same_password || has_same_secrets(&old.value, &value);
     let is_password = matches!(value, CredentialValue::PasswordHash(_));
-    if is_password && is_same && draft.has(Feature::Sessions) {
+    if is_password && is_same && draft.has_feature(Feature::Sessions) {
         rehash_password(&mut credentials[at], value, draft.ctx.now);
     } else {
-        replace_value(&mut credentials[at], value, draft.ctx.now, false);
+        replace_credential_value(&mut credentials[at], value, draft.ctx.now, false);
     }
     credentials[at].display_name.clone_from(display_name);
-    Ok(write_changes(draft, account, credentials))
+    Ok(write_credential_change(draft, account, credentials))
 }
 
 /// Replaces a credential's value and increments its revision. `imported`: the value comes from an
 /// import.
-pub(super) fn replace_value(
+pub(super) fn replace_credential_value(
     credential: &mut Credential,
     value: CredentialValue,
     now: Millis,
@@ -124,7 +124,7 @@ pub(super) fn set_password<V: View>(
     let value = CredentialValue::PasswordHash(hash.clone());
     let mut credentials = draft.credentials()?;
     match credentials.iter_mut().find(|old| old.value.excludes(&value)) {
-        Some(old) => replace_value(old, value, draft.ctx.now, false),
+        Some(old) => replace_credential_value(old, value, draft.ctx.now, false),
         None => {
             super::check_count_limit(CREDENTIALS_MAX, "credentials", credentials.len() + 1)?;
             let new = NewCredential {
@@ -135,9 +135,9 @@ pub(super) fn set_password<V: View>(
         }
     }
     let account = &draft.request.account;
-    store(draft, account, credentials);
-    // Even a first password ends sessions: someone else may have signed up with this address, and
-    // logged in by another method.
+    store_credentials(draft, account, credentials);
+    // Setting even the first password ends all sessions, because someone else may have signed up
+    // with this address and logged in by another method.
     draft.end_sessions(account);
     Ok(())
 }
@@ -155,14 +155,14 @@ pub(crate) fn revoke_credential<V: View>(
     if credentials.len() == before {
         return Err(OperationError::Refused(Refusal::CredentialNotFound));
     }
-    Ok(write_changes(draft, account, credentials))
+    Ok(write_credential_change(draft, account, credentials))
 }
 
 /// Checks that a new credential value may replace the old one.
-fn check_replacement<V: View>(old: &CredentialValue, new: &CredentialValue) -> OpResult<(), V> {
+fn check_credential_replacement<V: View>(old: &CredentialValue, new: &CredentialValue) -> OpResult<(), V> {
     if old.kind() != new.kind() {
-        // A credential never changes its kind, so the same request can never succeed later. That
-        // makes it a rejection, not a refusal.
+        // A credential never changes its kind, so a retry can never succeed. The error is therefore
+        // a `Rejection` (not recorded) instead of a `Refusal` (recorded).
         let violation = FieldViolation::new(
             "credential",
             "must have the kind of the credential that it replaces",
@@ -179,17 +179,17 @@ fn check_replacement<V: View>(old: &CredentialValue, new: &CredentialValue) -> O
     }
 }
 
-fn write_changes<V: View>(
+fn write_credential_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: Account,
     credentials: Vec<Credential>,
 ) -> AccountEffect {
-    store(draft, &account.id, credentials);
+    store_credentials(draft, &account.id, credentials);
     AccountEffect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
 }
 
 /// Replaces the stored credentials of an account.
-pub(crate) fn store<V: View>(
+pub(crate) fn store_credentials<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: &AccountId,
     credentials: Vec<Credential>,

@@ -10,9 +10,9 @@ use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, ItemKey, RowKey, UndecryptableData, View};
 
 /// The code of the restriction that suspends an account whose secrets were discarded.
-pub(super) const SECRETS_LOST: &str = "secrets_lost";
+pub(super) const SECRETS_LOST_RESTRICTION: &str = "secrets_lost";
 
-pub(super) fn discard<V: View>(
+pub(super) fn discard_undecryptable<V: View>(
     draft: &mut PlanDraft<'_, V>,
     lost: UndecryptableData,
 ) -> OpResult<AccountEffect, V> {
@@ -36,7 +36,7 @@ pub(super) fn discard<V: View>(
         return Ok(AccountEffect::none(before));
     }
     let restriction = Restriction {
-        code: SECRETS_LOST.into(),
+        code: SECRETS_LOST_RESTRICTION.into(),
         create_time: draft.ctx.now,
         ..Restriction::default()
     };

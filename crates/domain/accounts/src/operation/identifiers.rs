@@ -12,7 +12,7 @@ pub(crate) fn run_identifier_operation<'a, V: View>(
     operation: &'a IdentifierOperation,
 ) -> OpResult<AccountEffect, V> {
     match operation {
-        IdentifierOperation::Release(identifier) => release(draft, identifier),
+        IdentifierOperation::Release(identifier) => release_from_quarantine(draft, identifier),
         IdentifierOperation::CreateCode(new) => codes::create_code(draft, new),
         IdentifierOperation::RedeemCode(redemption) => codes::redeem(draft, redemption),
     }
@@ -20,7 +20,7 @@ pub(crate) fn run_identifier_operation<'a, V: View>(
 
 /// Ends an identifier's quarantine by deleting its claim. The account that had the identifier gets
 /// an entry in the change log, even if only its tombstone is left.
-fn release<'a, V: View>(
+fn release_from_quarantine<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     identifier: &'a IdentifierRef,
 ) -> OpResult<AccountEffect, V> {

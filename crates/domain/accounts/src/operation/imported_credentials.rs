@@ -7,7 +7,7 @@
 use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
 use super::check_count_limit;
-use super::credentials::{build_credential, replace_value, store};
+use super::credentials::{build_credential, replace_credential_value, store_credentials};
 use crate::draft::{OpResult, PlanDraft};
 use crate::limits::CREDENTIALS_MAX;
 use crate::secrets::{has_same_secrets, is_retired};
@@ -19,9 +19,9 @@ pub(super) fn add_imported_credentials<V: View>(
     imported: &[ImportedCredential],
 ) {
     if !imported.is_empty() {
-        let credentials = merge_imported(&[], imported, |_| false, draft.ctx.now);
+        let credentials = merge_imported_credentials(&[], imported, |_| false, draft.ctx.now);
         let account = &draft.request.account;
-        store(draft, account, credentials);
+        store_credentials(draft, account, credentials);
     }
 }
 
@@ -37,20 +37,20 @@ pub(super) fn update_imported_credentials<V: View>(
     let account = &draft.request.account;
     let retired = draft.read_or_default::<kind::Retired>(account)?;
     let is_outdated = |value: &CredentialValue| is_retired(draft.ctx.realm, value, &retired);
-    let after = merge_imported(&before, imported, is_outdated, draft.ctx.now);
+    let after = merge_imported_credentials(&before, imported, is_outdated, draft.ctx.now);
     check_count_limit(CREDENTIALS_MAX, "credentials", after.len())?;
     for ImportedCredential { new, .. } in imported {
-        draft.credentials_ignored += u32::from(!after.iter().any(|one| is_same(&one.value, &new.value)));
+        draft.credentials_ignored += u32::from(!after.iter().any(|one| is_same_credential(&one.value, &new.value)));
     }
     if after == before {
         return Ok(false);
     }
-    store(draft, account, after);
+    store_credentials(draft, account, after);
     Ok(true)
 }
 
 /// The account's credentials after the import.
-fn merge_imported(
+fn merge_imported_credentials(
     before: &[Credential],
     imported: &[ImportedCredential],
     is_outdated: impl Fn(&CredentialValue) -> bool,
@@ -59,13 +59,13 @@ fn merge_imported(
     let mut after = before.to_vec();
     for (at, ImportedCredential { id, new }) in imported.iter().enumerate() {
         // A matching id means that an earlier attempt of this import stored the credential.
-        let is_stored = |one: &Credential| one.id == *id || is_same(&one.value, &new.value);
+        let is_stored = |one: &Credential| one.id == *id || is_same_credential(&one.value, &new.value);
         if before.iter().any(is_stored) || is_outdated(&new.value) {
             continue;
         }
         match replaced_credential_index(before, imported, at) {
             Some(place) if before[place].imported => {
-                replace_value(&mut after[place], new.value.clone(), now, true);
+                replace_credential_value(&mut after[place], new.value.clone(), now, true);
                 if !new.display_name.is_empty() {
                     after[place].display_name.clone_from(&new.display_name);
                 }
@@ -95,7 +95,7 @@ fn replaced_credential_index(
 }
 
 /// Whether two values are the same credential, ignoring their usage.
-fn is_same(one: &CredentialValue, other: &CredentialValue) -> bool {
+fn is_same_credential(one: &CredentialValue, other: &CredentialValue) -> bool {
     match (one, other) {
         (CredentialValue::Totp(one), CredentialValue::Totp(other)) => {
             *other
@@ -115,12 +115,12 @@ mod tests {
     use super::*;
     use crate::NewCredential;
 
-    fn merge_imported(
+    fn merge_imported_credentials(
         before: &[Credential],
         imported: &[ImportedCredential],
         now: Millis,
     ) -> Vec<Credential> {
-        super::merge_imported(before, imported, |_| false, now)
+        super::merge_imported_credentials(before, imported, |_| false, now)
     }
 
     fn imported(id: u8, value: CredentialValue) -> ImportedCredential {
@@ -142,10 +142,10 @@ mod tests {
     #[test]
     fn a_credential_of_an_earlier_attempt_is_kept() {
         let first = [imported(1, password("old"))];
-        let mut stored = merge_imported(&[], &first, Millis(5));
+        let mut stored = merge_imported_credentials(&[], &first, Millis(5));
         stored[0].value = password("new");
-        assert_eq!(merge_imported(&stored, &first, Millis(9)), stored);
-        let other = merge_imported(&stored, &[imported(2, password("old"))], Millis(9));
+        assert_eq!(merge_imported_credentials(&stored, &first, Millis(9)), stored);
+        let other = merge_imported_credentials(&stored, &[imported(2, password("old"))], Millis(9));
         assert_eq!((other.len(), &other[0].value), (1, &password("old")));
         assert_eq!((other[0].id, other[0].revision), (first[0].id, 2));
     }
@@ -156,8 +156,8 @@ mod tests {
             let hash = Secret("code".to_owned());
             CredentialValue::RecoveryCodes(vec![RecoveryCode { hash, use_time }])
         };
-        let stored = merge_imported(&[], &[imported(1, codes(Some(Millis(7))))], Millis(5));
-        let again = merge_imported(&stored, &[imported(2, codes(None))], Millis(9));
+        let stored = merge_imported_credentials(&[], &[imported(1, codes(Some(Millis(7))))], Millis(5));
+        let again = merge_imported_credentials(&stored, &[imported(2, codes(None))], Millis(9));
         assert_eq!(again, stored);
     }
 
@@ -173,13 +173,13 @@ mod tests {
             })
         };
         let first = [imported(1, app("a")), imported(2, password("a"))];
-        let stored = merge_imported(&[], &first, Millis(5));
+        let stored = merge_imported_credentials(&[], &first, Millis(5));
         let second = [
             imported(3, app("b")),
             imported(4, app("c")),
             imported(5, password("b")),
         ];
-        let after = merge_imported(&stored, &second, Millis(9));
+        let after = merge_imported_credentials(&stored, &second, Millis(9));
         let values: Vec<&CredentialValue> = after.iter().map(|one| &one.value).collect();
         assert_eq!(values, [&app("b"), &password("b"), &app("c")]);
     }

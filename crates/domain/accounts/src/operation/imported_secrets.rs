@@ -4,15 +4,16 @@
 
 use holdfast_types::{Credential, CredentialValue, LoginActivity};
 
-use super::credentials::{build_credential, replace_value};
+use super::credentials::{build_credential, replace_credential_value};
 use crate::draft::{OpResult, PlanDraft};
 use crate::secrets::{
     has_same_secrets, highest_replay_counters, raise_replay_counters, secret_replay_counters,
 };
 use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
 
-/// Writes the rows that differ. If the account `is_new`, no stored rows are read.
-pub(super) fn store<V: View>(
+/// Writes the imported credentials, login activity and consents where they differ from the stored
+/// rows. If `is_new` is set, no stored rows are read.
+pub(super) fn store_imported_secrets<V: View>(
     draft: &mut PlanDraft<'_, V>,
     new: &NewAccount,
     is_new: bool,
@@ -38,7 +39,7 @@ pub(super) fn store<V: View>(
     Ok(super::consent::replace_consents(draft, consents, secrets)?)
 }
 
-/// The credentials of the import item. Those that the account already has keep their ids, order and
+/// The account's credentials after the import. Those that it already has keep their ids, order and
 /// usage.
 fn merge_credentials(
     ctx: &Context<'_>,
@@ -57,7 +58,8 @@ fn merge_credentials(
         );
         raise_replay_counters(ctx.realm, &mut has, &highest);
     }
-    // Reserve the credentials that the item names by id, so that no other one is matched to them.
+    // Set aside the stored credentials that the import names by id, so that no other imported
+    // credential is matched to them.
     let (mut named, mut others): (Vec<_>, Vec<_>) =
         had.iter().partition(|old| has.iter().any(|one| one.id == old.id));
     for (at, one) in has.iter_mut().enumerate() {
@@ -95,7 +97,7 @@ fn update_credential(ctx: &Context<'_>, old: &Credential, new: &Credential) -> C
         new.clone_from(old);
     }
     if (&old.value, &old.display_name) != (&value, &new.display_name) {
-        replace_value(&mut next, value, ctx.now, false);
+        replace_credential_value(&mut next, value, ctx.now, false);
         next.display_name.clone_from(&new.display_name);
     }
     next

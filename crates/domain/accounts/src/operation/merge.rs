@@ -53,12 +53,11 @@ pub(super) fn merge<V: View>(
         moved: MovedByMerge::default(),
     };
     move_credentials(draft, &survivor.id, &mut remains)?;
-    move_fields(&mut after, &mut remains);
+    move_attributes_and_restrictions(&mut after, &mut remains);
     let own = restriction_codes(&survivor.restrictions);
     for earlier in &mut all_remains {
-        // Drop restrictions that an earlier merge moved here and that were lifted since. If the
-        // same code appears again, it is a different restriction and must not move back with that
-        // merge.
+        // Remove restrictions that have since been lifted from the earlier merge's undo data. A new
+        // restriction with the same code must not move back when that merge is undone.
         earlier.moved.restrictions.retain(|code| own.contains(code));
         record_moved_restrictions(
             &mut earlier.moved.restrictions_as_moved,
@@ -104,7 +103,7 @@ fn read_account_to_merge<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) 
     Ok(account)
 }
 
-/// Moves the credentials that the survivor can have besides its own.
+/// Moves to the survivor those credentials that do not conflict with its own.
 fn move_credentials<V: View>(
     draft: &mut PlanDraft<'_, V>,
     survivor: &AccountId,
@@ -133,9 +132,9 @@ fn move_credentials<V: View>(
     Ok(())
 }
 
-/// Moves the attributes and restrictions that the survivor lacks. If both accounts have a
-/// restriction, the survivor gets the later end.
-fn move_fields(survivor: &mut Account, remains: &mut Remains) {
+/// Moves the attributes and restrictions that the survivor lacks. If both accounts have the same
+/// restriction, the survivor gets the later expiry.
+fn move_attributes_and_restrictions(survivor: &mut Account, remains: &mut Remains) {
     let other = &mut remains.account;
     let all = std::mem::take(&mut other.attributes).into_iter();
     let (kept, moved): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -158,9 +157,9 @@ fn move_fields(survivor: &mut Account, remains: &mut Remains) {
         .clone_from(&survivor.restrictions);
 }
 
-/// Updates `noted`, an earlier merge's record of the survivor's restrictions, with those that a
-/// later merge has moved to the survivor. Undoing the earlier merge copies restrictions that
-/// callers have set since then. Without this update, it would mistake the moved ones for those.
+/// Adds the restrictions that a later merge moved to the survivor to `noted`, an earlier merge's
+/// list of the survivor's restrictions. Otherwise undoing the earlier merge would mistake them for
+/// restrictions that callers have set since, and copy them.
 fn record_moved_restrictions(noted: &mut Vec<Restriction>, before: &[Restriction], after: &[Restriction]) {
     for new in after.iter().filter(|new| !before.contains(new)) {
         let old = before.iter().find(|old| old.code == new.code);
@@ -238,8 +237,8 @@ fn return_credentials<V: View>(
         store_sorted_credentials(draft, survivor, kept);
     }
     credentials.extend(back);
-    // The merged account has no credentials. Reading them anyway adds it to the accounts that
-    // inherit the survivor's record of replaced and revoked secrets.
+    // The merged account has no credentials. Read them anyway, because only accounts whose
+    // credentials were read inherit the survivor's list of replaced and revoked secrets.
     draft.credentials()?;
     if !credentials.is_empty() {
         store_sorted_credentials(draft, &remains.account.id, credentials);
@@ -345,7 +344,7 @@ fn store_sorted_credentials<V: View>(
     mut credentials: Vec<Credential>,
 ) {
     credentials.sort_by_key(|credential| credential.create_time);
-    credentials::store(draft, account, credentials);
+    credentials::store_credentials(draft, account, credentials);
 }
 
 fn store_undo_data<V: View>(draft: &mut PlanDraft<'_, V>, survivor: &AccountId, remains: Vec<Remains>) {

@@ -22,9 +22,9 @@ use crate::{
 };
 
 /// The restriction code for an account whose source row cannot be imported.
-const SOURCE_UNREADABLE: &str = "source_unreadable";
+const SOURCE_UNREADABLE_RESTRICTION: &str = "source_unreadable";
 /// The restriction code for an account that was deleted in the source.
-const SOURCE_DELETED: &str = "source_deleted";
+const SOURCE_DELETED_RESTRICTION: &str = "source_deleted";
 
 pub(crate) fn mirror<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
@@ -43,13 +43,13 @@ pub(crate) fn mirror<'a, V: View>(
         },
     };
     draft.check.finish()?;
-    let beside = draft.auxiliary_writes(&after.id);
+    let beside = draft.changed_auxiliary_fields(&after.id);
     if compares {
         let lacks_a_use = match &mirroring.row {
             SourceRow::Present(row) => source_accepts_used_recovery_code(&draft.credentials()?, &row.0),
             _ => false,
         };
-        // Either database may keep an expired restriction for a while.
+        // Ignore expired restrictions, because either database may keep them for a while.
         let in_force = |account: &Account| {
             let mut account = account.clone();
             account.restrictions.retain(|one| one.is_in_force(draft.ctx.now));
@@ -83,8 +83,8 @@ pub(crate) fn mirror<'a, V: View>(
     })
 }
 
-/// Whether the source would accept a recovery code that was used in Holdfast. Mirroring cannot fix
-/// that.
+/// Whether the source database would still accept a recovery code that was already used in
+/// Holdfast. Mirroring cannot fix that.
 fn source_accepts_used_recovery_code(stored: &[Credential], new: &NewAccount) -> bool {
     let used = |value: &CredentialValue| match value {
         CredentialValue::RecoveryCodes(codes) => codes.iter().filter_map(|code| code.use_time).count(),
@@ -103,8 +103,8 @@ fn reject_if_source_differs<V: View>(
     lacks_a_use: bool,
 ) -> OpResult<(), V> {
     let found = found.ok_or_else(|| Rejection::Differs(vec!["account".into()]))?;
-    let mut beside = draft.auxiliary_writes(&after.id);
-    let activity = draft.written(&RowKey::Activity(after.id.clone()));
+    let mut beside = draft.changed_auxiliary_fields(&after.id);
+    let activity = draft.pending_write(&RowKey::Activity(after.id.clone()));
     beside.extend(activity.map(|_| "activity"));
     beside.extend((found.create_time != after.create_time).then_some("create_time"));
     let mut paths = Vec::from_iter(lacks_a_use.then(|| "credentials".to_owned()));
@@ -135,14 +135,14 @@ fn differing_subfields<V: View>(
     Ok(match field {
         "credentials" => {
             let stored = draft.credentials()?;
-            match draft.written(&RowKey::Credentials(id.clone())) {
+            match draft.pending_write(&RowKey::Credentials(id.clone())) {
                 Some(Some(Row::Credentials(source))) => parts::diff_credentials(&stored, source),
                 _ => parts::diff_credentials(&stored, &[]),
             }
         }
         "consents" => {
             let stored = draft.read_or_default::<kind::Consents>(id)?.decisions;
-            match draft.written(&RowKey::Consents(id.clone())) {
+            match draft.pending_write(&RowKey::Consents(id.clone())) {
                 Some(Some(Row::Consents(source))) => parts::diff_consents(&stored, &source.decisions),
                 _ => parts::diff_consents(&stored, &[]),
             }
@@ -166,7 +166,7 @@ fn copy_source_row<'a, V: View>(
     // Attribute names are valid from here on, so they can be part of a violation's path.
     draft.check.finish()?;
     check_times(&mut draft.check, draft.ctx.now, past);
-    draft.check.validate_actors(&past.restriction_actors);
+    draft.check.validate_restriction_actors(&past.restriction_actors);
     let is_held = found.is_some_and(|found| !found.legal_holds.is_empty());
     let otherwise = "are set, but a mirror places none. Use PlaceLegalHold, or import with `restore`";
     draft.check.require(
@@ -184,7 +184,8 @@ fn copy_source_row<'a, V: View>(
     let had = found.map_or(&[][..], |found| &found.identifiers);
     let (identifiers, refusal) = claim_available_identifiers(draft, had, &wanted)?;
     let mut after = build_account(draft, new, identifiers);
-    // The source may keep an expired restriction. Drop it, or each copy would add it again.
+    // The source database may keep an expired restriction. Drop it, or each sync would add it
+    // again.
     after
         .restrictions
         .retain(|one| one.is_in_force(draft.ctx.log_clock));
@@ -193,7 +194,7 @@ fn copy_source_row<'a, V: View>(
     }
     after.create_time = past.create_time.unwrap_or(after.create_time);
     restore_times(&mut after, &wanted, past);
-    super::imported_secrets::store(draft, new, found.is_none())?;
+    super::imported_secrets::store_imported_secrets(draft, new, found.is_none())?;
     Ok((after, refusal))
 }
 
@@ -221,8 +222,8 @@ fn claim_available_identifiers<V: View>(
     }
 }
 
-/// Keeps the stored metadata of unchanged fields, such as their times, which a source usually
-/// lacks.
+/// Keeps the stored metadata of unchanged fields, such as their times, because the source database
+/// usually lacks it.
 fn keep_field_metadata(found: &Account, after: &mut Account, wanted: &[IdentifierToAdd<'_>]) {
     (after.revision, after.create_time, after.update_time) =
         (found.revision, found.create_time, found.update_time);
@@ -265,9 +266,9 @@ fn keep_field_metadata(found: &Account, after: &mut Account, wanted: &[Identifie
     }
 }
 
-/// Handles a user that the source has deleted. The source may reassign identifiers and passkeys at
-/// once, so the account keeps none. It may also have banned the user before the deletion, so
-/// undeleting the account must not make it active.
+/// Handles a user that the source database has deleted. The account loses its identifiers and
+/// passkeys, because the source may reassign them at once. It also gets a restriction, so that
+/// undeleting it does not make it active: the source may have banned the user before the deletion.
 fn mirror_deletion<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> OpResult<Account, V> {
     revoke_credentials(draft, found)?;
     let deletion = Deletion {
@@ -280,7 +281,7 @@ fn mirror_deletion<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> Op
         deletion: found.deletion.or(Some(deletion)),
         ..found.clone()
     };
-    Ok(add_restriction(after, SOURCE_DELETED, draft.ctx.now))
+    Ok(add_restriction(after, SOURCE_DELETED_RESTRICTION, draft.ctx.now))
 }
 
 /// Handles a source row that cannot be imported. The user still exists there, so a pending deletion
@@ -291,7 +292,7 @@ fn mirror_unreadable_row<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account)
         deletion: None,
         ..found.clone()
     };
-    Ok(add_restriction(after, SOURCE_UNREADABLE, draft.ctx.now))
+    Ok(add_restriction(after, SOURCE_UNREADABLE_RESTRICTION, draft.ctx.now))
 }
 
 fn add_restriction(mut account: Account, code: &str, now: Millis) -> Account {

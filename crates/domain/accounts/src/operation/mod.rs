@@ -42,7 +42,7 @@ pub(crate) use change_identifiers::change_identifiers;
 pub(crate) use cleanup::clean_up_items;
 pub(crate) use create::create;
 pub(crate) use credentials::{
-    add_credential, replace_credential, revoke_credential, store as store_credentials,
+    add_credential, replace_credential, revoke_credential, store_credentials,
 };
 pub(crate) use delete::delete;
 pub(crate) use expire::expire;
@@ -89,7 +89,8 @@ fn require_existing_account<E>(found: Option<Account>) -> Result<Account, Operat
     }
 }
 
-/// A suspended account may be changed. An account that waits for its purge may not.
+/// Refuses a change unless the account is active or suspended. An account that is pending deletion
+/// cannot be changed.
 fn require_changeable(account: &Account) -> Result<(), Refusal> {
     match account.state() {
         AccountState::Active | AccountState::Suspended => Ok(()),
@@ -105,9 +106,9 @@ fn check_etag<V: View>(draft: &PlanDraft<'_, V>, revision: u64, etag: Option<&st
     let Some(etag) = etag.filter(|etag| *etag != revision.to_string()) else {
         return Ok(());
     };
-    // A stale etag never matches again, so its rejection needs no record. An etag that is ahead may
-    // match later, so its refusal is recorded.
-    if etag.parse().is_ok_and(|expected: u64| expected > revision) && draft.has(Feature::EtagsAhead) {
+    // A stale etag can never match again, so its failure need not be recorded. An etag that is
+    // newer than the revision may match later, so its failure is recorded as a refusal.
+    if etag.parse().is_ok_and(|expected: u64| expected > revision) && draft.has_feature(Feature::EtagsAhead) {
         return Err(OperationError::Refused(Refusal::EtagAhead { current: revision }));
     }
     reached!("account.etag-stale");
@@ -131,8 +132,8 @@ fn build_attributes(new: &BTreeMap<String, NewAttribute>, now: Millis) -> BTreeM
     new.iter().map(set).collect()
 }
 
-/// Restrictions with these codes and terms. Those that already existed keep their creation time,
-/// and also their terms unless the request has new ones.
+/// Builds the restrictions with these codes and terms. An existing restriction keeps its creation
+/// time, and also its terms unless the request has new ones.
 fn build_restrictions<V: View>(
     draft: &PlanDraft<'_, V>,
     codes: &BTreeSet<String>,
@@ -163,7 +164,7 @@ fn build_restrictions<V: View>(
     let stays = before
         .iter()
         .map(|one| &one.code)
-        .filter(|code| *code == discard_secrets::SECRETS_LOST);
+        .filter(|code| *code == discard_secrets::SECRETS_LOST_RESTRICTION);
     let all: BTreeSet<&String> = codes.iter().chain(stays).collect();
     all.into_iter().map(place).collect()
 }

@@ -41,7 +41,7 @@ pub(super) fn patch<V: View>(
     for (name, mut new) in super::build_attributes(&item.attributes, now) {
         let had = found.attributes.get(&name);
         if let Some(had) = had {
-            new.value = coerce_type(&had.value, new.value);
+            new.value = coerce_to_stored_type(&had.value, new.value);
         }
         if had.is_none_or(|had| (&had.value, &had.source) != (&new.value, &new.source)) {
             after.attributes.insert(name, new);
@@ -77,7 +77,7 @@ pub(super) fn patch<V: View>(
         list.push(wanted, before, now);
     }
     after.identifiers = list.finish(draft, &found.identifiers)?;
-    keep_verify_times(&mut after.identifiers, &found.identifiers, now);
+    keep_verification_times(&mut after.identifiers, &found.identifiers, now);
     let has_new_credentials =
         super::imported_credentials::update_imported_credentials(draft, &item.credentials)?;
     if after != found {
@@ -91,7 +91,7 @@ pub(super) fn patch<V: View>(
 
 /// Converts a text to a number or a boolean if the existing attribute has that type. An untyped
 /// table has only texts, and must not turn the number 7 into the text `7`.
-fn coerce_type(had: &AttributeValue, new: AttributeValue) -> AttributeValue {
+fn coerce_to_stored_type(had: &AttributeValue, new: AttributeValue) -> AttributeValue {
     let read = match (had, &new) {
         (AttributeValue::Int64(_), AttributeValue::String(text)) => {
             text.parse().ok().map(AttributeValue::Int64)
@@ -110,7 +110,7 @@ fn coerce_type(had: &AttributeValue, new: AttributeValue) -> AttributeValue {
 
 /// Keeps the stored verification time of an identifier if the imported row repeats the verification
 /// without a time.
-fn keep_verify_times(identifiers: &mut [Identifier], found: &[Identifier], now: Millis) {
+fn keep_verification_times(identifiers: &mut [Identifier], found: &[Identifier], now: Millis) {
     for identifier in identifiers {
         let before = found.iter().find(|one| one.canonical == identifier.canonical);
         let had = before.and_then(|before| before.verification.as_ref());
@@ -139,9 +139,9 @@ mod tests {
             (text("5"), "7", text("7")),
             (AttributeValue::Strings(Vec::new()), "7", text("7")),
         ] {
-            assert_eq!(coerce_type(&had, text(new)), expected, "{had:?}");
+            assert_eq!(coerce_to_stored_type(&had, text(new)), expected, "{had:?}");
         }
         let number = AttributeValue::Int64(7);
-        assert_eq!(coerce_type(&text("5"), number.clone()), number);
+        assert_eq!(coerce_to_stored_type(&text("5"), number.clone()), number);
     }
 }

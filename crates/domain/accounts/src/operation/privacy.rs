@@ -10,7 +10,7 @@ pub(crate) fn run_privacy_change<V: View>(
 ) -> OpResult<AccountEffect, V> {
     match change {
         Privacy::Consent(new) => consent::record_decision(draft, new),
-        Privacy::GiveUp(lost) => super::discard_secrets::discard(draft, *lost),
+        Privacy::GiveUp(lost) => super::discard_secrets::discard_undecryptable(draft, *lost),
         Privacy::Retain => apply_retention(draft, true),
         Privacy::ExpireAttributes => apply_retention(draft, false),
         Privacy::PurgeAgain => purge::reapply_purge(draft),

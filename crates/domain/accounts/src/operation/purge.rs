@@ -39,7 +39,7 @@ pub(crate) fn purge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> 
         purged: true,
         ..deletion
     });
-    erase_data(draft, before, deletion)
+    erase_account_data(draft, before, deletion)
 }
 
 /// Purges an account without a grace period.
@@ -64,7 +64,7 @@ pub(super) fn purge_now<V: View>(
         purge_time: now,
         purged: true,
     };
-    erase_data(draft, before, Some(deletion))
+    erase_account_data(draft, before, Some(deletion))
 }
 
 /// Re-applies a purge after a restore. A merged account is purged with its survivor.
@@ -79,7 +79,7 @@ pub(super) fn reapply_purge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<A
         Some(gone) if matches!(gone.state(), AccountState::Deleted | AccountState::Merged) => {
             Ok(AccountEffect::none(gone))
         }
-        Some(before) => erase_data(draft, before, deletion),
+        Some(before) => erase_account_data(draft, before, deletion),
         None => {
             let after = create_account(draft, &NewAccount::default(), Vec::new())?.after;
             Ok(AccountEffect::new(
@@ -92,7 +92,7 @@ pub(super) fn reapply_purge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<A
 }
 
 /// Deletes everything but the id, the times and the deletion.
-fn erase_data<V: View>(
+fn erase_account_data<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: Account,
     deletion: Option<Deletion>,

@@ -26,7 +26,8 @@ pub(crate) fn record_login<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     login: &'a Login,
 ) -> OpResult<AccountEffect, V> {
-    // A failed login stores no session, so a session error cannot keep it from being counted.
+    // Store a session only for a successful login. Otherwise an error in the session could prevent
+    // a failed login from being counted.
     let stores = login.succeeded || planted!("failed-login-stores-its-session");
     let session = login.session.as_deref().filter(|_| stores);
     draft.check.validate_login(login);
@@ -35,7 +36,7 @@ pub(crate) fn record_login<'a, V: View>(
     }
     draft.check.finish()?;
     let id = &draft.request.account;
-    let standing = super::require_existing_account(draft.account_header(id)?)?;
+    let standing = super::require_existing_account(draft.read_account_for_state(id)?)?;
     let state = standing.state();
     if session.is_some() && state != AccountState::Active && !planted!("restricted-account-gets-a-session") {
         return Err(Refusal::StateForbids { state }.into());
@@ -46,8 +47,8 @@ pub(crate) fn record_login<'a, V: View>(
     };
     let before = draft.read_with_pending_writes::<kind::Activity>(id)?;
     let mut activity = before.clone();
-    use_credentials(draft, login, attempt.time, &mut activity)?;
-    // An attempt with a time in the future would keep failures from being counted until then.
+    consume_login_credentials(draft, login, attempt.time, &mut activity)?;
+    // A login attempt dated in the future would stop failed logins from being counted until then.
     let latest = draft.ctx.now.plus(CLOCK_SKEW_MS_MAX);
     for last in [&mut activity.last_success, &mut activity.last_failure] {
         if let Some(last) = last.as_mut().filter(|last| last.time > latest) {
@@ -89,7 +90,7 @@ pub(crate) fn record_login<'a, V: View>(
 /// The account with a lockout restriction for too many failures. `None` if it cannot be locked.
 fn with_lockout(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     let config = &ctx.realm.config;
-    // An account that waits for its purge cannot be used anyway.
+    // An account that is pending deletion needs no lockout, because it cannot be used anyway.
     if !matches!(account.state(), AccountState::Active | AccountState::Suspended) {
         return None;
     }
@@ -114,8 +115,9 @@ fn with_lockout(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     super::restriction::add_or_extend_restriction(&mut restricted, restriction).then_some(restricted)
 }
 
-/// Marks the credentials that a login has used. Refuses the login if one was used up before.
-fn use_credentials<V: View>(
+/// Marks the credentials of a login as used. Refuses the login if it replays a recovery code, a
+/// TOTP step or a passkey counter.
+fn consume_login_credentials<V: View>(
     draft: &mut PlanDraft<'_, V>,
     login: &Login,
     time: Millis,
@@ -125,7 +127,7 @@ fn use_credentials<V: View>(
         return Ok(());
     }
     let account = &draft.request.account;
-    let (mut credentials, mut has_changed) = (draft.credentials_with(account, activity)?, false);
+    let (mut credentials, mut has_changed) = (draft.credentials_with_last_use(account, activity)?, false);
     for used in login.password.iter().chain(&login.used) {
         let credential = credentials.iter_mut().find(|credential| credential.id == used.id);
         let credential = credential.ok_or(Refusal::CredentialNotFound)?;
@@ -137,7 +139,7 @@ fn use_credentials<V: View>(
             continue;
         }
         credential.last_use_time = credential.last_use_time.max(Some(time));
-        if used.what == ConsumedLoginProof::Password && draft.has(Feature::WholeLogins) {
+        if used.what == ConsumedLoginProof::Password && draft.has_feature(Feature::WholeLogins) {
             activity.password_use = Some(PasswordUse {
                 credential: credential.id,
                 revision: credential.revision,
@@ -251,9 +253,8 @@ fn record_attempt(activity: &mut LoginActivity, succeeded: bool, attempt: LoginA
     }
 }
 
-/// Whether an attempt uses the same method as the last one, and follows it within a short time.
-/// Then nothing is written, so that frequent logins to one account do not rewrite its row each
-/// time.
+/// Whether a login attempt repeats the method of the last one within a short time. Such an attempt
+/// is not stored, so that frequent logins do not rewrite the activity row each time.
 fn is_recent_duplicate(attempt: &LoginAttempt, last: Option<&LoginAttempt>) -> bool {
     last.is_some_and(|last| {
         last.method == attempt.method && attempt.time < last.time.plus(LOGIN_WRITE_INTERVAL_MS)

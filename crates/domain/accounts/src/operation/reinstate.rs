@@ -38,7 +38,7 @@ pub(super) fn reinstate<V: View>(
     if has_revoked {
         let mut kept = draft.credentials()?;
         kept.retain(|one| !later.revoked.contains(&one.id));
-        credentials::store(draft, &before.id, kept);
+        credentials::store_credentials(draft, &before.id, kept);
     }
     if !later.removed.is_empty() {
         let mut list = IdentifierList::of(&before.identifiers);

@@ -29,7 +29,7 @@ pub(crate) fn restore<'a, V: View>(
     draft.check.finish()?;
     check_times(&mut draft.check, now, past);
     draft.check.validate_legal_holds(&past.legal_holds);
-    draft.check.validate_actors(&past.restriction_actors);
+    draft.check.validate_restriction_actors(&past.restriction_actors);
     if let Some(deletion) = &past.deletion {
         check_deletion(&mut draft.check, past, deletion);
     }

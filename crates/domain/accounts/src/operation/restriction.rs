@@ -20,7 +20,7 @@ pub(super) fn add<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewRestriction) -
     let before = read_account_to_restrict(draft, etag)?;
     let now = draft.ctx.now;
     let mut after = before.clone();
-    upsert(
+    upsert_restriction(
         &mut after,
         Restriction {
             code: new.code.clone(),
@@ -53,9 +53,9 @@ pub(super) fn remove<V: View>(
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
-/// The account to restrict. A pending deletion is no obstacle if the caller sends the etag, and so
-/// knows of it. The caller can then restrict the account before undeleting it, so that it is never
-/// active in between.
+/// Reads the account to restrict. An account that is pending deletion is accepted if the caller
+/// sends the etag, and so knows of the deletion. The caller can then restrict the account before
+/// undeleting it, so that it is never active in between.
 fn read_account_to_restrict<V: View>(
     draft: &mut PlanDraft<'_, V>,
     etag: Option<&str>,
@@ -94,7 +94,7 @@ pub(super) fn remove_expired_restrictions<V: View>(
 
 /// Adds a restriction. If the account already has a restriction with this code, replaces its terms
 /// and keeps its creation time.
-fn upsert(account: &mut Account, new: Restriction) {
+fn upsert_restriction(account: &mut Account, new: Restriction) {
     let restrictions = &mut account.restrictions;
     match restrictions.iter_mut().find(|old| old.code == new.code) {
         Some(old) => {
@@ -121,6 +121,6 @@ pub(super) fn add_or_extend_restriction(account: &mut Account, new: Restriction)
     if is_covered && !planted!("restriction-shortened") {
         return false;
     }
-    upsert(account, new);
+    upsert_restriction(account, new);
     true
 }

@@ -36,7 +36,7 @@ pub(crate) fn transact<'a, V: View>(
         .check
         .validate_transaction(transaction, draft.request.account.is_realm());
     draft.check.finish()?;
-    let (parties, mut progress) = (participants(draft, transaction)?, StepResults::default());
+    let (parties, mut progress) = (resolve_account_parts(draft, transaction)?, StepResults::default());
     // Read all rows before anything can be refused, so that disk reads are batched.
     for_each_part(&parties, |party| party.read_rows(draft))?;
     for_each_part(&parties, |party| party.check_preconditions(draft))?;
@@ -77,8 +77,8 @@ pub(crate) fn transact<'a, V: View>(
     let creation = parties
         .iter()
         .find_map(|party| Some((party, party.transaction.create.as_deref()?)));
-    // Create the account last, so that an invalid invitation does not reveal which identifiers are
-    // in use.
+    // Create the account last, so that a request with an invalid invitation item fails before it
+    // can learn which identifiers are in use.
     let effect = if let Some((party, new)) = creation {
         super::create(draft, new).map_err(|stop| party.add_part_to_refusal(stop))?
     } else if transaction.changes_account() {
@@ -94,7 +94,7 @@ pub(crate) fn transact<'a, V: View>(
         }
         AccountEffect::new(kind, Some(before), after)
     } else {
-        AccountEffect::none(parties[0].account_header(draft)?.clone())
+        AccountEffect::none(parties[0].account_before_transaction(draft)?.clone())
     };
     Ok(AccountEffect {
         items: Some(progress.done),
@@ -102,14 +102,14 @@ pub(crate) fn transact<'a, V: View>(
     })
 }
 
-/// The accounts of a transaction, at least one.
-fn participants<'t, V: View>(
+/// Splits a transaction into one part for each of its accounts. There is at least one.
+fn resolve_account_parts<'t, V: View>(
     draft: &mut PlanDraft<'_, V>,
     transaction: &'t Transaction,
 ) -> OpResult<Vec<AccountPart<'t>>, V> {
     if transaction.parts.is_empty() {
         let id = match transaction.steps.first().filter(|_| transaction.by_key) {
-            Some(step) => find_owner(draft, step)?,
+            Some(step) => find_item_owner(draft, step)?,
             None => draft.request.account.clone(),
         };
         return Ok(vec![AccountPart::new(None, id, transaction)]);
@@ -129,13 +129,14 @@ fn participants<'t, V: View>(
     Ok(parties)
 }
 
-/// The owner of an item whose name has no account: the realm, or the account with its unique key.
-fn find_owner<V: View>(draft: &mut PlanDraft<'_, V>, step: &ItemStep) -> OpResult<AccountId, V> {
+/// Finds the owner of an item that is addressed without an account: the realm, or the account that
+/// holds the item's unique key.
+fn find_item_owner<V: View>(draft: &mut PlanDraft<'_, V>, step: &ItemStep) -> OpResult<AccountId, V> {
     let rules = draft.ctx.realm.config.collections.get(&step.place.collection);
     if rules.is_some_and(|rules| rules.of_realm.is_some()) {
         return Ok(AccountId::realm());
     }
-    if let Some(owner) = draft.key_owner(&step.place)? {
+    if let Some(owner) = draft.unique_key_owner(&step.place)? {
         draft.require_no_item_move(&owner)?;
         let is_visible = !draft.inventory(&owner).is_set_aside
             && draft.item(&ItemKey::new(&owner, &step.place))?.is_some();
@@ -159,14 +160,14 @@ fn for_each_part<E>(
         .try_for_each(|party| stage(party).map_err(|stop| party.add_part_to_refusal(stop)))
 }
 
-/// One account, and what a transaction does in it.
+/// The part of a transaction that applies to one account.
 struct AccountPart<'t> {
     /// The position of this account's part, if the transaction has parts.
     part: Option<u32>,
     /// The account's id in its stored spelling.
     id: AccountId,
     transaction: &'t Transaction,
-    /// The item of each step.
+    /// The key of each step's item, in step order.
     keys: Vec<ItemKey>,
 }
 
@@ -208,8 +209,8 @@ impl<'t> AccountPart<'t> {
         draft.load_account_inventory(&self.id).map(drop)
     }
 
-    /// The account before the transaction, perhaps without its personal data.
-    fn account_header<'d, V: View>(&self, draft: &'d mut PlanDraft<'_, V>) -> OpResult<&'d Account, V> {
+    /// The account as stored before the transaction. Its personal data may not have been loaded.
+    fn account_before_transaction<'d, V: View>(&self, draft: &'d mut PlanDraft<'_, V>) -> OpResult<&'d Account, V> {
         Ok(draft
             .load_account_inventory(&self.id)?
             .ok_or(Refusal::AccountNotFound)?)
@@ -222,7 +223,7 @@ impl<'t> AccountPart<'t> {
                 .load_account_inventory(&self.id)?
                 .map_or(Ok(()), |_| Err(Refusal::AccountExists.into()));
         }
-        let (standing, transaction) = (self.account_header(draft)?, self.transaction);
+        let (standing, transaction) = (self.account_before_transaction(draft)?, self.transaction);
         let state = standing.state();
         // A merged account is accepted only for deleting, by its unique key, an item that the merge
         // has hidden.
@@ -250,8 +251,8 @@ impl<'t> AccountPart<'t> {
         let current = standing.revision;
         draft.require_no_item_move(&self.id)?;
         match super::check_etag(draft, current, transaction.etag.as_deref()) {
-            // Only a refusal can say which part of the transaction failed, so report a stale etag
-            // as a refusal instead of a rejection. Callers see the same error.
+            // Report a stale etag as a `Refusal`, because a `Rejection` cannot say which part of
+            // the transaction failed. Callers see the same error either way.
             Err(_) if self.part.is_some() => return Err(Refusal::EtagAhead { current }.into()),
             checked => checked?,
         }
@@ -283,7 +284,7 @@ impl<'t> AccountPart<'t> {
             if matches!(action, ItemAction::Delete | ItemAction::Take) != deletes {
                 continue;
             }
-            let session = sessions::authorize_write(draft, step, progress)?;
+            let session = sessions::authorize_session_write(draft, step, progress)?;
             if planted!("half-a-transfer") && self.part == Some(1) && matches!(action, ItemAction::Add { .. })
             {
                 let before = draft.item(key)?;

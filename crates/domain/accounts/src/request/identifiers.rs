@@ -29,7 +29,7 @@ pub struct NewVerificationCode {
     pub lifetime_ms: u64,
     /// What redeeming the code does.
     pub purpose: CodePurpose,
-    /// The identifier that a new one replaces.
+    /// The identifier that `identifier` replaces when the code is redeemed, if any.
     pub replaced: Option<IdentifierRef>,
 }
 

@@ -15,7 +15,7 @@ pub struct Transaction {
     pub etag: Option<String>,
     /// Whether the account must be active.
     pub needs_active: bool,
-    /// The account that a part creates.
+    /// The account to create, if this is a part of a multi-account transaction that creates one.
     pub create: Option<Box<NewAccount>>,
     /// The change of the account's fields. Its etag is ignored.
     pub update: Option<Box<Update>>,
@@ -30,7 +30,7 @@ pub struct Transaction {
     pub parts: Vec<Part>,
 }
 
-/// What a transaction does in one of its accounts.
+/// The part of a multi-account transaction that applies to one account.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Part {
     /// The account, or the realm. `None`: the part creates the account of the request.
@@ -68,7 +68,7 @@ impl Transaction {
 /// A condition and an action for one item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ItemStep {
-    /// Where the step is in the request's message.
+    /// The step's field path in the request message.
     pub path: StepPath,
     /// The item. The key is empty for [`ItemAction::Clear`] and [`SessionAction::End`].
     pub place: ItemPlace,
@@ -117,7 +117,7 @@ impl ItemStep {
     }
 }
 
-/// Where a step is in the request's message.
+/// The field path of a step in the request message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepPath {
     /// The step is the whole request.
@@ -139,8 +139,8 @@ impl StepPath {
         }
     }
 
-    /// The path of one of the step's fields. In a single-item request, the collection and the key
-    /// are both in `name`.
+    /// The field path of one of the step's fields. In a single-item request, the collection and the
+    /// key both map to the field `name`.
     pub fn field(self, field: &str) -> String {
         match self {
             StepPath::Alone if matches!(field, "collection" | "key") => "name".to_owned(),
@@ -214,7 +214,7 @@ pub enum ItemAction {
 /// What happens to a session. Each action is the only step of its transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionAction {
-    /// Extends the session, which was in use at this time.
+    /// Extends the session's expiry. The value is the time at which the session was used.
     Slide(Millis),
     /// Gives the session a new key.
     Rotate {
@@ -223,8 +223,8 @@ pub enum SessionAction {
         /// The new value. `None`: unchanged.
         value: Option<ItemValue>,
     },
-    /// The session with this ID ends. The leader finds its key with a scan, because the rules read
-    /// only single rows.
+    /// Ends the session with this ID. The leader first finds the session's key with a scan, because
+    /// evaluation reads only single rows.
     End {
         /// The session's ID. `None`: the caller sent a malformed ID.
         id: Option<SessionId>,
@@ -250,7 +250,8 @@ impl ItemAction {
     /// Whether the caller must have the right to write the collection.
     pub fn needs_write_right(&self) -> bool {
         match self {
-            // Services that only check sessions must keep them alive without changing their values.
+            // A service that only checks sessions must be able to extend them without the right to
+            // write.
             Self::Keep | Self::Session(SessionAction::Slide(_)) => false,
             Self::Put { .. }
             | Self::Update { .. }
@@ -317,7 +318,7 @@ pub struct ItemCleanupStep {
     pub revision: u64,
     /// The scan began after this item. `None`: it began at the first item.
     pub after: Option<ItemPlace>,
-    /// The scan ended with this item. `None`: there are no more.
+    /// The last item that the scan read. `None`: the scan reached the end of the account's items.
     pub through: Option<ItemPlace>,
     /// The items to remove or to move.
     pub places: Vec<ItemPlace>,

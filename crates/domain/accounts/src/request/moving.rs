@@ -4,7 +4,7 @@ use holdfast_types::{Consents, LoginActivity, Millis, Secret};
 
 use super::{NewAccount, RestoredAccountHistory};
 
-/// Makes an account equal to its source, or compares the two.
+/// Makes an account equal to its row in the source database, or compares the two.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MirrorRequest {
     /// The version of the realm's migration setting (`Mirror::generation`) that this request is
@@ -14,7 +14,7 @@ pub struct MirrorRequest {
     pub row: SourceRow,
 }
 
-/// What the source of a mirror has for an account.
+/// The state of an account's row in the source database of a live migration.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SourceRow {
     /// The source has the account. Of its `RestoredAccountHistory`, only the times are used.

@@ -6,7 +6,7 @@ use holdfast_types::{
     CanonicalIdentifier, CaseId, CredentialId, Deletion, Millis, PurposeKeyId, Restriction, Secret,
 };
 
-/// A change that protects a person's data.
+/// An operation for data protection: consent, retention or erasure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Privacy {
     /// Records a grant or withdrawal of consent.
@@ -32,7 +32,8 @@ pub enum Privacy {
 pub struct Reinstatement {
     /// The account's deletion. `None`: unchanged. `Some(None)`: it was undone.
     pub deletion: Option<Option<Deletion>>,
-    /// When each hold was placed. `None`: it was lifted. Other holds stay as they are.
+    /// The legal holds that changed, with the time at which each was placed. `None`: the hold was
+    /// lifted. Holds that are not listed stay unchanged.
     pub holds: BTreeMap<CaseId, Option<Millis>>,
     /// The restrictions to add or extend.
     pub restrictions: Vec<Restriction>,
@@ -49,7 +50,8 @@ pub enum UndecryptableData {
     Credentials,
     /// The account's consent decisions and purpose keys.
     Consents,
-    /// The account's items. Only the inventory changes, so the caller deletes their rows.
+    /// The account's items. The operation only clears the inventory, so the caller must delete the
+    /// item rows.
     Items,
 }
 
@@ -58,11 +60,11 @@ pub enum UndecryptableData {
 pub struct NewConsent {
     /// The name of the purpose that the person decides about.
     pub purpose: String,
-    /// For a grant: the key that the account gets if it has none. It is random, and not part of the
-    /// request digest. `None`: a withdrawal.
+    /// For a grant: the encryption key to store if the purpose has none yet. It is random, and not
+    /// part of the request digest. `None`: the decision is a withdrawal.
     pub key: Option<(PurposeKeyId, Secret<[u8; 32]>)>,
     /// The version of the text that the person was shown.
     pub text_version: String,
-    /// Where the person decided.
+    /// Where the person made the decision, such as a web form.
     pub source: String,
 }

@@ -46,9 +46,9 @@ pub(super) fn invalidate_on_account_change<V: View>(
     })
 }
 
-/// Invalidates the verification codes that a new or revoked password makes obsolete, because an
-/// intruder may hold any of them. `first` is the account if this is its first password. The user is
-/// then signing up, so codes that only verify its unverified addresses stay valid.
+/// Invalidates verification codes after a password is set or revoked, because an intruder may hold
+/// any of them. `first` is the account, given only if this is its first password. The user is then
+/// signing up, so codes that only verify the account's unverified addresses stay valid.
 pub(super) fn invalidate_on_password_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: &AccountId,

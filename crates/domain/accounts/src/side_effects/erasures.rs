@@ -13,13 +13,13 @@ pub(super) fn add_ledger_entries<V: View>(
     before: Option<&Account>,
     after: &Account,
 ) -> OpResult<(), V> {
-    if draft.has(Feature::RequestsInLedger)
+    if draft.has_feature(Feature::RequestsInLedger)
         && !matches!(after.state(), AccountState::Deleted | AccountState::Merged)
     {
         log_deletions_and_holds(draft, before, after);
     }
     let was = before.map(Account::state);
-    if was == Some(after.state()) || !draft.has(Feature::Erasures) {
+    if was == Some(after.state()) || !draft.has_feature(Feature::Erasures) {
         return Ok(());
     }
     let account = || after.id.clone();

@@ -20,7 +20,7 @@ pub(super) fn preserve_held_revisions<V: View>(
     if had != after.legal_holds {
         draft.add_required_right(RequiredRight::Hold);
     }
-    let copy = before.filter(|_| draft.has(Feature::HeldRevisions));
+    let copy = before.filter(|_| draft.has_feature(Feature::HeldRevisions));
     for hold in &mut after.legal_holds {
         let earlier = had
             .iter()

@@ -49,7 +49,7 @@ pub(crate) fn add_credential_effects<V: View>(
         if !is_undo && secrets(&change.after).any(|secret| !had.contains(&secret)) {
             draft.add_required_right(RequiredRight::LetIn);
         }
-        sessions::end_on_credential_change(draft, change);
+        sessions::end_sessions_on_credential_change(draft, change);
         let is_new = effect.before.is_none() || (is_undo && change.account == effect.after.id);
         let old = find_password(&change.before);
         let is_rehash = |new: &Credential| change.before.iter().any(|old| new.is_rehash_of(old));
@@ -84,7 +84,7 @@ pub(crate) fn add_account_effects<V: View>(
         return Ok(());
     };
     draft.protective_bytes += protective_bytes(after).cast_signed() - protective_bytes(before).cast_signed();
-    items::update_items(draft, before, after)?;
+    items::update_items_on_account_change(draft, before, after)?;
     codes::invalidate_on_account_change(draft, before, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);
     if is_locked(before) && !is_locked(after) {

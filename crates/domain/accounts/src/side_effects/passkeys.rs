@@ -17,7 +17,7 @@ pub(super) fn update_claims<V: View>(
     effect: &AccountEffect,
     changes: &[CredentialChange],
 ) -> OpResult<(), V> {
-    if !draft.has(Feature::WholePasskeys) {
+    if !draft.has_feature(Feature::WholePasskeys) {
         return Ok(());
     }
     // The accounts that have each passkey, before and after.

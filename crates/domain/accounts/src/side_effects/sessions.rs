@@ -12,7 +12,7 @@ use crate::{ChangeKind, Operation, View};
 
 /// Ends the account's sessions if a secret that may have been used to log in was removed, or if the
 /// request asks for it.
-pub(super) fn end_on_credential_change<V: View>(draft: &mut PlanDraft<'_, V>, change: &CredentialChange) {
+pub(super) fn end_sessions_on_credential_change<V: View>(draft: &mut PlanDraft<'_, V>, change: &CredentialChange) {
     let stays = |old: &Credential| match &old.value {
         CredentialValue::PasswordHash(_) if planted!("new-password-keeps-sessions") => true,
         CredentialValue::Passkey(old) => change.after.iter().any(|new| {
@@ -32,15 +32,15 @@ pub(super) fn end_on_credential_change<V: View>(draft: &mut PlanDraft<'_, V>, ch
             ends_sessions: true,
             ..
         }
-    ) && draft.has(Feature::RequiredSessions)
+    ) && draft.has_feature(Feature::RequiredSessions)
         && !planted!("first-password-keeps-sessions");
     if is_asked || !change.before.iter().all(stays) {
         draft.end_sessions(&change.account);
     }
 }
 
-/// Sets [`Account::sessions_ended_ms`]. Nothing else does, so no operation that rebuilds an
-/// account can bring back an earlier value.
+/// Sets [`Account::sessions_ended_ms`]. Only this function sets that field, so an operation that
+/// rebuilds an account cannot revert it.
 pub(super) fn update_sessions_ended_time<V: View>(
     draft: &PlanDraft<'_, V>,
     kind: ChangeKind,
@@ -49,10 +49,10 @@ pub(super) fn update_sessions_ended_time<V: View>(
 ) {
     after.sessions_ended_ms = match before {
         None => 0,
-        Some(before) if draft.has(Feature::Sessions) && ends_sessions(draft, kind, before, after) => {
+        Some(before) if draft.has_feature(Feature::Sessions) && ends_sessions(draft, kind, before, after) => {
             reached!("sessions.ended");
-            // A time, not a counter: a counter could repeat after a restore that keeps sessions,
-            // and make an old session stamp valid again.
+            // Use a time instead of a counter. A counter could repeat after a restore that keeps
+            // sessions, which would make ended sessions valid again.
             draft.ctx.now.0.max(before.sessions_ended_ms + 1)
         }
         Some(before) => before.sessions_ended_ms,

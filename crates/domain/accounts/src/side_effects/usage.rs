@@ -29,9 +29,9 @@ pub(super) fn propagate_replay_counters<V: View>(
     let comes_or_goes =
         |change: &CredentialChange| fingerprints(&change.before) != fingerprints(&change.after);
     let is_of_two = effect.kind.is_some_and(ChangeKind::has_two_accounts);
-    // Skip retired secrets for logins and new accounts: a login replaces no secret, and a new
-    // account has no earlier ones.
-    let remembers = draft.has(Feature::UsedSecrets)
+    // Logins and new accounts need not read the replaced and revoked (retired) secrets: a login
+    // replaces no secret, and a new account has no earlier ones.
+    let remembers = draft.has_feature(Feature::UsedSecrets)
         && effect.before.is_some()
         && (is_of_two || changes.iter().any(comes_or_goes));
     let mut stored = BTreeMap::new();
@@ -52,9 +52,9 @@ pub(super) fn propagate_replay_counters<V: View>(
         .collect();
     let is_merge = effect.kind == Some(ChangeKind::Merged);
     for change in &changes {
-        // Remember the old secrets as retired. In a merge, remember only those that were used, for
-        // replay protection: credentials that do not move to the survivor come back if the merge is
-        // undone.
+        // Record the old secrets as retired. A merge records only the used ones, to keep their
+        // replay counters. It does not revoke them: credentials that do not move to the survivor
+        // come back if the merge is undone.
         retired.extend(
             secret_replay_counters(realm, &change.before).filter(|secret| !is_merge || secret.used > 0),
         );

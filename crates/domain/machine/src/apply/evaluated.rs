@@ -15,29 +15,29 @@ use crate::{SequencedWrites, State, Tables};
 
 /// A log index above all real ones, so that new events sort after any stored events that the
 /// command replaces.
-const HIGH_LOG_INDEX: u64 = 1 << 62;
+const FAKE_LOG_INDEX_BASE: u64 = 1 << 62;
 
-/// Rows by their keys. `None`: deleted.
-type Rows = BTreeMap<(Family, Bytes), Option<Bytes>>;
+/// Buffered row writes by key. `None`: the row is deleted.
+type RowWrites = BTreeMap<(Family, Bytes), Option<Bytes>>;
 
 /// An overlay that buffers writes without changing the underlying tables.
 struct Overlay<'t, T> {
     tables: &'t T,
-    rows: Rows,
+    rows: RowWrites,
 }
 
 impl<'t, T> Overlay<'t, T> {
     fn on(tables: &'t T) -> Self {
         Overlay {
             tables,
-            rows: Rows::new(),
+            rows: RowWrites::new(),
         }
     }
 
     /// The rows, and the change events in order. The keys of events are left out, because they
     /// depend on the log index.
-    fn into_parts(self) -> (Rows, Vec<Option<Bytes>>) {
-        let (events, rows): (Rows, Rows) = self
+    fn into_parts(self) -> (RowWrites, Vec<Option<Bytes>>) {
+        let (events, rows): (RowWrites, RowWrites) = self
             .rows
             .into_iter()
             .partition(|((family, _), _)| *family == Family::Change);
@@ -68,12 +68,13 @@ impl<T: Tables> Tables for Overlay<'_, T> {
     }
 }
 
-/// Checks a command that is about to take effect on this state.
+/// Replays a sequenced command's original changes on this state, and asserts that they produce the
+/// command's rows.
 ///
 /// # Panics
 /// If a change was evaluated on rows that differ from the current ones, or if the command's rows do
 /// not match its changes.
-pub(crate) fn verify_rows<T: Tables>(
+pub(crate) fn assert_rows_match_changes<T: Tables>(
     sequenced: &SequencedWrites,
     state: &State,
     tables: &T,
@@ -84,7 +85,7 @@ pub(crate) fn verify_rows<T: Tables>(
         let reply = apply_mutation(
             state,
             &mut one_by_one,
-            HIGH_LOG_INDEX + number,
+            FAKE_LOG_INDEX_BASE + number,
             change.stamp,
             &change.mutation,
         )?;
@@ -95,7 +96,7 @@ pub(crate) fn verify_rows<T: Tables>(
         );
     }
     let mut at_once = Overlay::on(tables);
-    sequenced.write_rows(state.shard, &mut at_once, HIGH_LOG_INDEX)?;
+    sequenced.write_rows(state.shard, &mut at_once, FAKE_LOG_INDEX_BASE)?;
     assert!(
         one_by_one.into_parts() == at_once.into_parts(),
         "the rows of a sequenced command are not those of its changes"

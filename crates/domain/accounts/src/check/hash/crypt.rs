@@ -14,9 +14,9 @@
 //! the last byte is incomplete, or if the parameters state another length.
 
 /// The violation for a text that is not a hash, or is a truncated hash of an unknown scheme.
-pub(super) const NOT_A_HASH: &str = "must be a whole hash in the PHC or modular crypt format, such as $argon2id$… or $2b$…, and never the secret itself";
-const TRUNCATED_PHC: &str = "is not a whole hash, which ends with settings, a salt and the hash itself";
-const TRUNCATED_BCRYPT: &str = "is not a whole bcrypt hash, which has 60 characters";
+pub(super) const NOT_A_HASH_MESSAGE: &str = "must be a whole hash in the PHC or modular crypt format, such as $argon2id$… or $2b$…, and never the secret itself";
+const TRUNCATED_PHC_MESSAGE: &str = "is not a whole hash, which ends with settings, a salt and the hash itself";
+const TRUNCATED_BCRYPT_MESSAGE: &str = "is not a whole bcrypt hash, which has 60 characters";
 
 /// Length of the salt and hash of bcrypt.
 const BCRYPT_CHARACTERS: usize = 53;
@@ -27,13 +27,13 @@ const DRUPAL_CHARACTERS: usize = 52;
 /// 14 characters in Base64.
 const HASH_CHARACTERS_MIN: usize = 14;
 
-/// Why a text is not a complete hash, as the description of a violation. `None` if it is valid.
-pub(super) fn violation(text: &str) -> Option<&'static str> {
+/// The violation message if `text` is not a complete modular crypt hash. `None` if it is one.
+pub(super) fn format_violation(text: &str) -> Option<&'static str> {
     let Some((scheme, rest)) = text.strip_prefix('$').and_then(|rest| rest.split_once('$')) else {
-        return Some(NOT_A_HASH);
+        return Some(NOT_A_HASH_MESSAGE);
     };
     if !is_scheme(scheme) || !rest.bytes().all(|b| b.is_ascii_graphic()) {
-        return Some(NOT_A_HASH);
+        return Some(NOT_A_HASH_MESSAGE);
     }
     let fields: Vec<&str> = rest.split('$').collect();
     let ends_with = |length| {
@@ -44,10 +44,10 @@ pub(super) fn violation(text: &str) -> Option<&'static str> {
     let (is_whole, otherwise) = match scheme {
         "2a" | "2b" | "2x" | "2y" => {
             let is_whole = matches!(fields[..], [_, end] if end.len() == BCRYPT_CHARACTERS);
-            (is_whole && ends_with(BCRYPT_CHARACTERS), TRUNCATED_BCRYPT)
+            (is_whole && ends_with(BCRYPT_CHARACTERS), TRUNCATED_BCRYPT_MESSAGE)
         }
-        "P" | "H" => (fields.len() == 1 && ends_with(PHPASS_CHARACTERS), NOT_A_HASH),
-        "S" => (fields.len() == 1 && ends_with(DRUPAL_CHARACTERS), NOT_A_HASH),
+        "P" | "H" => (fields.len() == 1 && ends_with(PHPASS_CHARACTERS), NOT_A_HASH_MESSAGE),
+        "S" => (fields.len() == 1 && ends_with(DRUPAL_CHARACTERS), NOT_A_HASH_MESSAGE),
         _ => {
             let named = fields.iter().take_while(|field| is_setting(field)).count();
             let others = fields.len() - named;
@@ -57,7 +57,7 @@ pub(super) fn violation(text: &str) -> Option<&'static str> {
             // Some libraries write parameters without names (`8` instead of `r=8`), so such a hash
             // needs more unnamed fields.
             let others_min = if has_settings && named == 0 { 3 } else { 2 };
-            let otherwise = if has_settings { TRUNCATED_PHC } else { NOT_A_HASH };
+            let otherwise = if has_settings { TRUNCATED_PHC_MESSAGE } else { NOT_A_HASH_MESSAGE };
             let is_whole = ends_with(crypt_hash_length(scheme).unwrap_or(HASH_CHARACTERS_MIN))
                 && (!has_settings || has_complete_digest(&fields, named));
             (others >= others_min && is_whole, otherwise)
@@ -66,7 +66,7 @@ pub(super) fn violation(text: &str) -> Option<&'static str> {
     (!is_whole).then_some(otherwise)
 }
 
-/// Length of the hash of a scheme of crypt(3).
+/// The digest length, in characters, of a crypt(3) scheme.
 fn crypt_hash_length(scheme: &str) -> Option<usize> {
     match scheme {
         "1" => Some(22),
@@ -76,18 +76,18 @@ fn crypt_hash_length(scheme: &str) -> Option<usize> {
     }
 }
 
-/// Whether the last field encodes whole bytes, and as many as the setting `l` of PBKDF2 states. The
-/// first `named` fields are settings.
+/// Whether the last field (the digest) encodes whole bytes, and as many as PBKDF2's length
+/// parameter `l` states. The first `named` fields are parameters.
 fn has_complete_digest(fields: &[&str], named: usize) -> bool {
     let mut settings = fields[..named].iter().flat_map(|field| field.split(','));
     let stated: Option<usize> = settings.find_map(|setting| setting.strip_prefix("l=")?.parse().ok());
-    let encoded = fields.last().and_then(|end| encoded_bytes(end));
+    let encoded = fields.last().and_then(|end| decoded_length(end));
     encoded.is_some_and(|bytes| bytes >= stated.unwrap_or(0))
 }
 
 /// The number of bytes that a text encodes, in hexadecimal or in any kind of Base64. `None` if the
 /// last byte is not complete.
-fn encoded_bytes(text: &str) -> Option<usize> {
+fn decoded_length(text: &str) -> Option<usize> {
     if text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return text.len().is_multiple_of(2).then_some(text.len() / 2);
     }
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn whole_hashes_are_accepted() {
         for hash in VALID_HASHES {
-            assert_eq!(violation(hash), None, "{hash}");
+            assert_eq!(format_violation(hash), None, "{hash}");
         }
     }
 
@@ -168,11 +168,11 @@ mod tests {
         for hash in VALID_HASHES {
             let last = hash.rfind('$').unwrap();
             for end in [last, last + 1, last + 10] {
-                assert!(violation(&hash[..end]).is_some(), "{}", &hash[..end]);
+                assert!(format_violation(&hash[..end]).is_some(), "{}", &hash[..end]);
             }
         }
-        assert_eq!(violation("$argon2id$broken"), Some(TRUNCATED_PHC));
-        assert_eq!(violation("$2b$10$short"), Some(TRUNCATED_BCRYPT));
+        assert_eq!(format_violation("$argon2id$broken"), Some(TRUNCATED_PHC_MESSAGE));
+        assert_eq!(format_violation("$2b$10$short"), Some(TRUNCATED_BCRYPT_MESSAGE));
     }
 
     #[test]
@@ -193,7 +193,7 @@ mod tests {
         ] {
             for lost in shown {
                 let rest = &hash[..hash.len() - lost];
-                assert!(violation(rest).is_some(), "{rest}");
+                assert!(format_violation(rest).is_some(), "{rest}");
             }
         }
     }
@@ -223,7 +223,7 @@ mod tests {
                     &format!("$pbkdf2-sha256$i=600000,l={bytes}$c2FsdA"),
                 ] {
                     let hash = format!("{start}${end}");
-                    assert_eq!(violation(&hash), None, "{hash}");
+                    assert_eq!(format_violation(&hash), None, "{hash}");
                 }
             }
         }
@@ -244,7 +244,7 @@ mod tests {
             "$ummer$2026$in.the.mountains!",
             "$P$assword",
         ] {
-            assert_eq!(violation(password), Some(NOT_A_HASH), "{password}");
+            assert_eq!(format_violation(password), Some(NOT_A_HASH_MESSAGE), "{password}");
         }
     }
 }

@@ -6,9 +6,9 @@ use self::SuffixRule::{Crypt, Is};
 
 /// What follows the prefix of a hash format.
 pub(super) enum SuffixRule {
-    /// Whatever the modular crypt format allows may follow.
+    /// The rest of the hash must be valid in the modular crypt format.
     Crypt,
-    /// Exactly this regular expression must follow.
+    /// The rest of the hash must match this regular expression.
     Is(&'static str),
 }
 
@@ -16,8 +16,8 @@ pub(super) enum SuffixRule {
 pub(super) const SCHEME_LABELS: &str =
     r"(?i:\{(?:bcrypt|argon2(?:id?)?|ldap|(?:blf-|md5-|sha256-|sha512-)?crypt)(?:@SpringSecurity_v5_8)?\})";
 
-/// Each format has a name for reports, a prefix, and a pattern for the rest. See [`expand_pattern`]
-/// for the abbreviations.
+/// Each format has a name for reports, a prefix, and a pattern for the rest. See
+/// [`expand_regex_abbreviations`] for the abbreviations.
 #[rustfmt::skip]
 pub(super) const HASH_FORMATS: &[(&str, &str, SuffixRule)] = &[
     // PHC strings and the schemes of crypt(3).
@@ -95,8 +95,8 @@ pub(super) const HASH_FORMATS: &[(&str, &str, SuffixRule)] = &[
     ("firebase-scrypt", r"\$firebase-scrypt\$", Crypt),
 ];
 
-/// Replaces the abbreviations in a pattern.
-pub(super) fn expand_pattern(pattern: &str) -> String {
+/// Expands the abbreviations in a pattern, such as `<B>` for a Base64 digit.
+pub(super) fn expand_regex_abbreviations(pattern: &str) -> String {
     [
         // In a hash that an import assembled from separate fields: the parameters, the salt, and
         // the first digit of the digest.

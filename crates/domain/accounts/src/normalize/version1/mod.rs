@@ -24,7 +24,7 @@ use super::{email, text};
 
 const VERSION: u32 = 1;
 
-/// The canonical form of a stored identifier under today's rules.
+/// The canonical form of a stored identifier under the current normalisation rules.
 pub(super) fn current_form(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
     let old = &stored.canonical;
     let region = &config.default_phone_region;
@@ -40,7 +40,7 @@ pub(super) fn current_form(stored: &Identifier, config: &RealmConfig) -> Canonic
     super::canonicalize(old.kind, text, &old.issuer, config).unwrap_or_else(|_| old.clone())
 }
 
-/// The canonical form that the old rules gave to this spelling, if any.
+/// The canonical form of this spelling under version 1 of the rules. `None` if they reject it.
 pub(super) fn canonicalize(
     kind: IdentifierKind,
     value: &str,
@@ -61,14 +61,14 @@ pub(super) fn canonicalize(
     })
 }
 
-/// Whether the realm may have identifiers that the old rules stored.
+/// Whether the realm may contain identifiers that were normalised by version 1 of the rules.
 fn may_have_old_forms(realm: &Realm) -> bool {
     realm.oldest_normalizer <= VERSION
 }
 
-/// The canonical form that version 1 gave to the typed spelling, if it differs from the current
-/// form and the realm may have stored it. With this form, owners who type the same as before find
-/// the same account, even if another account has the same identifier under today's rules.
+/// The version 1 canonical form of the typed spelling, if it differs from the current form and the
+/// realm may have stored it. An owner who keeps typing the same spelling thus finds the same
+/// account, even if the current rules map that spelling to another account's identifier.
 pub(crate) fn legacy_form_as_typed(
     value: &str,
     today: &CanonicalIdentifier,
@@ -94,7 +94,7 @@ pub(crate) fn other_legacy_forms(today: &CanonicalIdentifier, realm: &Realm) -> 
     }
     let region = &realm.config.default_phone_region;
     let mut texts: Vec<String> = match today.kind {
-        IdentifierKind::Phone => super::phone::spellings(&today.text, region)
+        IdentifierKind::Phone => super::phone::common_spellings(&today.text, region)
             .iter()
             .filter_map(|spelling| phone::canonicalize(spelling, region))
             .collect(),
@@ -231,7 +231,7 @@ fn localize_digits(text: &str, zero: char) -> String {
 }
 
 fn email_address(value: &str, case_insensitive: bool) -> Option<String> {
-    const LOCAL_BYTES_MAX: usize = 64;
+    const LOCAL_PART_BYTES_MAX: usize = 64;
     const ADDRESS_BYTES_MAX: usize = 254;
     let (local, domain) = value.rsplit_once('@')?;
     // Lower-casing can undo NFC, and NFC can undo lower-casing, so NFC is applied before and after.
@@ -244,7 +244,7 @@ fn email_address(value: &str, case_insensitive: bool) -> Option<String> {
         true => c.is_ascii_alphanumeric() || ".!#$%&'*+-/=?^_`{|}~".contains(c),
         false => c.is_alphanumeric() || is_combining_mark(c),
     };
-    let is_atom = (1..=LOCAL_BYTES_MAX).contains(&local.len())
+    let is_atom = (1..=LOCAL_PART_BYTES_MAX).contains(&local.len())
         && !(local.starts_with('.') || local.ends_with('.') || local.contains(".."))
         && local.chars().all(allowed);
     let address = format!("{local}@{}", email::domain_name(domain).ok()?);
@@ -254,8 +254,8 @@ fn email_address(value: &str, case_insensitive: bool) -> Option<String> {
 fn username(value: &str) -> Option<String> {
     const CHARS_MAX: usize = 64;
     let enforce = |value: String| Some(UsernameCaseMapped::enforce(value).ok()?.into_owned());
-    // The profile may change its own result (RFC 8264, 7), so it is applied twice. A name that
-    // changes even then is not accepted.
+    // The PRECIS profile is not idempotent (RFC 8264, 7), so it is applied twice. A name that is
+    // still not stable is rejected.
     let name = enforce(enforce(value.to_owned())?)?;
     let is_name = enforce(name.clone())? == name
         && name.chars().count() <= CHARS_MAX

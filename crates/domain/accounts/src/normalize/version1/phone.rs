@@ -18,9 +18,9 @@ pub(super) fn canonicalize(value: &str, default_region: &str) -> Option<String> 
         true => None,
         false => Some(default_region.parse().ok()?),
     };
-    let number = phonenumber::parse_with(database(), region, &digits).ok()?;
-    let text = number.format_with(database()).mode(Mode::E164).to_string();
-    (text.len() <= DIGITS_MAX + 1 && has_known_form(&number)).then_some(text)
+    let number = phonenumber::parse_with(phone_metadata(), region, &digits).ok()?;
+    let text = number.format_with(phone_metadata()).mode(Mode::E164).to_string();
+    (text.len() <= DIGITS_MAX + 1 && has_known_length_and_prefix(&number)).then_some(text)
 }
 
 /// Removes separators from a number, and converts its digits to ASCII.
@@ -47,10 +47,10 @@ fn ascii_digit(c: char) -> Option<char> {
 
 /// Whether some region with this country code has numbers of this length and prefix, assigned or
 /// not.
-fn has_known_form(number: &phonenumber::PhoneNumber) -> bool {
+fn has_known_length_and_prefix(number: &phonenumber::PhoneNumber) -> bool {
     let national = number.national().to_string();
     let length = national.len() as u16;
-    let regions = database().by_code(&number.country().code()).unwrap_or_default();
+    let regions = phone_metadata().by_code(&number.country().code()).unwrap_or_default();
     regions
         .iter()
         .map(|region| region.descriptors())
@@ -67,19 +67,19 @@ fn has_known_form(number: &phonenumber::PhoneNumber) -> bool {
 /// The library's built-in phone number metadata, with a larger cache of compiled regular
 /// expressions. By default the library caches a hundred. If numbers of a dozen countries alternate,
 /// each number then compiles its country's expressions again, which takes 2 ms instead of 5 µs.
-fn database() -> &'static Database {
-    static ENLARGED_DATABASE: LazyLock<&Database> = LazyLock::new(|| {
+fn phone_metadata() -> &'static Database {
+    static DATABASE_WITH_LARGER_CACHE: LazyLock<&Database> = LazyLock::new(|| {
         if let Ok(mut cache) = DATABASE.cache().lock() {
-            cache.set_capacity(REGEXES_MAX);
+            cache.set_capacity(REGEX_CACHE_CAPACITY);
         }
         &DATABASE
     });
-    &ENLARGED_DATABASE
+    &DATABASE_WITH_LARGER_CACHE
 }
 
 /// The capacity of the cache of compiled regular expressions. Each takes about 100 KiB, so the
 /// cache takes at most 50 MiB.
-const REGEXES_MAX: usize = 512;
+const REGEX_CACHE_CAPACITY: usize = 512;
 
 /// The types of phone number that a person can own. Short codes and similar numbers are not used to
 /// log in.

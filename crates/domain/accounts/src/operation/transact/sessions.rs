@@ -18,7 +18,7 @@ pub(super) struct RemovedSessions(Vec<((AccountId, String), Option<Session>)>);
 
 /// Refuses a step that would create a session without authorisation or without an expiry. Returns
 /// the session that the step writes.
-pub(super) fn authorize_write<V: View>(
+pub(super) fn authorize_session_write<V: View>(
     draft: &mut PlanDraft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
     progress: &mut StepResults,
@@ -54,9 +54,9 @@ pub(super) fn authorize_write<V: View>(
     }
     let old = draft.item(key)?;
     // Creating a session needs the right `LetIn`, because the caller chooses the key and so knows
-    // the token. So does overwriting a session with a session stamp if the collection has session
-    // rules: that resets the session's start time, which bypasses the absolute timeout and the
-    // eviction order.
+    // the token. Overwriting a session needs it too, if the request has a session stamp and the
+    // collection has session rules. Such a write resets the start time, which bypasses the absolute
+    // timeout and the eviction order.
     let has_limits = || collection_rules(draft, &key.place).session_rules != SessionRules::default();
     if old.is_none() || (stamp.is_some() && has_limits()) {
         draft.add_required_right(RequiredRight::LetIn);
@@ -78,7 +78,7 @@ pub(super) fn authorize_write<V: View>(
         progress.logins.extend(is_login.then(|| key.clone()));
         Some(new_session(draft, key, is_login))
     } else if let Some(old) = old {
-        // A counter that exists keeps its expiry.
+        // Incrementing an existing counter does not change its expiry.
         if matches!(step.action, ItemAction::Add { .. }) {
             return Ok(old.session);
         }
@@ -107,7 +107,7 @@ fn new_session<V: View>(draft: &PlanDraft<'_, V>, key: &ItemKey, is_login: bool)
     }
 }
 
-/// Returns the session with its idle timeout set as this expiry implies.
+/// Returns the session with the idle timeout that `expiry` implies.
 fn with_expiry(session: Session, expiry: Expiry) -> Session {
     let idle = match expiry {
         Expiry::Default => IdleTimeout::OfCollection,
@@ -117,7 +117,7 @@ fn with_expiry(session: Session, expiry: Expiry) -> Session {
     Session { idle, ..session }
 }
 
-/// The expiry that reads show for an item with this session and this stored expiry.
+/// The expiry that readers see: the stored `expiry`, capped by the session's absolute timeout.
 pub(super) fn effective_expiry<V: View>(
     draft: &PlanDraft<'_, V>,
     place: &ItemPlace,
@@ -163,14 +163,14 @@ pub(super) fn run_action<V: View>(
             let new = extend_session(draft, &key.place, old.clone(), time.min(draft.ctx.now));
             if (new.update_time, new.expire_time) != (old.update_time, old.expire_time) {
                 reached!("sessions.slid");
-                draft.slide_item(key, &old, new.clone());
+                draft.write_extended_session(key, &old, new.clone());
             }
             new
         }
         SessionAction::Rotate { key: new_key, value } => {
             let to = ItemKey::new(&key.account, &ItemPlace::new(&key.place.collection, new_key));
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
-            if draft.item_unless_surely_expired(&to)?.is_some() || draft.key_owner(&to.place)?.is_some() {
+            if draft.item_unless_surely_expired(&to)?.is_some() || draft.unique_key_owner(&to.place)?.is_some() {
                 return Err(refused(ItemObstacle::KeyUnavailable).into());
             }
             rotate_session_key(draft, [key, &to], old, value.as_ref())?
@@ -180,7 +180,7 @@ pub(super) fn run_action<V: View>(
     Ok(())
 }
 
-/// Extends a session that was used at this time. Times never move backwards, so slides are
+/// Extends a session that was used at `time`. Its times never move backwards, so extensions are
 /// idempotent and may be reordered.
 fn extend_session<V: View>(
     draft: &PlanDraft<'_, V>,
@@ -225,8 +225,8 @@ fn rotate_session_key<V: View>(
     Ok(new)
 }
 
-/// Ends the session with this ID. A scan has found it at `place`, when the inventory had this
-/// revision. Returns whether it was live.
+/// Ends the session `id`, and returns whether it was live. An earlier scan found the session at
+/// `place`, when the account's inventory was at `revision`.
 fn end_session<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: &AccountId,

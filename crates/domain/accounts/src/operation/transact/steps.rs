@@ -54,9 +54,9 @@ pub(super) fn run_step<V: View>(
     progress: &mut StepResults,
 ) -> OpResult<(), V> {
     let (refused, done) = (|obstacle| Refusal::Item { index, obstacle }, &mut progress.done);
-    if needs_claim(draft, step)
+    if may_claim_unique_key(draft, step)
         && draft.item_unless_surely_expired(key)?.is_none()
-        && draft.key_owner(&key.place)?.is_some()
+        && draft.unique_key_owner(&key.place)?.is_some()
     {
         reached!("items.key-unavailable");
         return Err(refused(ItemObstacle::KeyUnavailable).into());
@@ -141,7 +141,7 @@ fn clear_collection<V: View>(draft: &mut PlanDraft<'_, V>, key: &ItemKey) -> OpR
 }
 
 /// Whether a step may create an item with a unique key.
-fn needs_claim<V: View>(draft: &PlanDraft<'_, V>, step: &ItemStep) -> bool {
+fn may_claim_unique_key<V: View>(draft: &PlanDraft<'_, V>, step: &ItemStep) -> bool {
     matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
         && has_unique_keys(draft, &step.place)
 }
@@ -169,7 +169,7 @@ fn add_to_counter(
     }
 }
 
-/// Gives an item another expiry. No value is lost, so a legal hold needs no copy.
+/// Changes an item's expiry. The value is unchanged, so no copy is kept for a legal hold.
 fn set_expiry<V: View>(
     draft: &mut PlanDraft<'_, V>,
     key: &ItemKey,
@@ -293,10 +293,10 @@ pub(super) fn check_limits<V: View>(
     let Some(rules) = draft.ctx.realm.config.collections.get(name) else {
         return Ok(());
     };
-    let (before, after) = draft.item_counts(&key.account, name);
+    let (before, after) = draft.item_counts_before_and_after(&key.account, name);
     // While the log clock may be ahead, the removal of expired sessions is delayed. That must not
     // block new sessions, so the limit is doubled meanwhile.
-    let room = 1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_cleanup_late(&key.account));
+    let room = 1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_cleanup_delayed_by_clock(&key.account));
     if let ItemAction::Put {
         value,
         restored: Some(_),
