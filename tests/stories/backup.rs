@@ -23,7 +23,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_client::CallOptions;
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options, binary};
@@ -140,7 +140,7 @@ async fn member(cluster: &Cluster) {
     let create = api::create("member", "member@example.com", &api::request_id());
     client.create_account(create, &options).await.unwrap();
     let password = v1::PasswordHash {
-        hash: invented_hash("password"),
+        hash: fake_password_hash("password"),
     };
     let add = v1::AddCredentialRequest {
         name: api::account_name("member"),
@@ -208,7 +208,7 @@ async fn a_backup_becomes_a_new_cluster_with_the_same_state() {
     );
     assert_eq!(export(&new).await, export(&cluster).await);
     let hashes = api::password_hashes(&new.client(), "member@example.com").await;
-    assert_eq!(hashes, [invented_hash("password")]);
+    assert_eq!(hashes, [fake_password_hash("password")]);
     load::verify(&new, 1, &counters).await;
     let index = quiet["backup"]["shards"][0]["log_index"].as_u64().unwrap();
     assert!(new.shard(1).await.unwrap().applied_index > index);

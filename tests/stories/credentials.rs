@@ -1,7 +1,7 @@
 //! A secret is planted in a cluster that logs as much as it can. It comes back in the login record
 //! and appears nowhere else.
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_client::{CallOptions, v1};
 use holdfast_tests::api::{self, http_get};
 use holdfast_tests::cli::{self, CommandOutput};
@@ -25,7 +25,7 @@ fn assert_clean(what: &str, text: &str) {
 }
 
 fn values() -> [Value; 3] {
-    let hash = invented_hash(SECRET);
+    let hash = fake_password_hash(SECRET);
     [
         Value::PasswordHash(v1::PasswordHash { hash: hash.clone() }),
         Value::Totp(v1::Totp {
@@ -159,7 +159,7 @@ async fn credentials_are_managed_on_the_command_line() {
     let created = cli::run(&cluster, &["account", "create", "--id", "ann"]).await;
     assert_eq!(created.code, Some(0), "{}", created.stderr);
     let file = cluster.path().join("hash");
-    std::fs::write(&file, invented_hash("password") + "\n").unwrap();
+    std::fs::write(&file, fake_password_hash("password") + "\n").unwrap();
     let add = [
         "credential",
         "add",

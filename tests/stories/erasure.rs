@@ -8,7 +8,7 @@ mod root_keys;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use holdfast_storage_rocksdb::search::texts_in;
+use holdfast_storage_rocksdb::search::find_texts_in_files;
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, Options};
 use serde_json::Value;
@@ -73,7 +73,7 @@ async fn started((mut new, output): (Cluster, CommandOutput)) -> Cluster {
 /// What the texts are that a node's files have.
 fn found<'p>(planted: &'p Planted, cluster: &Cluster, node: u64) -> Vec<(&'p str, PathBuf)> {
     let texts: Vec<&str> = planted.texts.iter().map(|(_, text)| text.as_str()).collect();
-    let files = texts_in(&cluster.data_dir(node), &texts).unwrap();
+    let files = find_texts_in_files(&cluster.data_dir(node), &texts).unwrap();
     let all = planted.texts.iter();
     all.filter_map(|(what, text)| Some((*what, files.get(text)?[0].clone())))
         .collect()

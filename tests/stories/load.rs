@@ -7,7 +7,7 @@ use std::io::Write;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use holdfast_storage_rocksdb::search::texts_in;
+use holdfast_storage_rocksdb::search::find_texts_in_files;
 use holdfast_tests::cluster::{Cluster, Options, ROOT_KEY};
 use holdfast_tests::{api, cli};
 
@@ -53,7 +53,7 @@ async fn a_killed_load_never_serves_and_resumes_only_with_the_same_input_and_key
     let mut cluster = Cluster::lay_out(Options::one_node());
     let given = kill_a_load(&cluster).await;
     assert!(cluster.expect_refusal(1).1.contains("was not completed"));
-    let found = texts_in(&cluster.data_dir(1), &[HASH, "u1@example.org"]).unwrap();
+    let found = find_texts_in_files(&cluster.data_dir(1), &[HASH, "u1@example.org"]).unwrap();
     assert!(found.values().all(Vec::is_empty), "{found:?}");
 
     let resume = format!("{FROM_STREAM} < users");
@@ -74,7 +74,7 @@ async fn a_killed_load_never_serves_and_resumes_only_with_the_same_input_and_key
         0
     );
     assert!(
-        texts_in(&cluster.data_dir(1), &[HASH])
+        find_texts_in_files(&cluster.data_dir(1), &[HASH])
             .unwrap()
             .values()
             .all(Vec::is_empty)

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_tests::api;
 use holdfast_tests::cluster::Cluster;
 use serde_json::{Value, json};
@@ -80,7 +80,7 @@ impl Described {
 
     /// Adds, replaces and reads a credential of each kind.
     async fn use_credentials(&self) {
-        let hash = |word: &str| json!({ "hash": invented_hash(word) });
+        let hash = |word: &str| json!({ "hash": fake_password_hash(word) });
         for credential in [
             json!({ "passwordHash": hash("password") }),
             json!({ "passkey": { "rawId": "c3Rvcnk=", "publicKey": "pQECAyY=", "signCount": 7 } }),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::load::{self, Load};
 use holdfast_tests::{api, cli, pause};
-use holdfast_types::REBUILD_STEP;
+use holdfast_types::REBUILD_ID_INCREMENT;
 use holdfast_wire::v1;
 
 /// The zones of the nodes 1 to 5.
@@ -200,8 +200,8 @@ async fn nodes_with_empty_disks_return_while_a_majority_answers() {
             cluster.spawn(node);
         }
         let back = [
-            vec![1, 2, 3 + round * REBUILD_STEP],
-            vec![4 + round * REBUILD_STEP],
+            vec![1, 2, 3 + round * REBUILD_ID_INCREMENT],
+            vec![4 + round * REBUILD_ID_INCREMENT],
         ];
         eventually("both are back", async || members(&cluster).await == back).await;
     }
@@ -246,7 +246,7 @@ async fn nodes_with_empty_disks_return_while_a_majority_answers() {
     fs::rename(&kept, cluster.data_dir(2)).unwrap();
     [2, 3].into_iter().for_each(|node| cluster.spawn(node));
     eventually("node 3 is back", async || {
-        members(&cluster).await[0] == [1, 2, 3 + 3 * REBUILD_STEP]
+        members(&cluster).await[0] == [1, 2, 3 + 3 * REBUILD_ID_INCREMENT]
     })
     .await;
     load::verify_everywhere(&cluster, &counters).await;

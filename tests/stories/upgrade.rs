@@ -108,7 +108,7 @@ const CLOCK_LEVEL: u32 = 5;
 async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), String> {
     let value = match level {
         2 => v1::credential::Value::PasswordHash(v1::PasswordHash {
-            hash: holdfast_accounts::testing::invented_hash("password"),
+            hash: holdfast_accounts::testing::fake_password_hash("password"),
         }),
         3 => v1::credential::Value::Passkey(v1::Passkey {
             raw_id: b"after the upgrade".to_vec().into(),

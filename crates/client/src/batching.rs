@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use self::exchange::{BatchRouter, QueuedCall};
-use self::lane::{InFlightGuard, Lane, IN_FLIGHT_SLOT_TIMEOUT};
+use self::lane::{IN_FLIGHT_SLOT_TIMEOUT, InFlightGuard, Lane};
 use crate::call::{FailedAttempt, no_response_status};
 use crate::client::Client;
 use crate::endpoints::Endpoints;

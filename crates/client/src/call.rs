@@ -131,7 +131,8 @@ impl Call<'_> {
 
             let error = status_to_error(self.endpoints, &status, &address);
             self.record_node_health(near, &error, &address);
-            let hint = metadata_text(status.metadata(), LEADER_HINT_KEY).or_else(|| self.leader_hint_in(&error));
+            let hint =
+                metadata_text(status.metadata(), LEADER_HINT_KEY).or_else(|| self.leader_hint_in(&error));
             let news = record_failure(self.endpoints, &error, hint, &address);
             let progress = Progress {
                 attempts,
@@ -148,7 +149,8 @@ impl Call<'_> {
                 continue;
             }
             if let Step::Retry { wait, elsewhere } =
-                self.retry_policy().step(&error, progress, backoff::random_fraction())
+                self.retry_policy()
+                    .step(&error, progress, backoff::random_fraction())
             {
                 moves += u32::from(elsewhere);
                 // Skip the backoff if the error named a new leader, because that node has not been

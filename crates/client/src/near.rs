@@ -248,7 +248,9 @@ impl NearbyNodes {
         let slow = state.exclude_slow_nodes(now, self.spreads);
         let changes = self.changes.swap(0, Ordering::Relaxed);
         if let Some(Node { load, .. }) = leader.and_then(|leader| state.node(leader)) {
-            load.lead = load.lead.saturating_add(changes.saturating_mul(LEADER_WRITE_COST_IN_READS));
+            load.lead = load
+                .lead
+                .saturating_add(changes.saturating_mul(LEADER_WRITE_COST_IN_READS));
         }
         let shunned = leader.filter(|_| avoids_leader);
         let rank = |node: &Node| {
@@ -311,7 +313,11 @@ impl BalancerState {
     fn exclude_slow_nodes(&mut self, now: Instant, spreads: bool) -> Duration {
         let fastest = self.nodes.iter().filter_map(|node| node.health.latency()).min();
         let slow = fastest.unwrap_or_default() * SLOW_NODE_FACTOR + SLOW_NODE_MARGIN;
-        let latency_max = if spreads { slow + BALANCED_READS_SLOW_MARGIN } else { slow };
+        let latency_max = if spreads {
+            slow + BALANCED_READS_SLOW_MARGIN
+        } else {
+            slow
+        };
         for health in self.nodes.iter_mut().map(|node| &mut node.health) {
             health.rests_until.take_if(|until| *until <= now);
             let is_silent = health.unanswered_time(now) > slow + UNRESPONSIVE_MARGIN;
@@ -454,7 +460,11 @@ mod tests {
     async fn changes_count_as_work_of_the_leader_if_reads_are_spread() {
         for changes in [0, 1, 2] {
             let [leader, second, third] = reads_per_node(&nearby_in("a", true), 1_000, changes);
-            let work = [leader + 1_000 * changes * LEADER_WRITE_COST_IN_READS, second, third];
+            let work = [
+                leader + 1_000 * changes * LEADER_WRITE_COST_IN_READS,
+                second,
+                third,
+            ];
             assert!(work.iter().all(|one| one.abs_diff(third) <= 60), "{work:?}");
         }
         let [leader, second, third] = reads_per_node(&nearby_in("a", false), 1_000, 2);

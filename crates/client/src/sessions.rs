@@ -386,7 +386,11 @@ impl Sessions {
     }
 
     fn session_resource_name(&self, token: &str) -> String {
-        format!("{}/items/{}", self.collection_resource_name("-"), session_key(token))
+        format!(
+            "{}/items/{}",
+            self.collection_resource_name("-"),
+            session_key(token)
+        )
     }
 
     fn not_session_collection_error(&self) -> ClientError {

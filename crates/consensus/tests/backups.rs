@@ -295,7 +295,7 @@ async fn archived_entries_lead_to_the_state_of_any_moment() {
 
 /// A command with a row that was evaluated on the state with this digest.
 fn sequenced(base: [u8; 16], time: Millis) -> Body {
-    let stamp = Stamp::first_of(time);
+    let stamp = Stamp::earliest_in_first_era(time);
     let value = envelope::encode(0, stamp, b"value");
     let mut rows = BytesMut::new();
     add_row(&mut rows, Family::Account, b"sequenced", Some(&value));

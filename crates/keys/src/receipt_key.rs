@@ -26,7 +26,7 @@ impl ReceiptKey {
     }
 
     /// Extracts the cluster ID from the name in a public verifier key.
-    pub fn cluster_of(verifier_key: &str) -> Option<&str> {
+    pub fn cluster_id_of_verifier_key(verifier_key: &str) -> Option<&str> {
         Some(verifier_key.strip_prefix(NAME_PREFIX)?.split_once('+')?.0)
     }
 

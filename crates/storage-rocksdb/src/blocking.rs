@@ -222,7 +222,9 @@ impl ReaderPool {
             .read_nanos
             .load(Ordering::Relaxed)
             .div_ceil(as_nanos_u64(READ_CPU_TIME));
-        usize::try_from(per_core).map_or(READS_IN_FLIGHT_MAX, |per_core| per_core.max(1).saturating_mul(self.cores))
+        usize::try_from(per_core).map_or(READS_IN_FLIGHT_MAX, |per_core| {
+            per_core.max(1).saturating_mul(self.cores)
+        })
     }
 
     fn reads_per_thread(&self) -> usize {

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use crate::ballast::Ballast;
 use crate::blocking::ReaderPool;
 use crate::failure_state::FailureState;
-use crate::families::{Handle, DbWithFamilies};
+use crate::families::{DbWithFamilies, Handle};
 use crate::kept::KeptDirectories;
 use crate::layout::Layout;
 use crate::open_tables::OpenTables;

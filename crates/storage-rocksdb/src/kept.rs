@@ -158,7 +158,11 @@ fn set_modified_time(mark: &Path, now: SystemTime) -> io::Result<()> {
     File::options().write(true).open(mark)?.set_modified(now)
 }
 
-fn open_kept_view(core: &Arc<SharedDatabase>, opened: &mut OpenViews, name: &str) -> io::Result<Option<Box<dyn View>>> {
+fn open_kept_view(
+    core: &Arc<SharedDatabase>,
+    opened: &mut OpenViews,
+    name: &str,
+) -> io::Result<Option<Box<dyn View>>> {
     let directory = core.kept.root.join(name);
     match set_modified_time(&directory.join(MARKER_FILE), SystemTime::now()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -27,7 +27,7 @@ const KEY_LEN_MAX: usize = 4096;
 
 /// Maps each of `texts` that occurs below `directory` to the files that contain it. The directory
 /// may be in use: a file that disappears during the search is skipped.
-pub fn texts_in(directory: &Path, texts: &[&str]) -> io::Result<BTreeMap<String, Vec<PathBuf>>> {
+pub fn find_texts_in_files(directory: &Path, texts: &[&str]) -> io::Result<BTreeMap<String, Vec<PathBuf>>> {
     let forms_of = |text: &&str| [(*text).to_owned(), hex::encode_upper(text), hex::encode(text)];
     let searcher = AhoCorasick::new(texts.iter().flat_map(forms_of)).map_err(io::Error::other)?;
     let mut found: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
@@ -193,6 +193,9 @@ mod tests {
         }
         let texts = [&hidden.map(|(text, _)| text)[..], &["turing"]].concat();
         let expected = hidden.map(|(text, file)| (text.to_owned(), vec![path(file)]));
-        assert_eq!(texts_in(directory.path(), &texts).unwrap(), expected.into());
+        assert_eq!(
+            find_texts_in_files(directory.path(), &texts).unwrap(),
+            expected.into()
+        );
     }
 }

@@ -111,7 +111,8 @@ impl QuarantinedData {
     /// The node ID most recently passed to [`begin`](Self::begin), or `None` if no data was ever
     /// set aside here. If a crash interrupted `begin`, this call completes the move.
     pub fn new_id(&self) -> Result<Option<String>, EngineError> {
-        let read = |name: &str| read_line(&self.root.join(name)).map_err(|error| self.to_engine_error(&error));
+        let read =
+            |name: &str| read_line(&self.root.join(name)).map_err(|error| self.to_engine_error(&error));
         // An incomplete pending ID file is ignored: it stems from a crash before anything was
         // moved.
         if read(PENDING_ID_FILE)?.is_some() {

@@ -107,7 +107,7 @@ pub enum Op {
 /// indexes, which contain personal data.
 impl fmt::Debug for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |family: &Family, key: &Bytes| match RowKind::hides_keys_of(*family) {
+        let shown = |family: &Family, key: &Bytes| match RowKind::has_sensitive_keys(*family) {
             true => format!("{} bytes", key.len()),
             false => format!("{key:?}"),
         };

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::engine::{Direction, EngineError, NonBlockingRead, ReadFootprint, Row, View};
 
 /// Number of computations whose rows are fetched in one batch. Each row may be up to 1 MiB.
-pub const FETCH_BATCH: usize = 32;
+pub const READINGS_PER_FETCH: usize = 32;
 
 /// The initial capacity of a computation's list of rows. Most computations read no more rows than
 /// this.
@@ -162,7 +162,7 @@ impl<T> Reading<T> {
 
     /// Whether a read request found all its rows in the row cache, which shows that they were used
     /// recently.
-    pub fn had_cached_rows(&self) -> bool {
+    pub fn found_all_rows_in_cache(&self) -> bool {
         !self.is_cold && !self.rows.iter().any(|read| read.was_uncached)
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, Options, binary};
 use holdfast_tests::eventually;
@@ -105,7 +105,7 @@ impl Site {
         let mut cluster = self.lay_out(folder);
         start(&mut cluster).await;
         for hash in ["AAAA", "BBBB"] {
-            fs::write(self.path().join(hash), invented_hash(hash)).unwrap();
+            fs::write(self.path().join(hash), fake_password_hash(hash)).unwrap();
         }
         for id in accounts {
             self.ok(

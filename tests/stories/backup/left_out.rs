@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_client::CallOptions;
 use holdfast_tests::api;
 use holdfast_tests::cli::{self, CommandOutput};
@@ -55,7 +55,7 @@ impl Old {
         let request = json!({
             "name": api::account_name(account),
             "credentialId": id,
-            "credential": { "passwordHash": { "hash": invented_hash(actor) } },
+            "credential": { "passwordHash": { "hash": fake_password_hash(actor) } },
             "requestId": api::request_id(),
             "context": { "actor": actor },
         });
@@ -289,10 +289,10 @@ async fn later_changes_of_credentials_are_named_and_can_be_repeated() {
     let mut passwords = Vec::new();
     for id in ["ann", "bob", "cem", "dan", "eve"] {
         old.run(&[&format!("account create --id {id}")]).await;
-        passwords.push(old.add(id, "password-hash", &invented_hash("AAAA")).await);
+        passwords.push(old.add(id, "password-hash", &fake_password_hash("AAAA")).await);
     }
     let app = old.add("cem", "totp", TOTP).await;
-    let hashes = ["BBBB", "CCCC"].map(invented_hash).join("\n");
+    let hashes = ["BBBB", "CCCC"].map(fake_password_hash).join("\n");
     let codes = old.add("dan", "recovery-codes", &hashes).await;
     let moment = format!(" --to-index {}", old.moment().await);
 
@@ -450,7 +450,7 @@ async fn recover_names_what_only_the_archive_has() {
 async fn an_account_that_waits_for_its_purge_comes_back_restricted() {
     let mut old = Old::start().await;
     old.run(&["account create --id ann"]).await;
-    let password = old.add("ann", "password-hash", &invented_hash("AAAA")).await;
+    let password = old.add("ann", "password-hash", &fake_password_hash("AAAA")).await;
     let moment = format!(" --to-index {}", old.moment().await);
     let revoke = format!("credential revoke ann {password}");
     old.run(&["account restrict ann fraud", &revoke, "account delete ann"])
@@ -471,7 +471,9 @@ async fn an_account_that_waits_for_its_purge_comes_back_restricted() {
 async fn a_spared_revocation_hides_no_used_code() {
     let old = Old::start().await;
     old.run(&["account create --id dan"]).await;
-    let codes = old.add("dan", "recovery-codes", &invented_hash("BBBB")).await;
+    let codes = old
+        .add("dan", "recovery-codes", &fake_password_hash("BBBB"))
+        .await;
     let moment = old.moment().await;
     let used = json!({ "credentialId": codes, "index": 0 });
     old.log_in("dan", "recovery_code", used).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_client::{CallOptions, Sessions, v1};
 use holdfast_tests::api;
 use holdfast_tests::cluster::Cluster;
@@ -45,7 +45,7 @@ async fn log_in(cluster: &Cluster, id: &str) -> String {
 
 async fn new_hash(cluster: &Cluster, id: &str, same_password: bool) {
     let old = record(cluster, id).await.credentials.remove(0);
-    let hash = invented_hash(&format!("next{}", old.etag));
+    let hash = fake_password_hash(&format!("next{}", old.etag));
     let request = v1::ReplaceCredentialRequest {
         name: api::account_name(id),
         credential_id: old.credential_id,
@@ -223,7 +223,7 @@ async fn new_code(cluster: &Cluster, purpose: v1::CodePurpose) -> v1::RedeemVeri
         purpose: purpose.into(),
         ..Default::default()
     };
-    let (client, hash) = (cluster.client(), invented_hash("reset"));
+    let (client, hash) = (cluster.client(), fake_password_hash("reset"));
     let created = client
         .create_verification_code(request, &CallOptions::default())
         .await;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_client::{CallOptions, Client};
 use holdfast_tests::api;
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options};
@@ -52,7 +52,7 @@ pub(super) fn request(id: &str, mut fields: Value) -> Value {
 }
 
 fn password(salt: &str) -> Value {
-    json!({ "passwordHash": { "hash": invented_hash(salt) } })
+    json!({ "passwordHash": { "hash": fake_password_hash(salt) } })
 }
 
 /// Returns the ID of each account's password.

@@ -1,7 +1,7 @@
 //! A person with a different random text in every place that takes one.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_tests::api;
 use holdfast_tests::cluster::Cluster;
 use serde_json::{Value, json};
@@ -138,9 +138,9 @@ impl Planted {
             "rawId": self.bytes("sealed id of a passkey"), "publicKey": self.bytes("sealed public key"),
             "userHandle": self.bytes("sealed user handle"),
         });
-        let code = json!({ "hash": invented_hash(&self.text("sealed recovery code")) });
+        let code = json!({ "hash": fake_password_hash(&self.text("sealed recovery code")) });
         for credential in [
-            json!({ "passwordHash": { "hash": invented_hash(&self.text("sealed password hash")) } }),
+            json!({ "passwordHash": { "hash": fake_password_hash(&self.text("sealed password hash")) } }),
             json!({ "totp": { "secret": self.bytes("sealed authenticator secret") } }),
             json!({ "recoveryCodes": { "codes": [code] } }),
             json!({ "passkey": passkey, "displayName": self.text("sealed name of a passkey") }),

@@ -166,7 +166,7 @@ impl Walk {
         let address = format!("account identifiers {id} --add email=user{id}@example.org");
         site.holdfast(&address, 0, "").await;
         if side == "account" {
-            site.write("hash", &holdfast_accounts::testing::invented_hash("new"));
+            site.write("hash", &holdfast_accounts::testing::fake_password_hash("new"));
             let password = format!("credential add {id} --kind password-hash --from hash");
             site.holdfast(&password, 0, "").await;
         }

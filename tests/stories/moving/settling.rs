@@ -82,7 +82,7 @@ async fn settling_takes_one_side_and_keeps_the_bans_and_withdrawals_of_both() {
     ];
     change(&site, &changes).await;
     site.expect("settle 3 --keep account", 4, "no identifier").await;
-    site.write("hash", &holdfast_accounts::testing::invented_hash("new"));
+    site.write("hash", &holdfast_accounts::testing::fake_password_hash("new"));
     let changes = [
         "account identifiers 3 --add email=new@example.org",
         "credential add 4 --kind password-hash --from hash",
@@ -116,7 +116,7 @@ async fn assert_settled(site: &Site, hash: &str) {
     assert_eq!(site.sql("SELECT count(*) FROM factors"), "2");
     assert_eq!(
         site.sql("SELECT password_hash FROM users WHERE id = 4"),
-        holdfast_accounts::testing::invented_hash("new")
+        holdfast_accounts::testing::fake_password_hash("new")
     );
     for id in [3, 4] {
         let last =

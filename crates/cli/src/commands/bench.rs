@@ -5,7 +5,7 @@
 
 use clap::Args;
 use holdfast_bench::{Class, Holdfast, Measurement, Options, Prepared, Progress, Stage};
-use holdfast_types::{counted, one_or_many};
+use holdfast_types::{counted, singular_or_plural};
 use indicatif::ProgressBar;
 
 use crate::terminal::args::Global;
@@ -78,7 +78,7 @@ fn print_preparation_result(format: Format, prepared: Prepared) -> Result<(), Fa
         format!(
             "{} {} ready after {:.1} s ({:.0}/s)",
             thousands(prepared.prepared),
-            one_or_many(prepared.prepared, "account is", "accounts are"),
+            singular_or_plural(prepared.prepared, "account is", "accounts are"),
             prepared.seconds,
             prepared.prepared as f64 / prepared.seconds
         )
@@ -128,7 +128,7 @@ impl BenchProgressBar {
             errors => format!(
                 ", {} {}",
                 thousands(errors),
-                one_or_many(errors, "error", "errors")
+                singular_or_plural(errors, "error", "errors")
             ),
         };
         self.0

@@ -20,7 +20,7 @@ use holdfast_formats::files::{self, beside};
 use holdfast_formats::json::state;
 use holdfast_formats::table::Column;
 use holdfast_formats::write::{Columns, DEFAULT_COLUMNS, Encoder};
-use holdfast_types::one_or_many;
+use holdfast_types::singular_or_plural;
 use prost_types::FieldMask;
 use serde_json::{Value, json};
 
@@ -191,7 +191,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         format!(
             "{} {} in {}, position in {}",
             thousands(exported.accounts),
-            one_or_many(exported.accounts, "account", "accounts"),
+            singular_or_plural(exported.accounts, "account", "accounts"),
             path.display(),
             position_file_path(path).display()
         )
@@ -307,7 +307,9 @@ impl ExportJob<'_> {
 
     /// Writes to a stream, such as a pipe. The export's change log position goes to standard error.
     async fn export_to_stream(&self, writer: ThreadedWriter, name: &Path) -> Result<(), Failure> {
-        let exported = self.write_accounts(self.open_export_stream().await?, writer, name).await?;
+        let exported = self
+            .write_accounts(self.open_export_stream().await?, writer, name)
+            .await?;
         note!("{}", json!({ "position": exported.position }));
         exported.require_no_omitted_values()
     }

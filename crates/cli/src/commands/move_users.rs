@@ -169,7 +169,9 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
         MoveStep::Verify { repair } => {
             let verified =
                 with_progress(global, async |progress| moving.verify(*repair, progress).await).await?;
-            output::result(format, &json!(verified), || show::verification_report_text(&verified))?;
+            output::result(format, &json!(verified), || {
+                show::verification_report_text(&verified)
+            })?;
             require_no_problems(verified.open_problems == 0)
         }
         MoveStep::Switch { accept } => show::print_cutover(format, "Holdfast", moving.switch(accept).await?),

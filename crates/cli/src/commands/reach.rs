@@ -95,7 +95,10 @@ impl SessionOwner<'_> {
         };
         lines.push(CODES_STILL_VALID_NOTE.to_owned());
         lines.push(SESSION_STAMP_NOTE.to_owned());
-        (json!(reach.map(|reach| self.collections_json(&reach))), lines.join("\n"))
+        (
+            json!(reach.map(|reach| self.collections_json(&reach))),
+            lines.join("\n"),
+        )
     }
 }
 

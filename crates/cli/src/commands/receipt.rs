@@ -127,7 +127,7 @@ fn verify_with_any_key(receipt: &[u8], keys: &str) -> Result<String, NoteError> 
 /// 0.3.0, a restored cluster kept signing with the original cluster's key.
 fn warn_if_cluster_mismatch(text: &str, key: &str) {
     let issuer = text.lines().find_map(|line| line.strip_prefix("cluster: "));
-    if let Some((issuer, maker)) = issuer.zip(ReceiptKey::cluster_of(key))
+    if let Some((issuer, maker)) = issuer.zip(ReceiptKey::cluster_id_of_verifier_key(key))
         && issuer != maker
     {
         note!(

@@ -78,7 +78,10 @@ pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
         memory_bytes: (undo.memory_mib as usize) << 20,
         now: SystemClock.now(),
     };
-    let (writer, backups) = (undo.writing.build_writer(global, "undo")?, undo.sources.open(global)?);
+    let (writer, backups) = (
+        undo.writing.build_writer(global, "undo")?,
+        undo.sources.open(global)?,
+    );
     let waiting = undo
         .writing
         .progress_bar(global, None, "{spinner} reading the backups  {elapsed} elapsed");

@@ -18,7 +18,7 @@ use prost_types::Timestamp;
 use tokio::signal::unix::SignalKind;
 
 use crate::commands::export::position_file_path;
-use crate::terminal::args::{AuditArgs, Global, parse_field_name, not_empty, parse_time_or_age};
+use crate::terminal::args::{AuditArgs, Global, not_empty, parse_field_name, parse_time_or_age};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals;
 

@@ -17,7 +17,10 @@ pub(super) fn default_budget_mib() -> u64 {
 
 /// A warning if this budget is too small for a node, or exceeds the available memory.
 pub(super) fn budget_warning(budget_mib: u64) -> Option<String> {
-    budget_warning_for(budget_mib, usable_memory_bytes(|path| fs::read_to_string(path).ok()))
+    budget_warning_for(
+        budget_mib,
+        usable_memory_bytes(|path| fs::read_to_string(path).ok()),
+    )
 }
 
 fn budget_warning_for(budget_mib: u64, memory_bytes: Option<u64>) -> Option<String> {

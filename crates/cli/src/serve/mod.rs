@@ -191,7 +191,9 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
         let started =
             holdfast_node::start(opened.config, Arc::new(opened.engine), Arc::new(SystemClock)).await;
         let node = started.map_err(|error| match error {
-            StartError::IdUsed { node } if returns_empty => empty_data_dir_failure(node, "the others remember its id"),
+            StartError::IdUsed { node } if returns_empty => {
+                empty_data_dir_failure(node, "the others remember its id")
+            }
             error => rebuild.add_restart_hint(start_failure(&error)),
         })?;
         Ok::<_, Failure>((Arc::new(node), opened.former_ids))

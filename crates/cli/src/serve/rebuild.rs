@@ -15,7 +15,7 @@ use std::time::Duration;
 use holdfast_node::{Config, DamagedData, NodeHandle};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage_rocksdb::{QuarantinedData, RocksEngine, strip_replacement_advice};
-use holdfast_types::{NodeId, REBUILD_STEP};
+use holdfast_types::{NodeId, REBUILD_ID_INCREMENT};
 
 use super::{cannot_continue_failure, engine_options};
 use crate::terminal::exit::{Exit, Failure};
@@ -74,7 +74,7 @@ impl RebuildPolicy {
 
     /// Moves the damaged data aside. Stores and returns the text `CLUSTER_ID NEW_NODE_ID`.
     fn set_data_aside(&self, config: &Config, message: &str) -> Result<String, EngineError> {
-        let new_id = config.node.id.saturating_add(REBUILD_STEP);
+        let new_id = config.node.id.saturating_add(REBUILD_ID_INCREMENT);
         let stored = format!("{} {new_id}", config.cluster.id);
         let why = strip_replacement_advice(message);
         self.aside.begin(&stored, why)?;

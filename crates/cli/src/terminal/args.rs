@@ -12,7 +12,7 @@ use holdfast_client::{CallOptions, Client, ClientConfig, Near, TlsOptions, Token
 use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
-    collect_unique_pairs, duration, duration_with_unit, parse_field_name, not_empty, pair, parse_time_of_day,
+    collect_unique_pairs, duration, duration_with_unit, not_empty, pair, parse_field_name, parse_time_of_day,
     parse_time_or_age, token_text,
 };
 use crate::terminal::exit::Failure;

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use holdfast_types::one_or_many;
+use holdfast_types::singular_or_plural;
 pub(crate) use holdfast_types::thousands;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
@@ -96,8 +96,12 @@ impl Progress {
     }
 
     fn update_message(&self) {
-        let accounts = one_or_many(self.accounts, "account", "accounts");
-        let mut message = format!("{} {accounts}, {:.0}/s", thousands(self.accounts), self.accounts_per_second());
+        let accounts = singular_or_plural(self.accounts, "account", "accounts");
+        let mut message = format!(
+            "{} {accounts}, {:.0}/s",
+            thousands(self.accounts),
+            self.accounts_per_second()
+        );
         if self.rejected > 0 {
             message.push_str(&format!(", {} rejected", thousands(self.rejected)));
         }

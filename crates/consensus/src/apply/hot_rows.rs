@@ -58,7 +58,7 @@ fn is_cached_on_write(family: Family, key: &[u8], value: &[u8]) -> bool {
     let is_kind = |kind: RowKind| kind.family() == family && kind.has_key(key);
     let is_of_item = is_kind(RowKind::Item) || is_kind(RowKind::Inventory);
     value.len() <= CACHE_ON_WRITE_BYTES_MAX
-        && (is_of_item || (family == Family::Claim && claim::may_be_of_item(key)))
+        && (is_of_item || (family == Family::Claim && claim::may_be_item_key_claim(key)))
 }
 
 #[derive(PartialEq, Eq)]

@@ -281,7 +281,11 @@ impl DataDirectoryIds {
             return Ok(compare(before));
         }
         let mut batch = Batch::default();
-        batch.put(Family::RaftMeta, keys::peer_directory_key(node), directory.to_vec());
+        batch.put(
+            Family::RaftMeta,
+            keys::peer_directory_key(node),
+            directory.to_vec(),
+        );
         self.engine.write(batch)?;
         self.lock().met.insert(node, directory);
         Ok(Ok(()))

@@ -117,7 +117,10 @@ mod tests {
         };
         let mut absence = DownMemberLogRetention::default();
         for (needed, awaited) in [(50, Some(50)), (60, Some(60)), (60, Some(60)), (60, None)] {
-            assert_eq!(absence.log_retention_index(Some(needed), 50, &config, usage), awaited);
+            assert_eq!(
+                absence.log_retention_index(Some(needed), 50, &config, usage),
+                awaited
+            );
             tokio::time::sleep(MEMBER_DOWNTIME_MAX / 2).await;
         }
     }

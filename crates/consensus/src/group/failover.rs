@@ -86,7 +86,11 @@ impl Failover {
         // expired.
         let hopeless = Duration::from_millis(config.election_timeout_ms_max) * 2;
         loop {
-            match self.pulse.last_heartbeat_at().filter(|last| last.elapsed() < hopeless) {
+            match self
+                .pulse
+                .last_heartbeat_at()
+                .filter(|last| last.elapsed() < hopeless)
+            {
                 Some(last) if last.elapsed() < missed => sleep_until(last + missed).await,
                 Some(last) => {
                     self.try_election(last, step).await;
@@ -110,7 +114,8 @@ impl Failover {
         let followers = membership.voter_ids().filter(|voter| *voter != leader);
         let followers: Vec<NodeId> = followers.collect();
         let turn = followers.iter().position(|voter| *voter == me)? as u32;
-        if !self.refuses_connection(leader, &membership).await || self.pulse.last_heartbeat_at() != Some(last) {
+        if !self.refuses_connection(leader, &membership).await || self.pulse.last_heartbeat_at() != Some(last)
+        {
             return None;
         }
         let term = vote.leader_id.term;
@@ -123,7 +128,12 @@ impl Failover {
             let is_taken = findings.agreed.is_some_and(|agreed| agreed.elapsed() < step * 10);
             findings.gone_in == Some(term) && !is_taken && !self.peers.applied.suspicion.is_disputed()
         };
-        if !is_open() || !self.majority_finds_leader_gone(term, &followers, &membership).await || !is_open() {
+        if !is_open()
+            || !self
+                .majority_finds_leader_gone(term, &followers, &membership)
+                .await
+            || !is_open()
+        {
             return None;
         }
         reached!("election.leader-is-gone");
@@ -161,7 +171,12 @@ impl Failover {
 
     /// Whether a majority of the voters also finds the leader of `term` gone, counting only voters
     /// whose log is not longer than this node's.
-    async fn majority_finds_leader_gone(&self, term: u64, followers: &[NodeId], membership: &StoredMembership) -> bool {
+    async fn majority_finds_leader_gone(
+        &self,
+        term: u64,
+        followers: &[NodeId],
+        membership: &StoredMembership,
+    ) -> bool {
         let me = self.peers.config.node_id;
         let ttl = Duration::from_millis(self.peers.config.rpc_timeout_ms);
         let request = VoteRequest::new(Vote::new(term + 1, me), self.log.last_log_id());

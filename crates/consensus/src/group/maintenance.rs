@@ -180,7 +180,11 @@ pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
         tokio::time::sleep(every).await;
         if barrier.staleness().is_none_or(|age| age >= every) {
             // An error is ignored: without a leader the staleness bound grows, which is correct.
-            drop(barrier.wait(Instant::now() + every.max(STALENESS_PROBE_TIMEOUT_MIN)).await);
+            drop(
+                barrier
+                    .wait(Instant::now() + every.max(STALENESS_PROBE_TIMEOUT_MIN))
+                    .await,
+            );
         }
     }
 }
@@ -274,7 +278,9 @@ impl Maintenance {
         let matched = metrics.replication.iter().flat_map(|all| all.values());
         let matched = matched.map(|id| id.map_or(0, |id| id.index));
         let oldest = matched.filter(|index| *index >= at.purged).min();
-        at.awaited = purges.absence.log_retention_index(oldest, at.purged, config, usage);
+        at.awaited = purges
+            .absence
+            .log_retention_index(oldest, at.purged, config, usage);
         // Keep the whole log while this node's state is unconfirmed or disputed, because a voter
         // that was down may need the log to verify that state.
         let is_trusted = applied.is_trusted();

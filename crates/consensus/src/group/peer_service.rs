@@ -354,7 +354,10 @@ impl PeerService {
 
     /// The last row of an offered snapshot that this node already has, so that the transfer can
     /// resume.
-    async fn answer_snapshot_offer(&self, offer: wire::SnapshotOffer) -> Result<Option<wire::RowPlace>, Status> {
+    async fn answer_snapshot_offer(
+        &self,
+        offer: wire::SnapshotOffer,
+    ) -> Result<Option<wire::RowPlace>, Status> {
         let peers = &self.inner.peers;
         // Reject a deposed leader's snapshot: accepting it would delete the rows already received
         // from the new leader.
@@ -448,7 +451,11 @@ impl peer_service_server::PeerService for PeerService {
             .inner
             .raft
             .stream_append(requests)
-            .map(|result| result.map(convert::append_reply_to_wire).map_err(raft_stopped_status))
+            .map(|result| {
+                result
+                    .map(convert::append_reply_to_wire)
+                    .map_err(raft_stopped_status)
+            })
             .boxed();
         // Raft may have produced a reply before the node failed. The reply must not be sent after
         // the failure.

@@ -127,7 +127,9 @@ impl Group {
         let (mut next, end) = (applied + 1, self.inner.applied.next_index());
         // If the log cannot be read, the node stops, and the stream ends early.
         let requests = std::iter::from_fn(move || {
-            let entries = (next < end).then(|| log.read(next, end, DRY_RUN_READ_BYTES))?.ok()?;
+            let entries = (next < end)
+                .then(|| log.read(next, end, DRY_RUN_READ_BYTES))?
+                .ok()?;
             next = entries.last()?.log_id.index + 1;
             Some(wire::RehearseRequest {
                 header: header.take(),

@@ -260,7 +260,11 @@ impl LogStore {
         {}
         if ahead.is_empty() {
             *ahead = self
-                .read(stub.index, stub.index + READ_AHEAD_ENTRIES_MAX, LOG_READ_BYTES_MAX)?
+                .read(
+                    stub.index,
+                    stub.index + READ_AHEAD_ENTRIES_MAX,
+                    LOG_READ_BYTES_MAX,
+                )?
                 .into();
         }
         let entry = ahead.pop_front().filter(|entry| entry.log_id == stub);

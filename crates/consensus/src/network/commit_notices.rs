@@ -48,7 +48,11 @@ impl CommitNotices {
 
     /// Delays the commit notifications among the requests for a member. `requests` are those after
     /// `first`.
-    pub(crate) fn delay<S: Stream<Item = Request>>(&self, first: &Request, requests: S) -> CoalescedRequests<S> {
+    pub(crate) fn delay<S: Stream<Item = Request>>(
+        &self,
+        first: &Request,
+        requests: S,
+    ) -> CoalescedRequests<S> {
         CoalescedRequests {
             requests: requests.fuse(),
             awaited: self.awaited.subscribe(),

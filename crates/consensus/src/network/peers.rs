@@ -216,7 +216,7 @@ impl Peers {
     pub(crate) fn is_remote(&self, node: NodeId) -> bool {
         let locations = self.locations.lock();
         let location = locations.get(&node);
-        location.is_some_and(|location| location.is_far_from(&self.config.location))
+        location.is_some_and(|location| location.is_in_other_region_than(&self.config.location))
     }
 
     /// Whether entries and rows for a node are compressed.

@@ -34,7 +34,7 @@ impl Network {
     pub(super) fn nearby_relay_node(&self) -> Option<NodeId> {
         let receiver = self.peers.location_of(self.target);
         let has_failed = self.peers.relays_failed.lock().contains(&self.target);
-        if has_failed || !receiver.is_far_from(&self.peers.config.location) {
+        if has_failed || !receiver.is_in_other_region_than(&self.peers.config.location) {
             return None;
         }
         let others = self.peers.caught_up.lock().clone().into_iter();

@@ -37,7 +37,9 @@ impl RoundPacer {
     /// The maximum number of ReadIndex rounds that may be in flight now.
     pub(super) fn concurrent_rounds_max(&self) -> usize {
         match self.round_interval() {
-            Some(spacing) => (self.round_trip().div_duration_f64(spacing) as usize + 2).min(ROUNDS_IN_FLIGHT_MAX),
+            Some(spacing) => {
+                (self.round_trip().div_duration_f64(spacing) as usize + 2).min(ROUNDS_IN_FLIGHT_MAX)
+            }
             None => CONCURRENT_READ_ROUNDS,
         }
     }

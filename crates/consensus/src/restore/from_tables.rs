@@ -18,7 +18,7 @@ use crate::status::LogPosition;
 /// The log position of the loaded state. No log contains this entry, so new members get a snapshot.
 const LOADED_POSITION: LogPosition = LogPosition {
     term: 1,
-    index: bootstrap::LOADED_INDEX,
+    index: bootstrap::BULK_LOAD_LOG_INDEX,
 };
 
 /// The data directory that a bulk load fills. It belongs to no cluster yet.

@@ -194,7 +194,11 @@ impl Replay {
     }
 
     /// Decodes the entries that come next, and checks that they continue the same log.
-    fn decode_next_entries(&mut self, previous_term: u64, stored: Vec<Bytes>) -> Result<Vec<LogEntry>, ReplayError> {
+    fn decode_next_entries(
+        &mut self,
+        previous_term: u64,
+        stored: Vec<Bytes>,
+    ) -> Result<Vec<LogEntry>, ReplayError> {
         let mut term = previous_term;
         let mut entries = Vec::with_capacity(stored.len());
         for bytes in stored {
@@ -235,7 +239,7 @@ impl Replay {
         let mut later = later.into_iter();
         while let Some(entry) = later.as_slice().first() {
             let state = self.machine.state();
-            let clock = command_of(entry)?.map_or(state.stamp, |command| state.clock_after(&command));
+            let clock = command_of(entry)?.map_or(state.stamp, |command| state.log_clock_after(&command));
             if clock.millis() > time {
                 break;
             }

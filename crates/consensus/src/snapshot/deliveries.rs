@@ -171,9 +171,9 @@ impl SnapshotTransfers {
 
     fn status_at(&self, node: NodeId, now: Instant) -> Option<SnapshotStatus> {
         let deliveries = self.lock();
-        let delivery = deliveries
-            .get(&node)
-            .filter(|delivery| !delivery.installed && now.duration_since(delivery.heard_at) < RECEIVER_SILENCE_MAX)?;
+        let delivery = deliveries.get(&node).filter(|delivery| {
+            !delivery.installed && now.duration_since(delivery.heard_at) < RECEIVER_SILENCE_MAX
+        })?;
         Some(SnapshotStatus {
             step: delivery.step,
             sent_bytes: delivery.sent_bytes,

@@ -96,7 +96,10 @@ impl IncomingSnapshot {
             close_stager(&mut turn).await.map_err(staging_status)?;
             match begin {
                 StagingStart::Offered(disk_bytes) => {
-                    if let Err(no_room) = check_disk_space(&*engine, disk_bytes).await.map_err(staging_status)? {
+                    if let Err(no_room) = check_disk_space(&*engine, disk_bytes)
+                        .await
+                        .map_err(staging_status)?
+                    {
                         // Delete the tables staged by an earlier attempt, so that they do not keep
                         // the disk full.
                         engine.staging().discard(0).await.map_err(staging_status)?;

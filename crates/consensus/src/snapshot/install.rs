@@ -34,7 +34,11 @@ pub(crate) async fn write_install_marker(
 ) -> Result<(), EngineError> {
     crash_point!("install.staged").await;
     let mut batch = Batch::default();
-    batch.put(Family::RaftMeta, keys::install_marker_key(shard), codec::encode(mark));
+    batch.put(
+        Family::RaftMeta,
+        keys::install_marker_key(shard),
+        codec::encode(mark),
+    );
     wait_for_stall_end(engine).await;
     engine.write(batch)?;
     crash_point!("install.mark-not-synced").await;
@@ -51,7 +55,9 @@ pub(crate) async fn finish_install(
     shard: ShardId,
     progress: &Progress,
 ) -> io::Result<bool> {
-    let stored = engine.view().get(Family::RaftMeta, &keys::install_marker_key(shard));
+    let stored = engine
+        .view()
+        .get(Family::RaftMeta, &keys::install_marker_key(shard));
     let mark = match stored.map_err(io::Error::other)? {
         None => None,
         Some(stored) => Some(match codec::decode::<LegacyInstallMarker>(&stored) {

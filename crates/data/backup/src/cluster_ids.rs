@@ -57,7 +57,7 @@ impl Place {
     ///
     /// # Errors
     /// If the backup location cannot be reached.
-    pub async fn bootstrapped_after(&self, time: Millis) -> Result<Vec<String>, BackupError> {
+    pub async fn clusters_bootstrapped_after(&self, time: Millis) -> Result<Vec<String>, BackupError> {
         let mut later = Vec::new();
         for id in self.reserved_ids().await? {
             let bootstraps = self.bootstraps(&id).await?;
@@ -72,7 +72,10 @@ impl Place {
     /// raced.
     pub async fn bootstraps(&self, cluster_id: &str) -> Result<Vec<BootstrapId>, BackupError> {
         let files = self.files(&format!("{DIRECTORY_PREFIX}{cluster_id}")).await?;
-        Ok(files.iter().filter_map(|file| parse_reservation_file_name(file)).collect())
+        Ok(files
+            .iter()
+            .filter_map(|file| parse_reservation_file_name(file))
+            .collect())
     }
 
     /// Reserves this cluster id for a bootstrap.

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::choice::{BackupQuery, ChosenBackup};
 pub use self::family::ClusterFamily;
-pub use self::fence::{Fence, FenceConfirmations, LiftRequest};
+pub use self::fence::{Fence, FenceConfirmations, LiftFenceRequest};
 use self::file::Record;
 pub use self::liveness::Liveness;
 pub use self::removal::Removal;
@@ -208,7 +208,7 @@ impl Place {
     /// # Errors
     /// [`BackupError::Refused`] if a file that may be a fence cannot be trusted. Other errors if
     /// the backup location fails.
-    pub async fn fence_of(
+    pub async fn fencing_successor_of(
         &self,
         cluster_id: &str,
         known: Option<&str>,
@@ -453,7 +453,10 @@ impl Generations {
         let records = self.members.get(&descent.cluster_id);
         if !records.is_some_and(|one| one.origin.exists()) {
             let content = file::encode(&directory, ORIGIN_FILE, descent, &self.keys);
-            place.store.create(&directory, ORIGIN_FILE, content.into()).await?;
+            place
+                .store
+                .create(&directory, ORIGIN_FILE, content.into())
+                .await?;
         }
         place.store.grant_access(&directory).await
     }

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use self::copier::LedgerCopier;
 pub use self::history::LedgerHistory;
 pub use self::later::{ErasureLineage, LaterErasures, LedgerProblem, StateScope};
-pub use self::oldest_data::OldestBackupTimes;
+pub use self::oldest_data::OldestBackupData;
 pub use self::predecessors::RelatedLedgerCursors;
 use crate::log_archive::{LogArchive, LogFile};
 use crate::{BackupError, Keys, Place};
@@ -169,7 +169,7 @@ impl Ledger {
     ///
     /// # Errors
     /// If the backup location cannot be reached.
-    pub async fn first_missing(&self, stages: &Stages) -> Result<Option<u64>, BackupError> {
+    pub async fn first_missing_entry_number(&self, stages: &Stages) -> Result<Option<u64>, BackupError> {
         let runs = missing_ranges(&self.archive().files().await?, stages.inherited, stages.recorded);
         Ok(runs.first().map(|run| run.0))
     }

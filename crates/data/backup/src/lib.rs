@@ -59,15 +59,15 @@ pub use clock_corrections::ArchivedCorrections;
 pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError, shell_quote};
 pub use format::Format;
 pub use generations::{
-    BackupQuery, ChosenBackup, ClusterFamily, Fence, FenceConfirmations, Generations, LiftRequest, Liveness,
-    Provenance, Removal, Role, Summary,
+    BackupQuery, ChosenBackup, ClusterFamily, Fence, FenceConfirmations, Generations, LiftFenceRequest,
+    Liveness, Provenance, Removal, Role, Summary,
 };
 pub use key::{Key, Keys};
 pub use ledger::{
-    ErasureLineage, LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, OldestBackupTimes,
+    ErasureLineage, LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, OldestBackupData,
     RelatedLedgerCursors, StateScope,
 };
-pub use log_archive::{ContiguousLogSuffix, KeyCheckMark, LogArchive, LogContent, LogFile};
+pub use log_archive::{ContiguousLogSuffix, LogArchive, LogContent, LogFile, LogKeyCheckProgress};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
 pub use place::{Backup, Place, SCHEDULED_BACKUP_PREFIX};
 pub use progress::Progress;
@@ -80,6 +80,6 @@ pub use search::{KeyPrefix, head, search};
 pub use start::{StartRecord, StartWriter};
 pub use stops::{StopRecord, StopRecords};
 pub use store::{Clock, EnvironmentVariables, RetryPolicy};
-pub use time::{parse_time, scheduled_name, time_text};
+pub use time::{parse_time, scheduled_backup_name, time_text};
 pub use workers::{Work, Workers, spawn_eager};
 pub use write::{Source, Writer};

@@ -20,7 +20,7 @@ use holdfast_types::Millis;
 use object_store::{ObjectMeta, PutPayload};
 use serde::{Deserialize, Serialize};
 
-use crate::format::{FORMAT_MAX, Format, CONCURRENT_PARTS_MAX, PLAIN_BYTES_MAX};
+use crate::format::{CONCURRENT_PARTS_MAX, FORMAT_MAX, Format, PLAIN_BYTES_MAX};
 use crate::key::{Key, Keys};
 use crate::manifest::{Encryption, digest_text};
 use crate::place::Place;
@@ -32,7 +32,7 @@ pub(crate) const LOG_PREFIX: &str = "log-";
 const COMPRESSION_BLOCK_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
 const ARCHIVE_LAG_ENTRIES_MAX: u64 = 1 << 18;
-/// The name of the file in a backup's directory that holds its [`KeyCheckMark`].
+/// The name of the file in a backup's directory that holds its [`LogKeyCheckProgress`].
 pub(crate) const KEY_CHECK_FILE: &str = "rows-log-examined";
 /// The header of a file ends within this many bytes.
 const HEADER_BYTES_MAX: u64 = 4_096;
@@ -114,19 +114,19 @@ impl Header {
 /// It is stored with the backup, so that a restarted node need not read the headers of all files
 /// again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyCheckMark {
+pub struct LogKeyCheckProgress {
     /// The [fingerprint](Key::fingerprint) of the key. `None`: the files are not encrypted.
     pub key_fingerprint: Option<String>,
     /// The last log file that was checked.
     pub until: LogFile,
 }
 
-impl KeyCheckMark {
+impl LogKeyCheckProgress {
     /// Reads the marker stored with this backup. `None`: it is missing or unreadable.
     pub async fn read(place: &Place, backup: &str) -> Option<Self> {
         let (text, _) = place.store.read_newest(backup, KEY_CHECK_FILE).await.ok()??;
         let (key_fingerprint, until): (_, String) = serde_json::from_slice(&text).ok()?;
-        Some(KeyCheckMark {
+        Some(LogKeyCheckProgress {
             key_fingerprint,
             until: LogFile::parse(&until)?,
         })
@@ -344,7 +344,9 @@ impl LogArchive {
     /// Deletes the files that are no longer needed.
     pub(crate) async fn delete(&self, is_expired: impl Fn(&LogFile) -> bool) -> Result<(), BackupError> {
         let store = &self.place.store;
-        store.delete_partial(&self.directory, PARTIAL_FILE_AGE_MAX).await?;
+        store
+            .delete_partial(&self.directory, PARTIAL_FILE_AGE_MAX)
+            .await?;
         let expired = self.list(None, is_expired).await?;
         let names: Vec<String> = expired.iter().map(LogFile::name).collect();
         self.place.delete_files(&self.directory, &names).await

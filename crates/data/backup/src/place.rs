@@ -141,7 +141,10 @@ impl Place {
             return Err(BackupError::Invalid(what));
         }
         let reads = names.into_iter().map(|name| self.read_backup(name));
-        let found: Vec<Option<Backup>> = stream::iter(reads).buffered(CONCURRENT_MANIFEST_READS).try_collect().await?;
+        let found: Vec<Option<Backup>> = stream::iter(reads)
+            .buffered(CONCURRENT_MANIFEST_READS)
+            .try_collect()
+            .await?;
         let mut backups: Vec<Backup> = found.into_iter().flatten().collect();
         backups.sort_by_key(|backup| {
             let manifest = backup.manifest.as_ref();
@@ -243,7 +246,10 @@ impl Place {
 
     /// Whether the backup with this name was written before another one was begun.
     async fn is_older_backup(&self, name: &str, other: &Manifest) -> Result<bool, BackupError> {
-        let times = self.last_write_time(name).await?.zip(parse_time(&other.create_time));
+        let times = self
+            .last_write_time(name)
+            .await?
+            .zip(parse_time(&other.create_time));
         Ok(times.is_some_and(|(written, begun)| written < begun))
     }
 

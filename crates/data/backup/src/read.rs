@@ -8,7 +8,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use holdfast_consensus::first_row;
 
-use crate::format::{Format, CONCURRENT_PARTS_MAX};
+use crate::format::{CONCURRENT_PARTS_MAX, Format};
 use crate::key::{Decryptor, Keys};
 use crate::manifest::{Manifest, StoredFile};
 use crate::place::Place;
@@ -92,7 +92,10 @@ impl Reader {
             return Err(self.damage_error(format!("the file {} is missing", file.name)));
         };
         let reader = self.clone();
-        place.workers.run(move || reader.verify_and_decrypt(number, content)).await
+        place
+            .workers
+            .run(move || reader.verify_and_decrypt(number, content))
+            .await
     }
 
     fn verify_and_decrypt(&self, number: usize, content: Bytes) -> Result<Vec<Bytes>, BackupError> {

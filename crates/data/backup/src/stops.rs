@@ -71,7 +71,7 @@ impl StopRecords {
 
     /// Withdraws the shutdown records that end before the committed entry `log_index`, except those
     /// that were confirmed for the restore named `restore`.
-    pub async fn withdraw_before(&self, log_index: u64, restore: &str) -> Result<(), BackupError> {
+    pub async fn withdraw_records_before(&self, log_index: u64, restore: &str) -> Result<(), BackupError> {
         for (node, stop) in self.all().await? {
             if stop.log_index < log_index && stop.confirmed_for.as_deref() != Some(restore) {
                 self.write(node, None).await?;

@@ -108,7 +108,7 @@ impl Store {
     /// The same store, with retries that give up after a few seconds.
     pub(crate) fn fail_fast(&self) -> Self {
         Store {
-            retries: self.retries.clone().with_short_duration(),
+            retries: self.retries.clone().with_fail_fast_timeout(),
             ..self.clone()
         }
     }

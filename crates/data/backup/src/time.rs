@@ -23,7 +23,7 @@ pub fn parse_time(text: &str) -> Option<Millis> {
 }
 
 /// The name of a scheduled backup that begins at this time, which has whole seconds.
-pub fn scheduled_name(time: Millis) -> String {
+pub fn scheduled_backup_name(time: Millis) -> String {
     format!(
         "{SCHEDULED_BACKUP_PREFIX}{}",
         time_text(time).replace(['-', ':'], "")
@@ -46,7 +46,7 @@ mod tests {
     #[test]
     fn the_name_of_a_scheduled_backup_says_when_it_began() {
         let (name, time) = ("scheduled-20231114T221320Z", Millis(1_700_000_000_000));
-        assert_eq!(scheduled_name(time), name);
+        assert_eq!(scheduled_backup_name(time), name);
         assert_eq!(scheduled_backup_time(name), Some(time));
         assert_eq!(scheduled_backup_time("scheduled-1"), None);
     }

@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_consensus::{ExportVerifier, RowStreamBookmark, RowsSummary};
 use holdfast_markers::{crash_point, planted, reached, unlucky};
 
-use crate::format::{Format, CONCURRENT_PARTS_MAX};
+use crate::format::{CONCURRENT_PARTS_MAX, Format};
 use crate::key::{Cipher, Key};
 use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, random_json_safe_u64};
 use crate::place::PROGRESS_FILE;

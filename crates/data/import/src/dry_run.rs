@@ -279,7 +279,7 @@ impl SimulatedCluster {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_accounts::testing::invented_hash;
+    use holdfast_accounts::testing::fake_password_hash;
 
     use super::*;
 
@@ -403,7 +403,7 @@ mod tests {
                 ..item(index, "", v1::IdentifierKind::Username, &format!("user{index}"))
             })
         };
-        let whole = password(&invented_hash("password"));
+        let whole = password(&fake_password_hash("password"));
         let good = result(1, vec![whole.clone()]);
         assert_eq!(good.action(), v1::ImportAction::Created, "{good:?}");
         let truncated = result(2, vec![whole, password("$2b$10$abc")]);

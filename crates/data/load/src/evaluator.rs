@@ -11,7 +11,7 @@ use holdfast_client::v1;
 use holdfast_keys::Keyring;
 use holdfast_machine::{FEATURE_LEVEL, State, Write};
 use holdfast_storage::engine::View;
-use holdfast_storage::schema::{RowView, encode_changes, keys, ledger};
+use holdfast_storage::schema::{RowView, encode_plan_without_guards, keys, ledger};
 use holdfast_types::{
     Caller, ClockUncertainty, Millis, Realm, Refusal, Secret, ShardId, Stamp, Usage, UsageOwner,
 };
@@ -103,7 +103,7 @@ impl Evaluator {
             Err(EvaluateError::Inconsistent(what)) => return Err(Error::Damaged(what)),
         };
         plan.events.clear();
-        let mut mutation = encode_changes(&rows, &plan)?;
+        let mut mutation = encode_plan_without_guards(&rows, &plan)?;
         let erasures = plan.erasures.iter().map(|one| (Some(&realm.value), one));
         mutation.extend(ledger::append(rows.stored(), erasures)?);
         keys::seal(&mut mutation.writes, self.key_id, &self.ring)?;

@@ -50,7 +50,7 @@ impl InitialState {
         }
         // Mark the background sweeps of accounts and of passkeys as done. Otherwise the first
         // leader would scan all rows for older formats.
-        visit.value = visit::Visit::without_accounts(stored.value.current());
+        visit.value = visit::Visit::completed_without_accounts(stored.value.current());
         new.add(visit.mutation());
         new.add(passkey_sweep::step(&new, &Keyring::default())?.unwrap_or_default());
         Ok(new)

@@ -172,7 +172,7 @@ impl Checkpoint {
         Ok(Checkpoint {
             facts,
             import_id: new_request_id().to_string(),
-            initial_state: InitialState::new(params, Stamp::first_of(now()))?,
+            initial_state: InitialState::new(params, Stamp::earliest_in_first_era(now()))?,
             key: rand::random::<[u8; 32]>().to_vec(),
             layout,
             lengths: vec![0; layout.row_files().end],

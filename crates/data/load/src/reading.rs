@@ -140,7 +140,9 @@ impl Load<'_> {
             });
             std::thread::scope(|scope| {
                 let syncing = scope.spawn(|| {
-                    let synced = unsynced.take().map_or(Ok(()), |round| self.sync_and_checkpoint_round(round));
+                    let synced = unsynced
+                        .take()
+                        .map_or(Ok(()), |round| self.sync_and_checkpoint_round(round));
                     is_synced.store(true, Ordering::Relaxed);
                     synced
                 });

@@ -35,9 +35,11 @@ impl Load<'_> {
         let collisions = self.find_collisions()?;
         let tables = self.sort_row_files(&collisions.deferred)?;
         let (params, staging) = (self.params, self.params.engine.staging());
-        params
-            .observer
-            .begin(Stage::Settling, 0, Some(self.spill.file_size(JOURNAL_FILE_NUMBER)));
+        params.observer.begin(
+            Stage::Settling,
+            0,
+            Some(self.spill.file_size(JOURNAL_FILE_NUMBER)),
+        );
         // Discard whatever an interrupted run wrote in this stage.
         for family in Family::STATE {
             params.runtime.block_on(staging.clear(family))?;

@@ -77,7 +77,11 @@ impl Sorter {
         let (mut end, mut block) = (start, Vec::new());
         for (_, at) in self.entries.drain(..) {
             let pair = &mut &self.pairs[at..];
-            blocks::push_pair(&mut block, blocks::take_key_or_value(pair), blocks::take_key_or_value(pair));
+            blocks::push_pair(
+                &mut block,
+                blocks::take_key_or_value(pair),
+                blocks::take_key_or_value(pair),
+            );
             if block.len() >= BLOCK_BYTES {
                 file.append(&mut end, &mut block)?;
             }

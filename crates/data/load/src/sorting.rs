@@ -55,7 +55,10 @@ impl Load<'_> {
         let next = tables.last().map_or(0, |last| last.number + 1);
         params.runtime.block_on(params.engine.staging().discard(next))?;
         let next = AtomicU64::new(next);
-        let files = self.layout.row_files().filter(|file| self.spill.file_size(*file) > 0);
+        let files = self
+            .layout
+            .row_files()
+            .filter(|file| self.spill.file_size(*file) > 0);
         params.observer.begin(
             Stage::Sorting,
             0,

@@ -150,7 +150,10 @@ pub(crate) async fn triggers_on_wrong_column(
 }
 
 /// A message for each listed ID column that is virtual, so that a trigger reads it as NULL.
-pub(crate) async fn virtual_id_column_errors(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
+pub(crate) async fn virtual_id_column_errors(
+    db: &Client,
+    settings: &Settings,
+) -> RetryableResult<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
         WITH RECURSIVE listed (id, col) AS (

@@ -99,7 +99,9 @@ impl Move {
                 .obstacles
                 .extend(catalog::triggers_on_wrong_column(&db, settings).await?);
             checked.obstacles.extend(catalog::standby_warnings(&db).await?);
-            checked.obstacles.extend(catalog::broken_trigger_errors(&db).await?);
+            checked
+                .obstacles
+                .extend(catalog::broken_trigger_errors(&db).await?);
             let needs = [
                 timeline::require_wal_functions(&db).await,
                 ids.require_no_fault(),
@@ -175,7 +177,11 @@ impl Move {
             Err(_) => {
                 let first = db
                     .query(
-                        &format!("{} LIMIT {}", columns.select_all_as_text_sql(), view::USERS_PER_PAGE),
+                        &format!(
+                            "{} LIMIT {}",
+                            columns.select_all_as_text_sql(),
+                            view::USERS_PER_PAGE
+                        ),
                         &[],
                     )
                     .await;

@@ -11,7 +11,11 @@ use crate::{Move, RetryableResult, catalog};
 
 impl Move {
     /// An error message if the fence is enabled or disabled contrary to the migration's phase.
-    pub(crate) async fn describe_fence_mismatch(&self, db: &Client, state: &State) -> RetryableResult<Option<String>> {
+    pub(crate) async fn describe_fence_mismatch(
+        &self,
+        db: &Client,
+        state: &State,
+    ) -> RetryableResult<Option<String>> {
         let is_up = state.phase.has_fence();
         let tables = catalog::tables_with_wrong_fence(db, &self.settings, is_up)
             .await?

@@ -38,7 +38,11 @@ impl Move {
             let found = match self.fetch_target_id().await {
                 Ok(found) => {
                     if state.target.as_ref().is_some_and(|target| *target != found) {
-                        require_cluster_declared_lost(&state, lost, &format!("the endpoints lead to {found}"))?;
+                        require_cluster_declared_lost(
+                            &state,
+                            lost,
+                            &format!("the endpoints lead to {found}"),
+                        )?;
                     }
                     Some(found)
                 }

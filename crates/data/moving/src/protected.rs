@@ -122,7 +122,12 @@ pub(crate) async fn update_from_problems(
 impl Session<'_> {
     /// Adds a page's soft-deleted and unreadable rows to the list of protected rows, unless the
     /// migration's epoch is no longer `epoch`.
-    pub(crate) async fn protect_uncopied_rows_in_page(&self, db: &Client, page: &Users, epoch: i64) -> RetryableResult<()> {
+    pub(crate) async fn protect_uncopied_rows_in_page(
+        &self,
+        db: &Client,
+        page: &Users,
+        epoch: i64,
+    ) -> RetryableResult<()> {
         let ids = page.keys().filter(|id| !matches!(page[*id], User::Present(_)));
         self.add_to_protected_list(db, ids.cloned().collect(), epoch)
             .await

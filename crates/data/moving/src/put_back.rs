@@ -145,7 +145,8 @@ fn has_unconverted_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool
     let User::Present(row) = row else {
         return matches!(row, User::Unreadable(..));
     };
-    let is_reset = row.item.secrets.as_ref().and_then(password_hash).is_none() && password_hash(secrets).is_some();
+    let is_reset =
+        row.item.secrets.as_ref().and_then(password_hash).is_none() && password_hash(secrets).is_some();
     row.lost_credentials > usize::from(is_reset)
 }
 

@@ -62,7 +62,10 @@ pub(crate) async fn set_target_to_restored_cluster(db: &Client, found: &str) -> 
 
 impl Session<'_> {
     /// The existing accounts of these users, keyed by the users' IDs in the source.
-    pub(crate) async fn fetch_accounts(&self, ids: &[String]) -> RetryableResult<BTreeMap<String, v1::Account>> {
+    pub(crate) async fn fetch_accounts(
+        &self,
+        ids: &[String],
+    ) -> RetryableResult<BTreeMap<String, v1::Account>> {
         let Session { migration, view, .. } = self;
         let valid = ids.iter().filter(|id| AccountId::new(id.as_str()).is_ok());
         let names: Vec<String> = valid

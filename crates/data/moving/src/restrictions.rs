@@ -73,8 +73,9 @@ pub(crate) fn ban_codes(all: &[v1::Restriction], now_ms: i64) -> BTreeSet<String
 /// Whether a source row's restrictions have exactly the same codes and expiry times as the
 /// account's.
 pub(crate) fn row_has_same_restrictions(account: &v1::Account, row: &User) -> bool {
-    let terms =
-        |all: &[v1::Restriction]| BTreeSet::from_iter(all.iter().map(|one| (one.code.clone(), expiry_ms(one))));
+    let terms = |all: &[v1::Restriction]| {
+        BTreeSet::from_iter(all.iter().map(|one| (one.code.clone(), expiry_ms(one))))
+    };
     matches!(row, User::Present(_)) && terms(&account.restrictions) == terms(restrictions_of_row(row))
 }
 
@@ -214,7 +215,10 @@ impl Session<'_> {
             .users_with_differing_paths(&[RESTRICTIONS_PATH, BAN_CODE_PATH, BAN_EXPIRY_PATH])
             .await?;
         for page in ids.chunks(USERS_PER_PAGE as usize) {
-            let users = self.view.read_users(self.db, &page.iter().cloned().collect()).await?;
+            let users = self
+                .view
+                .read_users(self.db, &page.iter().cloned().collect())
+                .await?;
             for (id, account) in self.fetch_accounts(page).await? {
                 (self.migration.notify)(&format!(
                     "warning: the return replaces the restrictions of the user {id:?} ({}) with those of the row ({})",

@@ -94,8 +94,8 @@ impl Move {
             }
             let Err(trouble) = done else { continue };
             let why = message_with_hint(&trouble);
-            let is_connected =
-                db.batch_execute("ROLLBACK").await.is_ok() && state::store_last_error(&db, &why).await.is_ok();
+            let is_connected = db.batch_execute("ROLLBACK").await.is_ok()
+                && state::store_last_error(&db, &why).await.is_ok();
             if let AttemptError::Lasting(error) = trouble {
                 // A pooler in transaction mode causes misleading errors, so check for one first.
                 if let Err(AttemptError::Lasting(cause)) =
@@ -174,7 +174,8 @@ impl Move {
             Phase::Mirroring | Phase::Fenced | Phase::Forced
                 if Box::pin(self.may_have_missed_rollback(db, &state, &realm)).await? =>
             {
-                self.restore_fence(db, state, realm::MISSED_ROLLBACK_MESSAGE).await
+                self.restore_fence(db, state, realm::MISSED_ROLLBACK_MESSAGE)
+                    .await
             }
             Phase::Mirroring | Phase::Fenced => {
                 let generation = self.set_mirror(db, &state, realm, false, "").await?;

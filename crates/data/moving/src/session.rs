@@ -75,7 +75,12 @@ impl Move {
             return Err(refusal(broken.join("; "), hint));
         }
         let session = session.await?;
-        let id_check = Box::pin(IdColumnCheck::analyze_view(db, &self.settings, session.view.id_at)).await?;
+        let id_check = Box::pin(IdColumnCheck::analyze_view(
+            db,
+            &self.settings,
+            session.view.id_at,
+        ))
+        .await?;
         id_check.require_no_fault()?;
         let wrong = catalog::triggers_on_wrong_column(db, &self.settings).await?;
         if !wrong.is_empty() {

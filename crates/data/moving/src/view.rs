@@ -306,7 +306,9 @@ impl View {
     /// Reads the current rows of these users. A user whose ID does not fit the column's type counts
     /// as absent.
     pub(crate) async fn read_users(&self, db: &Client, ids: &BTreeSet<String>) -> RetryableResult<Users> {
-        let mut users = self.convert_rows(self.read_rows(db, &self.select, ids).await?).await?;
+        let mut users = self
+            .convert_rows(self.read_rows(db, &self.select, ids).await?)
+            .await?;
         for id in ids {
             users.entry(id.clone()).or_insert(User::Absent { has_row: false });
         }

@@ -421,6 +421,7 @@ pub(crate) fn last_recovery_code_use(old: &Credential, later: &[Option<Millis>])
 
 /// Whether a credential in `last` accepts every secret that `old` accepts.
 pub(crate) fn is_secret_still_accepted(old: &Credential, last: &[Credential]) -> bool {
-    last.iter()
-        .any(|new| has_same_secret(old, new) && last_recovery_code_use(old, &recovery_code_use_times(new)).is_none())
+    last.iter().any(|new| {
+        has_same_secret(old, new) && last_recovery_code_use(old, &recovery_code_use_times(new)).is_none()
+    })
 }

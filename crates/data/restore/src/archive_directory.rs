@@ -50,7 +50,9 @@ pub async fn archive_log_of_stopped_node(
     if is_stale {
         // This node restarted without withdrawing its shutdown record, so other voters may have
         // done the same.
-        stops.withdraw_before(survivor.applied_index, restore).await?;
+        stops
+            .withdraw_records_before(survivor.applied_index, restore)
+            .await?;
     }
     let mut own = match own.filter(|_| !is_stale && last.is_some()) {
         Some(own) => own,

@@ -13,8 +13,9 @@ use holdfast_types::{
 use serde::Serialize;
 
 use crate::account_history::{
-    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_key, recovery_code_use_times,
-    covers_restriction, has_same_secret, is_secret_still_accepted, last_recovery_code_use, latest_change_per_author,
+    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_key, covers_restriction,
+    has_same_secret, is_secret_still_accepted, last_recovery_code_use, latest_change_per_author,
+    recovery_code_use_times,
 };
 use crate::sparing::ExemptedChanges;
 
@@ -289,7 +290,8 @@ impl<'t> AccountComparison<'t> {
             _ => &[],
         });
         let own = sets.filter(|(id, _)| *id == old.id.to_string());
-        own.filter_map(|(_, times)| last_recovery_code_use(old, times)).max()
+        own.filter_map(|(_, times)| last_recovery_code_use(old, times))
+            .max()
     }
 
     /// The accounts that have held this account's credentials, in order. The last one still has
@@ -440,8 +442,8 @@ impl<'t> AccountComparison<'t> {
         let Some((restored, last)) = restored.zip(last) else {
             let attribution =
                 Some(self.callers_that_changed_credential(None)).filter(|one| !one.authors.is_empty());
-            let changed =
-                attribution.map(|attribution| self.new_finding(Change::CredentialsChanged, None, attribution));
+            let changed = attribution
+                .map(|attribution| self.new_finding(Change::CredentialsChanged, None, attribution));
             return Ok(AccountFindings {
                 findings: Vec::from_iter(changed),
                 is_sealed: self.merged.is_none(),

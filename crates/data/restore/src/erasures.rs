@@ -35,7 +35,7 @@ use holdfast_types::{
 };
 
 pub(crate) use self::exemptions::{Exemption, StatesBeforeSparing};
-use self::final_states::{FinalStates, resource_name, parse_subjects};
+use self::final_states::{FinalStates, parse_subjects, resource_name};
 pub use self::losses::{ErasureToReapply, losses};
 use self::realm_writer::{Edit, RealmWriter};
 

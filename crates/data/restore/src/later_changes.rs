@@ -71,7 +71,10 @@ impl<'a> LaterChanges<'a> {
             preflight,
             view,
             since,
-            newest_index: preflight.origin.backup_if_restoring_newest().map(|_| position.index),
+            newest_index: preflight
+                .origin
+                .backup_if_restoring_newest()
+                .map(|_| position.index),
             logs,
             relatives: Vec::new(),
             starts,
@@ -289,7 +292,7 @@ impl<'a> LaterChanges<'a> {
         for place in &kin.places {
             // A successor can serve for hours before its first backup is complete, so bootstraps
             // count too.
-            for id in place.bootstrapped_after(self.since).await? {
+            for id in place.clusters_bootstrapped_after(self.since).await? {
                 others.entry(id).or_insert("was bootstrapped later");
             }
             for manifest in place

@@ -51,7 +51,7 @@ pub use archive_directory::archive_log_of_stopped_node;
 pub use comparison::{CREDENTIALS_OUTDATED_RESTRICTION, Change, Finding, Outcome, Part};
 pub use erasures::{ErasureToReapply, ReappliedErasures, losses};
 pub use load::{RestoreStep, restore};
-pub use newest_state::require_newest;
+pub use newest_state::require_newest_state;
 pub use options::{Origin, Purpose, RestoreHost, RestoreOptions, RootKeyChoice};
 pub use preflight::Preflight;
 pub use report::{ArchiveEnd, Changes, EndedSessions, ErasureReport, Report};

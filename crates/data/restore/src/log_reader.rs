@@ -210,7 +210,7 @@ impl<'k> LogReader<'k> {
                 PointInTime::Index(index) => position.index > index,
                 PointInTime::Time(time) => command
                     .as_ref()
-                    .is_some_and(|one| self.state.clock_after(one).millis() > time),
+                    .is_some_and(|one| self.state.log_clock_after(one).millis() > time),
             };
             if is_later {
                 return Ok(false);

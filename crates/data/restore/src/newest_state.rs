@@ -17,7 +17,7 @@ const TOLERATED_LAG_MIN: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// Also if a location is unreachable, or the archived log has a gap.
-pub async fn require_newest(kin: &ClusterFamily, chosen: &ChosenBackup) -> Result<(), BackupError> {
+pub async fn require_newest_state(kin: &ClusterFamily, chosen: &ChosenBackup) -> Result<(), BackupError> {
     if chosen.until != Some(PointInTime::Newest) {
         return Ok(());
     }

@@ -17,7 +17,7 @@ use crate::preflight::Preflight;
 use crate::report::Changes;
 use crate::sparing::{
     PlanLine, TOPIC_ERASED, UNDELETED, VERB_ALWAYS, VERB_ONLY_WITH_REPLACE, VERB_REPEAT, VERB_SPARE,
-    plan_line_error, change_topic,
+    change_topic, plan_line_error,
 };
 use crate::support::local_error;
 
@@ -68,7 +68,10 @@ impl Preflight<'_> {
 
     /// Computes the plan again, and checks that it contains every line and actor that the operator
     /// has marked.
-    pub(crate) async fn check_spared_lines_and_actors(&self, host: &mut dyn RestoreHost) -> Result<(), BackupError> {
+    pub(crate) async fn check_spared_lines_and_actors(
+        &self,
+        host: &mut dyn RestoreHost,
+    ) -> Result<(), BackupError> {
         let sparing = &self.options.sparing;
         if sparing.is_empty() {
             return Ok(());

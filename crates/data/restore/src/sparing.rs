@@ -120,7 +120,7 @@ impl ExemptedChanges {
     ///
     /// # Errors
     /// If a line is malformed. The error names the first one.
-    pub fn of_plan(text: &str) -> Result<Self, BackupError> {
+    pub fn from_edited_plan(text: &str) -> Result<Self, BackupError> {
         let mut sparing = ExemptedChanges {
             has_plan: true,
             ..ExemptedChanges::default()
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn an_edited_plan_is_read_or_its_wrong_line_is_named() {
         let line = "realms/default/accounts/ann deleted 2026-01-31T14:32:10Z caller=null actor=\"a b\"";
-        let read = |text: &str| ExemptedChanges::of_plan(&format!("# plan\r\n\r\n{text}\r\n"));
+        let read = |text: &str| ExemptedChanges::from_edited_plan(&format!("# plan\r\n\r\n{text}\r\n"));
         assert!(read(&format!("repeat {line}")).unwrap().lines.is_empty());
         assert_eq!(read(&format!(" Spare\t{line}")).unwrap().lines.len(), 1);
         for (text, why) in [

@@ -157,7 +157,9 @@ impl Nats {
                     continue;
                 }
                 Ok(_) => change.id_suffix = format!("@{}", new_unique_name()),
-                Err(error) if is_too_large(&error) => self.omit_oversized_account(&mut change.item, &error)?,
+                Err(error) if is_too_large(&error) => {
+                    self.omit_oversized_account(&mut change.item, &error)?
+                }
                 Err(error) if is_permanent_error(&error) => {
                     let why = format!("{}: the stream refuses changes: {error}", self.name);
                     return Err(Error::invalid(why).hint("check the settings of the stream"));

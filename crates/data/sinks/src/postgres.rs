@@ -91,7 +91,10 @@ impl Postgres {
             _ => self.server.connect().await?,
         };
         let transaction = client.transaction().await?;
-        let moved = self.table.compare_and_set_cursor(&transaction, &self.cursor, cursor).await?;
+        let moved = self
+            .table
+            .compare_and_set_cursor(&transaction, &self.cursor, cursor)
+            .await?;
         if matches!(&moved, CursorUpdate::Mismatch(Some(stored)) if self.is_earlier_cursor(stored)) {
             transaction.rollback().await?;
             self.cursor = self.table.prepare(&mut client).await?;

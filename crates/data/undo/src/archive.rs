@@ -121,12 +121,12 @@ impl Archive {
                 }
                 index += 1;
                 let Some(command) = command else { continue };
-                apply(&mut state, &mut tables, index, &without_test_checks(command)).map_err(
-                    |error| match error {
+                apply(&mut state, &mut tables, index, &without_test_checks(command)).map_err(|error| {
+                    match error {
                         ApplyError::Tables(error) => error,
                         other => Error::damaged(other),
-                    },
-                )?;
+                    }
+                })?;
                 visit(index, &tables.rows, &tables.meta)?;
                 tables.rows.clear();
                 // Yield, so that open connections can answer keepalive pings.
@@ -148,7 +148,10 @@ impl Archive {
             ));
         }
         let kept = Ledger::new(&self.backups.place, &self.manifest.cluster_id);
-        match kept.first_missing(&ledger::stages(meta)?.value).await? {
+        match kept
+            .first_missing_entry_number(&ledger::stages(meta)?.value)
+            .await?
+        {
             None => Ok(()),
             Some(number) => Err(Error::NotCovered(format!(
                 "the ledger of erasures lacks entry {number}; the leader writes lost entries again, so try later"
@@ -237,7 +240,11 @@ async fn choose_backup(backups: &Backups, cluster: &str, time: Option<Millis>) -
 }
 
 /// Waits until the archived log reaches `index`, and returns the log files that follow the backup.
-async fn await_archived_log(backups: &Backups, manifest: &Manifest, index: u64) -> Result<Vec<LogFile>, Error> {
+async fn await_archived_log(
+    backups: &Backups,
+    manifest: &Manifest,
+    index: u64,
+) -> Result<Vec<LogFile>, Error> {
     let archive = LogArchive::new(&backups.place, &manifest.cluster_id);
     let (start, began) = (manifest.shard()?.log_index, Instant::now());
     let mut files = archive.files().await?;

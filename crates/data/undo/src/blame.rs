@@ -23,7 +23,8 @@ use crate::ties::{RevertDependencies, Tie};
 use crate::timeline::{Entry, Timeline};
 use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
-const EXPIRED_ITEM_CONFLICT: Conflict = Conflict::NotAtomic("a transaction has used an expiry that has passed");
+const EXPIRED_ITEM_CONFLICT: Conflict =
+    Conflict::NotAtomic("a transaction has used an expiry that has passed");
 
 /// The changes that an undo plans for an account, and the archived state that they are based on.
 pub(crate) struct Plan {
@@ -263,7 +264,10 @@ impl<'b> JobChangeTracker<'b> {
     pub(crate) fn build_reverting_changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
         let mut changes = Vec::new();
         for (field, FieldHistory { steps, conflict }) in std::mem::take(&mut self.marks) {
-            let conflict = conflict.or(self.expired_items.contains(&field).then_some(EXPIRED_ITEM_CONFLICT));
+            let conflict = conflict.or(self
+                .expired_items
+                .contains(&field)
+                .then_some(EXPIRED_ITEM_CONFLICT));
             let has_ties = steps.iter().any(|step| step.tied_set.is_some());
             // The undo deletes an account that the job created, so its fields need no revert,
             // except those that must be reverted together with other changes.
@@ -328,7 +332,9 @@ impl<'b> JobChangeTracker<'b> {
             .iter()
             .filter(|change| any_event_touches(own, &change.field))
         {
-            let handovers = self.ties.ownership_transfer_ties(self.realm, entry.index, change, self.now);
+            let handovers = self
+                .ties
+                .ownership_transfer_ties(self.realm, entry.index, change, self.now);
             let [from, to] = self.unexpired_values(change);
             if (any_event_touches(&tying, &change.field) || !handovers.is_empty()) && !is_same_value(from, to)
             {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use holdfast_backup::head;
 use holdfast_machine::envelope;
 use holdfast_storage::schema::account;
-use holdfast_types::{Family, ItemPlace, RowKind, Stamp, TAKEN_ITEMS};
+use holdfast_types::{Family, ItemPlace, RowKind, Stamp, TAKEN_ITEMS_COLLECTION};
 
 use crate::Error;
 use crate::archive::Archive;
@@ -162,7 +162,12 @@ impl RowHistories {
 
     /// The in-memory key of the account that a row belongs to, and the kind of the row. `None`: the
     /// row is not needed.
-    fn classify_row(&self, wanted: &WantedRows, family: Family, key: &[u8]) -> Option<(Vec<u8>, AccountRowKind)> {
+    fn classify_row(
+        &self,
+        wanted: &WantedRows,
+        family: Family,
+        key: &[u8],
+    ) -> Option<(Vec<u8>, AccountRowKind)> {
         if !matches!(family, Family::Account | Family::Credential | Family::Activity) {
             return None;
         }
@@ -174,7 +179,7 @@ impl RowHistories {
             (Family::Credential, _) => {
                 (wanted.credentials && suffix.is_empty()).then_some(AccountRowKind::Credentials)?
             }
-            (_, Some(place)) if place.collection == TAKEN_ITEMS => AccountRowKind::Take(None),
+            (_, Some(place)) if place.collection == TAKEN_ITEMS_COLLECTION => AccountRowKind::Take(None),
             (_, Some(place))
                 if is_realm
                     && !wanted.realm_items.contains(&place)
@@ -184,7 +189,9 @@ impl RowHistories {
             {
                 return None;
             }
-            (_, Some(place)) if wanted.collections.contains(&place.collection) => AccountRowKind::Item(place.into()),
+            (_, Some(place)) if wanted.collections.contains(&place.collection) => {
+                AccountRowKind::Item(place.into())
+            }
             _ if RowKind::Inventory.has_key(key) => {
                 (!wanted.collections.is_empty()).then_some(AccountRowKind::Inventory)?
             }

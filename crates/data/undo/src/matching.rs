@@ -77,8 +77,11 @@ impl FromStr for Condition {
 impl Condition {
     fn matches(&self, fields: &BTreeMap<Field, Value>) -> bool {
         let found = fields.get(&self.field);
-        let is_equal =
-            found.is_some_and(|found| self.value.as_ref().is_none_or(|text| value_equals_text(found, text)));
+        let is_equal = found.is_some_and(|found| {
+            self.value
+                .as_ref()
+                .is_none_or(|text| value_equals_text(found, text))
+        });
         is_equal != self.is_negated
     }
 }

@@ -76,7 +76,10 @@ impl ArchivedHistory {
             .then(|| (account::key(&survey.realm.value, &stored).to_vec(), Vec::new()));
         let mut timeline = Timeline::new(
             &survey,
-            histories.pop().or(empty).ok_or_else(Error::diverged_history_error)?,
+            histories
+                .pop()
+                .or(empty)
+                .ok_or_else(Error::diverged_history_error)?,
         )?;
         let absent = || Error::NotFound(format!("account {id} did not exist at that time"));
         let mut past = ArchivedHistory {

@@ -8,8 +8,8 @@ use holdfast_types::{ItemPlace, ItemValue, Realm};
 use holdfast_wire::convert::time;
 
 use crate::write::{
-    find_identifier, identifier_changes, identifiers, identifiers_only_in, is_profile_update,
-    is_same_identifier, refusal_to_conflict, build_update_request,
+    build_update_request, find_identifier, identifier_changes, identifiers, identifiers_only_in,
+    is_profile_update, is_same_identifier, refusal_to_conflict,
 };
 use crate::{Change, Cluster, Conflict, Edit, Field, Outcome, Value, Writer};
 
@@ -239,7 +239,11 @@ impl<'p> AccountChanges<'p> {
     }
 }
 
-fn build_item_write(realm: &Realm, place: &ItemPlace, change: &Change) -> Result<v1::ItemWrite, &'static str> {
+fn build_item_write(
+    realm: &Realm,
+    place: &ItemPlace,
+    change: &Change,
+) -> Result<v1::ItemWrite, &'static str> {
     use v1::item_update::Value as Updated;
     use v1::item_write::Change::{Data, Delete, Json, Update};
     let mut write = v1::ItemWrite {

@@ -214,7 +214,8 @@ impl JobScan {
             wrapped.extend(stored.iter().map(|key| (key.key_id(), key.to_wrapped())));
             Ok::<_, Error>(())
         };
-        let realm_in = |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::diverged_history_error);
+        let realm_in =
+            |meta: &Rows| realm::read(meta, archive.realm)?.ok_or_else(Error::diverged_history_error);
         note_keys(&archive.meta)?;
         let (mut past, realm_key) = (CollectionHistory::default(), realm::key(archive.realm));
         past.add_realm_version(job, realm::read(&archive.meta, archive.realm)?);
@@ -247,7 +248,7 @@ impl JobScan {
         if !include_encrypted {
             (wanted.credentials, wanted.collections) = (false, BTreeSet::new());
         }
-        wrapped.remove(&keys::RECEIPT_KEY);
+        wrapped.remove(&keys::RECEIPT_KEY_ID);
         wrapped.retain(|_, _| wanted.credentials || !wanted.collections.is_empty());
         let ring = Arc::new(Keyring::default());
         for (id, key) in wrapped {

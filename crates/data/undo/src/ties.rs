@@ -141,7 +141,13 @@ impl RevertDependencies {
 
     /// One [`Tie`] for each move of an identifier or a unique item key between two accounts that
     /// this change is part of.
-    pub(crate) fn ownership_transfer_ties(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Tie> {
+    pub(crate) fn ownership_transfer_ties(
+        &self,
+        realm: &Realm,
+        index: u64,
+        change: &Change,
+        now: Millis,
+    ) -> Vec<Tie> {
         let turns = self.ownership_changes(realm, index, change, now);
         let known = turns.iter().filter_map(|turn| self.handovers.get(turn));
         known.copied().map(Tie::Handover).collect()

@@ -13,7 +13,7 @@ use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Inventory, Stamp};
 use holdfast_wire::convert::accounts;
 
-use crate::histories::{PRE_JOB_LOG_INDEX, RowHistory, AccountRowKind};
+use crate::histories::{AccountRowKind, PRE_JOB_LOG_INDEX, RowHistory};
 use crate::survey::{Event, JobScan, decode_event};
 use crate::write::realm_placeholder_account;
 use crate::{Change, Error, Field, Outcome, Value, field};

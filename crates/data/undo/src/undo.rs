@@ -175,7 +175,9 @@ impl Undo {
         });
         self.apply_plans(waiting.collect(), &atomic_groups).await?;
         let mut edits: Vec<_> = plans.into_iter().map(|plan| plan.edit).collect();
-        edits.iter_mut().for_each(sessions::decide_whether_to_end_sessions);
+        edits
+            .iter_mut()
+            .for_each(sessions::decide_whether_to_end_sessions);
         let mut ending: Vec<_> = edits.iter_mut().filter(|edit| edit.ends_sessions).collect();
         for round in ending.chunks_mut(self.writer.batch_size()) {
             try_join_all(

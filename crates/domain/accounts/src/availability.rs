@@ -49,9 +49,9 @@ pub fn availability<V: View>(
                 let mut listed = owner.iter().flat_map(|owner| &owner.identifiers);
                 // The claim may be on an older canonical form. Older rules misread some phone
                 // numbers, so the claim's owner may actually have a different number.
-                if listed
-                    .any(|listed| listed.canonical.text == form.text && is_same_identifier(listed, named, &realm.config))
-                {
+                if listed.any(|listed| {
+                    listed.canonical.text == form.text && is_same_identifier(listed, named, &realm.config)
+                }) {
                     return Ok(Availability::Taken {
                         owner: claim.owner,
                         verified,

@@ -26,7 +26,9 @@ use unicode_segmentation::UnicodeSegmentation;
 
 pub use self::credential::credential_violations;
 use crate::limits::*;
-use crate::normalize::{canonicalize_for_lookup, canonicalize_new_identifier, canonicalize_restored, check_issuer};
+use crate::normalize::{
+    canonicalize_for_lookup, canonicalize_new_identifier, canonicalize_restored, check_issuer,
+};
 use crate::{
     ChangeIdentifiers, Context, IdentifierChange, IdentifierRef, NewAccount, NewAttribute, NewIdentifier,
     NewVerification, Update,
@@ -200,7 +202,10 @@ impl<'a> Check<'a> {
         }
     }
 
-    pub(crate) fn validate_identifier_changes(&mut self, change: &'a ChangeIdentifiers) -> Vec<CheckedIdentifierChange<'a>> {
+    pub(crate) fn validate_identifier_changes(
+        &mut self,
+        change: &'a ChangeIdentifiers,
+    ) -> Vec<CheckedIdentifierChange<'a>> {
         let count = change.changes.len();
         self.require(count > 0, "changes", "must not be empty");
         self.require_at_most("changes", count, IDENTIFIER_CHANGES_MAX, "changes");
@@ -487,7 +492,7 @@ impl<'a> Check<'a> {
                 self.require_at_most(
                     format_args!("{path}.string_list_value.values"),
                     texts.len(),
-                    STRINGS_MAX,
+                    ATTRIBUTE_STRINGS_MAX,
                     "texts",
                 );
             }
@@ -540,7 +545,8 @@ fn is_bidi_control(c: char) -> bool {
     matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-const INVALID_NAME_MESSAGE: &str = "must be a lower-case letter followed by at most 62 lower-case letters, digits or _";
+const INVALID_NAME_MESSAGE: &str =
+    "must be a lower-case letter followed by at most 62 lower-case letters, digits or _";
 
 pub(crate) fn is_valid_name(name: &str, punctuation: &str) -> bool {
     name.len() <= NAME_BYTES_MAX

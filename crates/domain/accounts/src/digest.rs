@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use holdfast_types::{AttributeValue, IdentifierKind, KeptSession, Millis, Realm};
 
 use crate::{
-    ExportedForm, IdentifierChange, IdentifierRef, ImportEdit, ImportMode, NewAccount, NewAttribute,
+    ExportedCanonicalForm, IdentifierChange, IdentifierRef, ImportEdit, ImportMode, NewAccount, NewAttribute,
     NewIdentifier, NewVerification, Operation, Request, RestoredAccountHistory, Update,
 };
 
@@ -249,7 +249,7 @@ impl DigestInput {
         // their digests. No other data after an identifier can begin with this tag, so digests stay
         // unambiguous.
         const EXPORTED_FORM_TAG: u8 = 0xff;
-        if let Some(ExportedForm { text, normalizer }) = &new.canonical {
+        if let Some(ExportedCanonicalForm { text, normalizer }) = &new.canonical {
             self.put_tag(EXPORTED_FORM_TAG);
             self.put_text(text);
             self.put_number(u64::from(*normalizer));
@@ -486,7 +486,7 @@ pub(crate) mod tests {
             }),
             Operation::Create({
                 let mut exported = full_account();
-                exported.identifiers[0].canonical = Some(ExportedForm {
+                exported.identifiers[0].canonical = Some(ExportedCanonicalForm {
                     text: "7".into(),
                     normalizer: 1,
                 });
@@ -522,8 +522,14 @@ pub(crate) mod tests {
             Operation::Undelete { etag: None },
             Operation::Purge { deadline: Millis(1) },
         ];
-        let others = [credential::tests::distinct_operations(), lifecycle::tests::distinct_operations()].concat();
-        let others = others.into_iter().chain(identifiers::tests::distinct_operations());
+        let others = [
+            credential::tests::distinct_operations(),
+            lifecycle::tests::distinct_operations(),
+        ]
+        .concat();
+        let others = others
+            .into_iter()
+            .chain(identifiers::tests::distinct_operations());
         let others = others.chain([Create, Upsert, Skip, Patch].map(import));
         let all: Vec<Operation> = all.into_iter().chain(others).collect();
         let digests: BTreeSet<_> = all

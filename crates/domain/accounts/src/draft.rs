@@ -188,7 +188,10 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     /// Like [`Self::find`], but returns the view's own error type instead of an operation's.
-    pub(crate) fn find_with_view_error<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, V::Error> {
+    pub(crate) fn find_with_view_error<K: Kind>(
+        &mut self,
+        key: &K::Key,
+    ) -> Result<Option<K::Value>, V::Error> {
         let key = K::key(key.clone());
         let row = self.view.row(&key)?;
         Ok(self.add_guard(key, row).map(K::value))

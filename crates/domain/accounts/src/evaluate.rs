@@ -60,7 +60,10 @@ fn evaluate_with_stored_id<V: View>(
     let mut draft = PlanDraft::new(view, ctx, request);
     let record_key = RequestKey::of(request).map(|key| (key, digest(ctx.realm, request)));
     if let Some((key, digest)) = &record_key {
-        match draft.find_with_view_error::<kind::Request>(key).map_err(EvaluateError::View)? {
+        match draft
+            .find_with_view_error::<kind::Request>(key)
+            .map_err(EvaluateError::View)?
+        {
             Some(record) if record.digest == *digest || planted!("digest-of-request-ignored") => {
                 reached!("request.replayed");
                 return Ok(Evaluation::Replay(record));

@@ -15,7 +15,8 @@ use crate::check::{IdentifierArg, IdentifierToAdd};
 use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::limits::IDENTIFIERS_MAX;
 use crate::normalize::{
-    current_form, is_legacy_form, is_same_identifier, is_same_mailbox, legacy_form_as_typed, other_legacy_forms,
+    current_form, is_legacy_form, is_same_identifier, is_same_mailbox, legacy_form_as_typed,
+    other_legacy_forms,
 };
 use crate::operation::check_count_limit;
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
@@ -165,8 +166,9 @@ impl IdentifierList {
     /// the current one, otherwise the oldest. An identifier that the request marks as not primary
     /// is chosen only if there is no other.
     fn choose_primaries(&mut self) {
-        let candidate =
-            |(at, entry): (usize, &IdentifierEntry)| (entry.identifier.canonical.kind, entry.primary_rank(), at);
+        let candidate = |(at, entry): (usize, &IdentifierEntry)| {
+            (entry.identifier.canonical.kind, entry.primary_rank(), at)
+        };
         let candidates: Vec<_> = self.entries.iter().enumerate().map(candidate).collect();
         for (entry, own) in self.entries.iter_mut().zip(&candidates) {
             // The first of equal candidates wins, so the request's order decides between new
@@ -343,7 +345,10 @@ fn try_take_identifier_from_owner<V: View>(
 /// Whether another account has claimed the same identifier in a different canonical form, from
 /// older or newer normalisation rules. Restores are an exception: two accounts may share an
 /// identifier if older rules considered their spellings different.
-fn has_other_owner_in_another_form<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) -> OpResult<bool, V> {
+fn has_other_owner_in_another_form<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    identifier: &Identifier,
+) -> OpResult<bool, V> {
     let realm = draft.ctx.realm;
     let config = &realm.config;
     let named = current_form(identifier, config);
@@ -411,7 +416,10 @@ fn record_oldest_normalizer<V: View>(draft: &mut PlanDraft<'_, V>, taken: &[&Ide
 /// At the same time, another account may be taking the identifier in today's form. The two plans
 /// claim different forms, so without this write neither would change a row that the other guards,
 /// and both would be applied.
-fn touch_claim_on_current_form<V: View>(draft: &mut PlanDraft<'_, V>, identifier: &Identifier) -> OpResult<(), V> {
+fn touch_claim_on_current_form<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    identifier: &Identifier,
+) -> OpResult<(), V> {
     let form = current_form(identifier, &draft.ctx.realm.config);
     if draft.writes_claim(&form) {
         return Ok(());

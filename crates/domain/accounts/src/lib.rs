@@ -82,14 +82,15 @@ pub use digest::digest;
 pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind, ItemChange, SESSIONS_FIELD};
 pub use items::{
-    Found, ItemKeyLookup, end_stale_sessions, find_inventory, find_item, is_listed, item_bytes, key_claim,
+    Found, ItemKeyLookup, end_stale_sessions, find_inventory, find_item, is_listed, item_bytes,
     legal_hold_copy, look_up_item, needs_cleanup, placeholder_account_for_key, read_taken_items,
+    unique_key_claim,
 };
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
 pub use lookup::{
-    LoginName, LookupResult, find_account, find_final_survivor, look_up, look_up_login, look_up_passkey,
-    read_account, read_credentials, refresh_undo_time,
+    LoginName, LookupResult, clear_obsolete_undo_time, find_account, find_final_survivor, look_up,
+    look_up_login, look_up_passkey, read_account, read_credentials,
 };
 pub use merge::{MovedByMerge, Remains};
 pub use normalize::canonicalize;
@@ -100,17 +101,19 @@ pub use record::{
     Claim, ClaimState, DueAction, ImportAction, ItemStepResults, Outcome, PartResult, RequestRecord,
 };
 pub use request::{
-    ChangeIdentifiers, ConsumedLoginProof, CredentialTimes, Expiry, ExportedForm, IdentifierChange,
-    IdentifierOperation, IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ItemAction,
-    ItemCleanupStep, ItemCondition, ItemExpiryBatch, ItemStep, Login, MirrorRequest, NewAccount,
-    NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets, NewVerification, NewVerificationCode,
-    Operation, Part, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, RestoredAccountHistory,
+    ChangeIdentifiers, ConsumedLoginProof, CredentialTimes, Expiry, ExportedCanonicalForm, IdentifierChange,
+    IdentifierOperation, IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ImportedSecrets,
+    ItemAction, ItemCleanupStep, ItemCondition, ItemExpiryBatch, ItemStep, Login, MirrorRequest, NewAccount,
+    NewAttribute, NewConsent, NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation,
+    Part, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, RestoredAccountHistory,
     SessionAction, SourceRow, StepPath, Transaction, UndecryptableData, Update, UsedCredential,
 };
 pub use retention::{ExpiredByRetention, expired, expired_attributes};
 pub use rows::{DueKey, ExpiryKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, SessionDueKey, kind};
-pub use search::{IndexedValue, Search, SearchPredicate, indexed_values, search_field, searched_text};
+pub use search::{
+    IndexedValue, Search, SearchPredicate, indexed_values, normalize_search_text, search_field,
+};
 pub use secrets::{passkey_claim, passkey_claims};
 pub use size::{record_bytes, usage_of};
-pub use verification::{is_code, recorded_id, verification_code};
+pub use verification::{matches_stored_code, recorded_request_id, verification_code};
 pub use view::{Versioned, View};

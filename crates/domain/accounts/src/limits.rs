@@ -26,7 +26,7 @@ pub const MERGES_MAX: usize = 8;
 /// Maximum length of a case reference.
 pub const CASE_REFERENCE_BYTES_MAX: usize = 256;
 /// Maximum number of strings in one attribute.
-pub const STRINGS_MAX: usize = 1_024;
+pub const ATTRIBUTE_STRINGS_MAX: usize = 1_024;
 /// Maximum length of a display name in grapheme clusters (UAX #29).
 pub const DISPLAY_NAME_CHARACTERS_MAX: usize = 256;
 /// Maximum length of a display name in bytes. Scripts differ: one character takes one byte in

@@ -8,7 +8,9 @@ use holdfast_types::{
     LoginActivity, Realm, RealmConfig, UnverifiedPolicy,
 };
 
-use crate::normalize::{canonicalize_for_lookup, is_same_identifier, legacy_form_as_typed, other_legacy_forms};
+use crate::normalize::{
+    canonicalize_for_lookup, is_same_identifier, legacy_form_as_typed, other_legacy_forms,
+};
 use crate::secrets::passkey_claim;
 use crate::{Claim, ClaimState, IdentifierRef, Versioned, View, kind};
 
@@ -67,7 +69,8 @@ pub fn look_up<V: View>(
         match (matched.cloned(), account) {
             (Some(matched), Some(account))
                 if !recheck
-                    || is_same_identifier(&matched, named, config) && is_findable(&matched, login_only, config) =>
+                    || is_same_identifier(&matched, named, config)
+                        && is_findable(&matched, login_only, config) =>
             {
                 return Ok(LookupResult::Found(Box::new(account), matched));
             }
@@ -191,7 +194,7 @@ pub fn find_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Versione
 pub fn read_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>, V::Error> {
     let found = find_account(view, id)?;
     found
-        .map(|found| refresh_undo_time(view, found.value))
+        .map(|found| clear_obsolete_undo_time(view, found.value))
         .transpose()
 }
 
@@ -200,7 +203,7 @@ pub fn read_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>
 ///
 /// # Errors
 /// If a row cannot be read.
-pub fn refresh_undo_time<V: View>(view: &V, mut account: Account) -> Result<Account, V::Error> {
+pub fn clear_obsolete_undo_time<V: View>(view: &V, mut account: Account) -> Result<Account, V::Error> {
     if let Some(merge) = &mut account.merge
         && merge.undo_time.is_some()
     {

@@ -20,7 +20,7 @@ pub use items::{
     Expiry, ItemAction, ItemCleanupStep, ItemCondition, ItemExpiryBatch, ItemStep, Part, SessionAction,
     StepPath, Transaction,
 };
-pub use moving::{CredentialTimes, MirrorRequest, NewSecrets, SourceRow};
+pub use moving::{CredentialTimes, ImportedSecrets, MirrorRequest, SourceRow};
 pub use privacy::{NewConsent, Privacy, Reinstatement, UndecryptableData};
 
 /// One mutation of one account.
@@ -270,7 +270,7 @@ impl Operation {
     }
 
     /// The exported secrets that the operation imports.
-    pub fn secrets_mut(&mut self) -> Option<&mut NewSecrets> {
+    pub fn secrets_mut(&mut self) -> Option<&mut ImportedSecrets> {
         match self {
             Operation::Import { account, .. } | Operation::Restore { account, .. } => {
                 account.secrets.as_deref_mut()
@@ -341,7 +341,7 @@ pub struct NewAccount {
     /// imported credentials of the same kind.
     pub credentials: Vec<ImportedCredential>,
     /// Set if the account comes from an export with secrets.
-    pub secrets: Option<Box<NewSecrets>>,
+    pub secrets: Option<Box<ImportedSecrets>>,
 }
 
 /// A credential of an imported account.
@@ -418,12 +418,12 @@ pub struct NewIdentifier {
     pub verification: Option<NewVerification>,
     /// The canonical form, if the identifier comes from an export. It shows which phone number a
     /// spelling without a country code means.
-    pub canonical: Option<ExportedForm>,
+    pub canonical: Option<ExportedCanonicalForm>,
 }
 
 /// The canonical form of an identifier in an export.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExportedForm {
+pub struct ExportedCanonicalForm {
     /// The canonical text.
     pub text: String,
     /// Version of the rules that produced the text.

@@ -259,7 +259,7 @@ mod tests {
         let deleted: Vec<RowKind> = RowKey::auxiliary_keys(&account).map(|key| key.kind()).collect();
         assert!(deleted.iter().all(|kind| kind.owner() == Owner::Account));
         let others = RowKind::ALL.iter().copied().filter(|kind| {
-            let is_personal = kind.key_content().max(kind.record_content()) > Content::Plain;
+            let is_personal = kind.key_sensitivity().max(kind.record_sensitivity()) > Content::Plain;
             kind.owner() == Owner::Account && is_personal && !deleted.contains(kind)
         });
         let treated_otherwise = [

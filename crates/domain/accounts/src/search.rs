@@ -98,7 +98,7 @@ pub fn search_field(name: &str) -> Result<SearchField, &'static str> {
 ///
 /// # Errors
 /// What is wrong with the text.
-pub fn searched_text(field: &SearchField, typed: &str) -> Result<String, String> {
+pub fn normalize_search_text(field: &SearchField, typed: &str) -> Result<String, String> {
     let text = match field {
         SearchField::Phone => phone_digits(typed)?,
         SearchField::CreateTime | SearchField::UpdateTime => {
@@ -313,7 +313,7 @@ mod tests {
         let search = Search {
             field: SearchField::DisplayName,
             states: BTreeSet::new(),
-            wanted: SearchPredicate::Prefix(searched_text(&SearchField::DisplayName, typed).unwrap()),
+            wanted: SearchPredicate::Prefix(normalize_search_text(&SearchField::DisplayName, typed).unwrap()),
         };
         let finds = |form: &SearchPredicate| matches!(form, SearchPredicate::Prefix(prefix) if value.starts_with(prefix));
         search.forms().into_iter().filter(finds).count()
@@ -413,9 +413,12 @@ mod tests {
 
     #[test]
     fn a_search_that_cannot_match_is_refused() {
-        assert_eq!(searched_text(&SearchField::Email, " ANN@"), Ok("ann@".into()));
-        assert!(searched_text(&SearchField::Email, &"a".repeat(300)).is_err());
-        assert!(searched_text(&SearchField::Phone, "ann").is_err());
-        assert!(searched_text(&SearchField::CreateTime, "2026").is_err());
+        assert_eq!(
+            normalize_search_text(&SearchField::Email, " ANN@"),
+            Ok("ann@".into())
+        );
+        assert!(normalize_search_text(&SearchField::Email, &"a".repeat(300)).is_err());
+        assert!(normalize_search_text(&SearchField::Phone, "ann").is_err());
+        assert!(normalize_search_text(&SearchField::CreateTime, "2026").is_err());
     }
 }

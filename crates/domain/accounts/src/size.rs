@@ -44,10 +44,15 @@ pub fn record_bytes(account: &Account) -> u64 {
 /// The bytes of [`record_bytes`] that come from restrictions and identifier verifications.
 pub(crate) fn protective_bytes(account: &Account) -> u64 {
     let restrictions = account.restrictions.iter().map(|restriction| {
-        OVERHEAD_BYTES + text_bytes(&restriction.code) + text_bytes(&restriction.actor) + text_bytes(&restriction.case_reference)
+        OVERHEAD_BYTES
+            + text_bytes(&restriction.code)
+            + text_bytes(&restriction.actor)
+            + text_bytes(&restriction.case_reference)
     });
     let proofs = account.identifiers.iter().flat_map(|one| &one.verification);
-    restrictions.chain(proofs.map(|proof| text_bytes(&proof.method))).sum()
+    restrictions
+        .chain(proofs.map(|proof| text_bytes(&proof.method)))
+        .sum()
 }
 
 /// The storage usage that an account's record adds to its realm. Items are not included.
@@ -65,7 +70,10 @@ pub fn usage_of(account: &Account) -> Usage {
 
 fn identifier_bytes(identifier: &Identifier) -> u64 {
     let canonical = &identifier.canonical;
-    OVERHEAD_BYTES + text_bytes(&identifier.value) + text_bytes(&canonical.issuer) + text_bytes(&canonical.text)
+    OVERHEAD_BYTES
+        + text_bytes(&identifier.value)
+        + text_bytes(&canonical.issuer)
+        + text_bytes(&canonical.text)
 }
 
 fn value_bytes(value: &AttributeValue) -> u64 {

@@ -10,7 +10,7 @@ use crate::{Claim, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey
 
 /// A fake but well-formed hash of a password or recovery code. It contains `mark`, which must
 /// consist of letters and digits.
-pub fn invented_hash(mark: &str) -> String {
+pub fn fake_password_hash(mark: &str) -> String {
     format!("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA{mark}$c3RhbmQtaW4gZm9yIGEgaGFzaA")
 }
 

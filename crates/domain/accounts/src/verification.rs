@@ -3,7 +3,7 @@
 //! Only the hash of a code is stored, but a retry must return the same code. So the code is derived
 //! from the realm's secret key and the caller's request id. The key is stored, so stored data would
 //! reveal the code if it also contained that id. Therefore the request is recorded under another id
-//! ([`recorded_id`]).
+//! ([`recorded_request_id`]).
 
 use holdfast_types::{AccountId, Caller, CanonicalIdentifier, Realm, RequestId, Secret, VerificationCode};
 
@@ -12,7 +12,7 @@ const CODE_CHARACTERS: usize = 32;
 
 /// The id under which a request for a verification code is recorded. It has the same creation time
 /// as the caller's request id, but does not reveal that id.
-pub fn recorded_id(request: RequestId) -> RequestId {
+pub fn recorded_request_id(request: RequestId) -> RequestId {
     let hash = blake3::hash(request.as_bytes());
     let mut entropy = [0; 10];
     entropy.copy_from_slice(&hash.as_bytes()[..10]);
@@ -38,7 +38,7 @@ pub fn verification_code(
 }
 
 /// Whether `code` matches the hash in `stored`.
-pub fn is_code(stored: &VerificationCode, code: &Secret<String>) -> bool {
+pub fn matches_stored_code(stored: &VerificationCode, code: &Secret<String>) -> bool {
     stored.hash == hash_of_code(code)
 }
 
@@ -86,8 +86,8 @@ mod tests {
     #[test]
     fn the_recorded_id_has_only_the_creation_time_of_the_callers() {
         let id = RequestId::from_parts(Millis(1_700_000_000_123), [7; 10]);
-        let recorded = recorded_id(id);
-        assert_eq!(recorded, recorded_id(id));
+        let recorded = recorded_request_id(id);
+        assert_eq!(recorded, recorded_request_id(id));
         assert_eq!(recorded.birth(), id.birth());
         assert_ne!(recorded.as_bytes()[8..], id.as_bytes()[8..]);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_accounts::testing::{MemoryView, invented_hash};
+use holdfast_accounts::testing::{MemoryView, fake_password_hash};
 use holdfast_accounts::*;
 use holdfast_types::*;
 use proptest::prelude::*;
@@ -182,12 +182,12 @@ fn seed_of_code(number: u8) -> Secret<RequestId> {
 
 fn credential() -> impl Strategy<Value = NewCredential> {
     let code = RecoveryCode {
-        hash: Secret(invented_hash("code")),
+        hash: Secret(fake_password_hash("code")),
         use_time: None,
     };
     let values = vec![
-        CredentialValue::PasswordHash(Secret(invented_hash("password"))),
-        CredentialValue::PasswordHash(Secret(invented_hash("other"))),
+        CredentialValue::PasswordHash(Secret(fake_password_hash("password"))),
+        CredentialValue::PasswordHash(Secret(fake_password_hash("other"))),
         CredentialValue::RecoveryCodes(vec![code]),
         CredentialValue::Passkey(Passkey {
             raw_id: vec![1],

@@ -187,7 +187,7 @@ fn new(kind: IdentifierKind, value: &str) -> NewIdentifier {
 /// Restores an account whose identifiers have these spellings and old canonical forms.
 fn restore_operation(kind: IdentifierKind, identifiers: &[(&str, &str)]) -> Operation {
     let identifier = |(value, text): &(&str, &str)| NewIdentifier {
-        canonical: Some(ExportedForm {
+        canonical: Some(ExportedCanonicalForm {
             text: (*text).into(),
             normalizer: 1,
         }),
@@ -457,7 +457,7 @@ fn what_is_stored_is_not_read_again() {
 fn a_number_that_was_read_in_a_wrong_region_can_be_corrected() {
     const TYPED: &str = "078 000 62 66";
     let given = |text: &str| NewIdentifier {
-        canonical: Some(ExportedForm {
+        canonical: Some(ExportedCanonicalForm {
             text: text.into(),
             normalizer: 2,
         }),
@@ -512,7 +512,7 @@ fn a_misread_number_stays_when_it_is_sent_back() {
             method: "operator".into(),
             time: None,
         }),
-        canonical: Some(ExportedForm {
+        canonical: Some(ExportedCanonicalForm {
             text: "+495123456789".into(),
             normalizer: 1,
         }),
@@ -536,7 +536,7 @@ fn a_misread_number_stays_when_it_is_sent_back() {
 #[test]
 fn an_exported_canonical_value_counts_if_the_spelling_can_mean_it() {
     let exported = |kind, value: &str, text: &str, normalizer| NewIdentifier {
-        canonical: Some(ExportedForm {
+        canonical: Some(ExportedCanonicalForm {
             text: text.into(),
             normalizer,
         }),
@@ -590,7 +590,7 @@ fn an_exported_number_that_the_spelling_cannot_mean_is_refused() {
     };
     for text in ["+41445550199", "+495123456789", "044 555 01 02", "x"] {
         let identifier = NewIdentifier {
-            canonical: Some(ExportedForm {
+            canonical: Some(ExportedCanonicalForm {
                 text: text.into(),
                 normalizer: 1,
             }),

@@ -212,8 +212,8 @@ fn expire_requests<T: Tables>(
         let bucket = Bucket(bucket);
         tables.delete_range(
             Family::Request,
-            layout::request_birth_key(bucket, Millis(0)),
-            layout::request_birth_key(bucket, before),
+            layout::first_request_key_since(bucket, Millis(0)),
+            layout::first_request_key_since(bucket, before),
         );
     }
 }

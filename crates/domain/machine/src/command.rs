@@ -191,11 +191,12 @@ impl fmt::Debug for Write {
         };
         let mut write = f.debug_struct(name);
         write.field("family", family);
-        if RowKind::hides_keys_of(*family) {
+        if RowKind::has_sensitive_keys(*family) {
             return write.finish_non_exhaustive();
         }
         write.field("key", key);
-        let has_secrets = RowKind::in_family(*family).any(|kind| kind.record_content() == Content::Secret);
+        let has_secrets =
+            RowKind::in_family(*family).any(|kind| kind.record_sensitivity() == Content::Secret);
         match self {
             Write::Put { key_id, .. } if has_secrets => write.field("key_id", key_id).finish_non_exhaustive(),
             Write::Put { key_id, body, .. } => write.field("key_id", key_id).field("body", body).finish(),

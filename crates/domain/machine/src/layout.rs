@@ -28,7 +28,7 @@ pub fn decode_change_key(key: &[u8]) -> Option<(ShardId, u64, u32)> {
 /// The first possible key of a bucket's request records created at `birth` or later. The key of a
 /// request record begins with the bucket and the request id, a UUIDv7 whose first 48 bits are its
 /// creation time.
-pub fn request_birth_key(bucket: Bucket, birth: Millis) -> Bytes {
+pub fn first_request_key_since(bucket: Bucket, birth: Millis) -> Bytes {
     let mut key = BytesMut::with_capacity(8);
     key.put_u16(bucket.0);
     key.put_slice(&birth.0.to_be_bytes()[2..]);

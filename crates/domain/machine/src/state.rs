@@ -65,7 +65,7 @@ impl State {
     }
 
     /// The log clock after this command is applied, whether or not the command has an effect.
-    pub fn clock_after(&self, command: &Command) -> Stamp {
+    pub fn log_clock_after(&self, command: &Command) -> Stamp {
         match &command.body {
             Body::Sequenced(sequenced) if command.epoch == self.epoch => {
                 if sequenced.base == self.digest {

@@ -74,7 +74,7 @@ impl Replica {
             body,
         };
         let reply = apply(&mut self.state, &mut self.tables, self.index, &command).unwrap();
-        assert_eq!(self.state.stamp, state.clock_after(&command));
+        assert_eq!(self.state.stamp, state.log_clock_after(&command));
         assert!(
             self.state.stamp > state.stamp,
             "each entry has a later stamp than the one before"
@@ -182,7 +182,7 @@ fn guard(family: Family, key: &str, expect: ExpectedRowState) -> Guard {
 
 /// A request record with the key layout of the storage schema.
 fn request_record(bucket: u16, birth: u64) -> Write {
-    let mut key = layout::request_birth_key(Bucket(bucket), Millis(birth)).to_vec();
+    let mut key = layout::first_request_key_since(Bucket(bucket), Millis(birth)).to_vec();
     key.extend_from_slice(b"rest of the id");
     Write::Put {
         family: Family::Request,
@@ -527,7 +527,7 @@ fn a_sequenced_command_needs_the_one_before() {
                 wall: Millis(1),
                 body: (*body).clone(),
             };
-            let clock = state.clock_after(&command);
+            let clock = state.log_clock_after(&command);
             let reply = apply(&mut state, &mut tables, index, &command).unwrap();
             assert_eq!(state.stamp, clock);
             replies.push(matches!(reply, Reply::Applied { .. }));

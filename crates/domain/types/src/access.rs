@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CALLER_PATTERN_PREFIX, CallerPattern, Millis, RealmId, TOKEN_CALLER, is_reserved_name};
+use crate::{CALLER_PATTERN_PREFIX, CallerPattern, Millis, RealmId, TOKEN_CALLER_PREFIX, is_reserved_name};
 
 /// What a caller may do. A caller may have several roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -164,7 +164,7 @@ impl AccessRules {
     /// the call is about, if any. An operator may make any call.
     pub fn allow(&self, caller: &str, realm: Option<&RealmId>, any_of: &[Role]) -> bool {
         let is_enough = |role: Role| role == Role::Operator || any_of.contains(&role);
-        (self.roles.is_empty() && !caller.starts_with(TOKEN_CALLER))
+        (self.roles.is_empty() && !caller.starts_with(TOKEN_CALLER_PREFIX))
             || self.granted_roles(caller, realm).any(is_enough)
     }
 
@@ -175,7 +175,7 @@ impl AccessRules {
     }
 
     /// The realms in which a caller has realm-specific roles, with these roles.
-    pub fn realms_of(&self, caller: &str) -> impl Iterator<Item = (&RealmId, &BTreeSet<Role>)> {
+    pub fn realm_roles_of(&self, caller: &str) -> impl Iterator<Item = (&RealmId, &BTreeSet<Role>)> {
         self.realm_roles
             .get(self.rule_name_for(caller))
             .into_iter()
@@ -228,7 +228,7 @@ impl AccessRules {
             Some(pattern) => pattern,
             // The default rule does not apply to callers that authenticate with a token, because an
             // issuer may give tokens to anyone.
-            None if caller.starts_with(TOKEN_CALLER) => caller,
+            None if caller.starts_with(TOKEN_CALLER_PREFIX) => caller,
             None => OTHER_CALLERS,
         }
     }
@@ -294,7 +294,7 @@ impl AccessRules {
         let is_certified_operator = |(name, roles): (&String, &BTreeSet<Role>)| {
             !is_reserved_name(name) && roles.contains(&Role::Operator)
         };
-        if caller.starts_with(TOKEN_CALLER) && !roles.iter().any(is_certified_operator) {
+        if caller.starts_with(TOKEN_CALLER_PREFIX) && !roles.iter().any(is_certified_operator) {
             return Err(AccessRefusal::NoOperatorWithCertificate);
         }
         let mut after = AccessRules {

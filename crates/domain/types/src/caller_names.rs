@@ -7,14 +7,14 @@ pub const ANONYMOUS: &str = "anonymous";
 pub const UNVERIFIED_CALLER_PREFIX: &str = "unverified:";
 /// The prefix of a caller name that comes from a JWT. It is followed by the issuer's name, a colon,
 /// and the value of the JWT claim that identifies the caller.
-pub const TOKEN_CALLER: &str = "token:";
+pub const TOKEN_CALLER_PREFIX: &str = "token:";
 /// The prefix of a pattern in a rule. Without it, `*` is a literal character, as in the name of a
 /// wildcard certificate.
 pub const CALLER_PATTERN_PREFIX: &str = "match:";
 
 /// Whether this name is reserved, so that neither a certificate nor a header may claim it.
 pub fn is_reserved_name(name: &str) -> bool {
-    name.starts_with(TOKEN_CALLER) || name.starts_with(CALLER_PATTERN_PREFIX)
+    name.starts_with(TOKEN_CALLER_PREFIX) || name.starts_with(CALLER_PATTERN_PREFIX)
 }
 
 /// Whether a caller name was authenticated by a certificate or a token. Meaningful only on a node
@@ -38,7 +38,7 @@ impl<'a> CallerPattern<'a> {
     pub fn parse(text: &'a str) -> Result<Self, &'static str> {
         let parts = text.split_once('*').filter(|(_, end)| !end.contains('*'));
         let (begin, end) = parts.ok_or("must have exactly one `*`, as in `match:*.shop.svc`")?;
-        match begin.strip_prefix(TOKEN_CALLER) {
+        match begin.strip_prefix(TOKEN_CALLER_PREFIX) {
             Some(rest) if !rest.contains(':') => Err("must name the issuer, as in `match:token:sso:*`"),
             _ => Ok(CallerPattern { begin, end }),
         }
@@ -48,7 +48,7 @@ impl<'a> CallerPattern<'a> {
     /// JWT caller, because a JWT claim can imitate any name.
     pub fn matches(self, name: &str) -> bool {
         is_verified_name(name)
-            && name.starts_with(TOKEN_CALLER) == self.begin.starts_with(TOKEN_CALLER)
+            && name.starts_with(TOKEN_CALLER_PREFIX) == self.begin.starts_with(TOKEN_CALLER_PREFIX)
             && name
                 .strip_prefix(self.begin)
                 .is_some_and(|rest| rest.ends_with(self.end))

@@ -83,7 +83,7 @@ impl Stamp {
     }
 
     /// The earliest possible stamp of this millisecond in the first era.
-    pub fn first_of(time: Millis) -> Self {
+    pub fn earliest_in_first_era(time: Millis) -> Self {
         Era::FIRST.at(time)
     }
 
@@ -165,7 +165,7 @@ impl Corrections {
 
     /// Whether the log clock was ahead at this stamp, and the leader trusted it: an operator had
     /// confirmed the time, or the leader ran an earlier release.
-    pub fn was_ahead_and_trusted(&self, stamp: Stamp) -> bool {
+    pub fn was_clock_ahead_and_trusted(&self, stamp: Stamp) -> bool {
         self.first_correction_of(stamp)
             .is_some_and(|(one, stamp)| stamp <= one.from)
     }
@@ -227,7 +227,10 @@ mod tests {
 
     #[test]
     fn a_later_era_has_later_stamps_with_their_own_times() {
-        let (ahead, set_back) = (Stamp::first_of(Stamp::TIME_MAX), Era(1).at(Millis(5)));
+        let (ahead, set_back) = (
+            Stamp::earliest_in_first_era(Stamp::TIME_MAX),
+            Era(1).at(Millis(5)),
+        );
         assert!(set_back > ahead.next(Millis(0)));
         let next = set_back.next(Millis(9));
         assert_eq!(
@@ -241,7 +244,7 @@ mod tests {
     fn corrections_convert_between_stamps_and_true_times() {
         // From the true time 200 to 300, the log clock was ahead by 5,000.
         let corrections = Corrections(vec![Correction {
-            from: Stamp::first_of(Millis(5_200)),
+            from: Stamp::earliest_in_first_era(Millis(5_200)),
             by_ms: 5_000,
             next: Era(1).at(Millis(300)),
         }]);
@@ -250,8 +253,9 @@ mod tests {
             assert_eq!(corrections.stamp_at(Millis(time)), stamp);
             assert_eq!(corrections.time_of(stamp), Millis(time));
         }
-        let ends =
-            [900, 5_900].map(|end| corrections.corrected_expiry(Stamp::first_of(Millis(5_250)), Millis(end)));
+        let ends = [900, 5_900].map(|end| {
+            corrections.corrected_expiry(Stamp::earliest_in_first_era(Millis(5_250)), Millis(end))
+        });
         assert_eq!(
             ends,
             [Millis(900); 2],
@@ -267,10 +271,10 @@ mod tests {
             next: Era(era + 1).at(Millis(5_300 - by_ms)),
         };
         let corrections = Corrections(vec![step(0, 0), step(1, 5_000)]);
-        let row = Stamp::first_of(Millis(5_200));
+        let row = Stamp::earliest_in_first_era(Millis(5_200));
         assert!(
-            corrections.was_ahead_and_trusted(row)
-                && !corrections.was_ahead_and_trusted(Stamp::first_of(Millis(100)))
+            corrections.was_clock_ahead_and_trusted(row)
+                && !corrections.was_clock_ahead_and_trusted(Stamp::earliest_in_first_era(Millis(100)))
         );
         assert_eq!(corrections.corrected_expiry(row, Millis(5_260)), Millis(260));
     }
@@ -283,7 +287,13 @@ mod tests {
             next: Era(era + 1).at(Millis(to)),
         };
         let corrections = Corrections(vec![step(0, 10_100, 5_300), step(1, 5_300, 400)]);
-        assert_eq!(corrections.time_of(Stamp::first_of(Millis(10_200))), Millis(200));
-        assert_eq!(corrections.time_of(Stamp::first_of(Millis(50))), Millis(50));
+        assert_eq!(
+            corrections.time_of(Stamp::earliest_in_first_era(Millis(10_200))),
+            Millis(200)
+        );
+        assert_eq!(
+            corrections.time_of(Stamp::earliest_in_first_era(Millis(50))),
+            Millis(50)
+        );
     }
 }

@@ -41,10 +41,10 @@ impl IdentifierKind {
     }
 
     /// The namespace in which identifiers of this kind are unique.
-    pub fn namespace(self) -> LoginNamespace {
+    pub fn namespace(self) -> IdentifierNamespace {
         match self {
-            IdentifierKind::External => LoginNamespace::External,
-            _ => LoginNamespace::Login,
+            IdentifierKind::External => IdentifierNamespace::External,
+            _ => IdentifierNamespace::Login,
         }
     }
 }
@@ -55,7 +55,7 @@ impl IdentifierKind {
 /// field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
-pub enum LoginNamespace {
+pub enum IdentifierNamespace {
     /// Email addresses, phone numbers and user names.
     Login = 1,
     /// External identifiers, each a pair of issuer and subject.

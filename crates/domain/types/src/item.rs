@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use crate::{Account, AccountId, Millis, Realm, Role, Session, SessionRules, SessionStamp, Stamp};
 
 /// The collection with the items that were replaced or removed under a legal hold.
-pub const HELD_ITEMS: &str = "_held";
+pub const HELD_ITEMS_COLLECTION: &str = "_held";
 /// The collection with copies of taken (read and deleted) items, for retries of the requests that
 /// took them.
-pub const TAKEN_ITEMS: &str = "_taken";
+pub const TAKEN_ITEMS_COLLECTION: &str = "_taken";
 
 /// The rules of a collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,7 +157,7 @@ impl ItemPlace {
     /// transaction.
     pub fn for_taken_copy(revision: u64, write: Option<usize>) -> Self {
         let key = write.map_or_else(|| revision.to_string(), |at| format!("{revision}/{at}"));
-        ItemPlace::new(TAKEN_ITEMS, key)
+        ItemPlace::new(TAKEN_ITEMS_COLLECTION, key)
     }
 
     /// Whether the item is internal to Holdfast. No declared collection has such a name.
@@ -300,7 +300,9 @@ impl Inventory {
         let mut has_ended = false;
         for (name, tally) in &mut self.collections {
             let current = || account.map(|account| SessionStamp::of(realm, account));
-            if tally.stamp.is_some() && (tally.stamp != current() || !realm.config.has_sessions_in(name)) {
+            if tally.stamp.is_some()
+                && (tally.stamp != current() || !realm.config.is_session_collection(name))
+            {
                 has_ended |= tally.items > 0;
                 tally.clear(self.revision);
             }

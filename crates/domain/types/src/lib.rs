@@ -56,7 +56,7 @@ pub use account::{
 };
 pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall};
 pub use caller_names::{
-    ANONYMOUS, CALLER_PATTERN_PREFIX, CallerPattern, TOKEN_CALLER, UNVERIFIED_CALLER_PREFIX,
+    ANONYMOUS, CALLER_PATTERN_PREFIX, CallerPattern, TOKEN_CALLER_PREFIX, UNVERIFIED_CALLER_PREFIX,
     is_reserved_name, is_verified_name,
 };
 pub use clock::{Clock, ClockUncertainty, Correction, Corrections, Era, ExpectedRowState, Millis, Stamp};
@@ -67,16 +67,16 @@ pub use credential::{
 };
 pub use family::Family;
 pub use feature::{FEATURE_LEVEL, Feature};
-pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, LoginNamespace, Verification};
+pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, IdentifierNamespace, Verification};
 pub use ids::{AccountId, Actor, Caller, ClusterId, NodeId, RealmId, RealmNumber, RequestId};
 pub use item::{
-    Collection, CollectionCounts, ExpiryIndex, HELD_ITEMS, Inventory, Item, ItemPlace, ItemTransfer,
-    ItemValue, OfRealm, OnMerge, TAKEN_ITEMS,
+    Collection, CollectionCounts, ExpiryIndex, HELD_ITEMS_COLLECTION, Inventory, Item, ItemPlace,
+    ItemTransfer, ItemValue, OfRealm, OnMerge, TAKEN_ITEMS_COLLECTION,
 };
-pub use location::{Location, REBUILD_STEP, former_ids};
+pub use location::{Location, REBUILD_ID_INCREMENT, former_ids};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
-pub use plural::{counted, one_or_many, span_text, thousands};
-pub use position::{OlderChange, SnapshotDelivery, StreamPosition};
+pub use plural::{approximate_duration_text, counted, singular_or_plural, thousands};
+pub use position::{PreviousChangeLocation, SnapshotDelivery, StreamPosition};
 pub use privacy::{
     CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention,
     wildcard_key_id,

@@ -28,7 +28,7 @@ impl Location {
     }
 
     /// Whether the nodes are in two different named regions.
-    pub fn is_far_from(&self, other: &Location) -> bool {
+    pub fn is_in_other_region_than(&self, other: &Location) -> bool {
         !self.region.is_empty() && !other.region.is_empty() && self.region != other.region
     }
 }
@@ -36,13 +36,13 @@ impl Location {
 /// The amount added to a node's id whenever the node is rebuilt without its data. It is larger than
 /// the ids that operators choose, so the new id ends with the digits of the old one. All ids that
 /// one node has had (its *line*) differ by multiples of this amount.
-pub const REBUILD_STEP: NodeId = 1_000_000;
+pub const REBUILD_ID_INCREMENT: NodeId = 1_000_000;
 
 /// The ids that a node had before it was rebuilt, oldest first.
 pub fn former_ids(node: NodeId) -> Vec<NodeId> {
     // Caps the list, because operators may choose very large ids. No node is rebuilt this often.
     const FORMER_IDS_MAX: usize = 1_000;
-    let before = |id: &NodeId| id.checked_sub(REBUILD_STEP).filter(|id| *id > 0);
+    let before = |id: &NodeId| id.checked_sub(REBUILD_ID_INCREMENT).filter(|id| *id > 0);
     let former = std::iter::successors(before(&node), before).take(FORMER_IDS_MAX);
     let mut former: Vec<NodeId> = former.collect();
     former.reverse();
@@ -62,9 +62,9 @@ mod tests {
         };
         let (nowhere, paris) = (at("", ""), at("eu", "a"));
         assert!(!nowhere.shares_zone(&nowhere) && !nowhere.shares_region(&nowhere));
-        assert!(!nowhere.is_far_from(&paris) && !paris.is_far_from(&nowhere));
+        assert!(!nowhere.is_in_other_region_than(&paris) && !paris.is_in_other_region_than(&nowhere));
         assert!(paris.shares_zone(&paris) && paris.shares_region(&at("eu", "b")));
-        assert!(!paris.shares_zone(&at("us", "a")) && paris.is_far_from(&at("us", "a")));
+        assert!(!paris.shares_zone(&at("us", "a")) && paris.is_in_other_region_than(&at("us", "a")));
     }
 
     #[test]

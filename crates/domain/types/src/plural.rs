@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 /// `one` if the number is 1, otherwise `many`.
-pub fn one_or_many<'a, N>(number: N, one: &'a str, many: &'a str) -> &'a str
+pub fn singular_or_plural<'a, N>(number: N, one: &'a str, many: &'a str) -> &'a str
 where
     N: PartialEq + From<u8>,
 {
@@ -15,11 +15,11 @@ pub fn counted<N>(number: N, one: &str, many: &str) -> String
 where
     N: Copy + Display + PartialEq + From<u8>,
 {
-    format!("{number} {}", one_or_many(number, one, many))
+    format!("{number} {}", singular_or_plural(number, one, many))
 }
 
 /// A duration in the largest unit that fits at least twice, such as `40 days`.
-pub fn span_text(ms: u64) -> String {
+pub fn approximate_duration_text(ms: u64) -> String {
     let units = [
         (86_400_000, "days"),
         (3_600_000, "hours"),

@@ -64,7 +64,7 @@ impl SnapshotDelivery {
 
 /// The location of an account's previous change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OlderChange {
+pub enum PreviousChangeLocation {
     /// The previous change has this stamp.
     At(Stamp),
     /// The previous change is somewhere before this position in the log. Changes written by release

@@ -213,7 +213,7 @@ pub enum Erasure {
 impl Erasure {
     /// The entry for a change in the pending deletion of an account, or of the realm if `account`
     /// is `None`.
-    pub fn of_deletion(account: Option<AccountId>, after: Option<Deletion>, is_by_rule: bool) -> Self {
+    pub fn of_deletion_change(account: Option<AccountId>, after: Option<Deletion>, is_by_rule: bool) -> Self {
         match after {
             Some(deletion) => Erasure::Deleted {
                 account,

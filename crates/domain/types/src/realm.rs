@@ -130,7 +130,7 @@ impl RealmConfig {
     }
 
     /// Whether a collection is declared for sessions.
-    pub fn has_sessions_in(&self, collection: &str) -> bool {
+    pub fn is_session_collection(&self, collection: &str) -> bool {
         self.collections
             .get(collection)
             .is_some_and(|rules| rules.sessions)

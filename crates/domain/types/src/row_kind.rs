@@ -250,12 +250,12 @@ impl RowKind {
     }
 
     /// How sensitive the key of a row is.
-    pub const fn key_content(self) -> Content {
+    pub const fn key_sensitivity(self) -> Content {
         self.layout().key
     }
 
     /// How sensitive the record of a row is.
-    pub const fn record_content(self) -> Content {
+    pub const fn record_sensitivity(self) -> Content {
         self.layout().record
     }
 
@@ -323,7 +323,7 @@ impl RowKind {
     /// every call needs them.
     pub fn is_sealed(family: Family, key: &[u8]) -> bool {
         let is_secret =
-            |kind: &RowKind| (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret);
+            |kind: &RowKind| (kind.owner(), kind.record_sensitivity()) == (Owner::Account, Content::Secret);
         matches!(family, Family::Credential | Family::Activity)
             && RowKind::in_family(family)
                 .filter(is_secret)
@@ -331,8 +331,8 @@ impl RowKind {
     }
 
     /// Whether a column family may have keys that must not appear in logs.
-    pub fn hides_keys_of(family: Family) -> bool {
-        RowKind::in_family(family).any(|kind| kind.key_content() > Content::Plain)
+    pub fn has_sensitive_keys(family: Family) -> bool {
+        RowKind::in_family(family).any(|kind| kind.key_sensitivity() > Content::Plain)
     }
 }
 
@@ -399,7 +399,7 @@ mod tests {
     fn the_keys_of_searches_and_items_are_hidden_also_while_they_are_staged() {
         let hidden = Family::ALL
             .into_iter()
-            .filter(|family| RowKind::hides_keys_of(*family));
+            .filter(|family| RowKind::has_sensitive_keys(*family));
         assert_eq!(
             hidden.collect::<Vec<_>>(),
             [Family::Activity, Family::Due, Family::Search, Family::RaftMeta]

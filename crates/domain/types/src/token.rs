@@ -50,7 +50,10 @@ impl ConsistencyToken {
     /// Decodes a token.
     pub fn decode(bytes: &[u8]) -> Result<Self, InvalidToken> {
         let (body, crc) = bytes.split_last_chunk::<4>().ok_or(InvalidToken)?;
-        if bytes.len() != TOKEN_BYTES || body[0] != FORMAT || crc32fast::hash(body) != u32::from_be_bytes(*crc) {
+        if bytes.len() != TOKEN_BYTES
+            || body[0] != FORMAT
+            || crc32fast::hash(body) != u32::from_be_bytes(*crc)
+        {
             return Err(InvalidToken);
         }
         Ok(ConsistencyToken {

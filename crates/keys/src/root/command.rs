@@ -21,7 +21,10 @@ pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const QUOTED_ERROR_CHARS_MAX: usize = 300;
 
 /// Runs the command, and returns its standard output. `words` is not empty.
-pub(super) async fn run_key_command(words: &[String], timeout: Duration) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+pub(super) async fn run_key_command(
+    words: &[String],
+    timeout: Duration,
+) -> Result<Zeroizing<Vec<u8>>, SourceError> {
     let child = Command::new(&words[0])
         .args(&words[1..])
         .stdin(Stdio::null())
@@ -122,7 +125,9 @@ mod tests {
     async fn a_failure_is_explained_without_secrets() {
         let key = "ab".repeat(32);
         let script = format!("echo {key}; echo \"AccessDeniedException for key={key}\" >&2; exit 3");
-        let cause = run_key_command(&shell(&script), COMMAND_TIMEOUT).await.unwrap_err();
+        let cause = run_key_command(&shell(&script), COMMAND_TIMEOUT)
+            .await
+            .unwrap_err();
         let expected = "it failed (exit status: 3) and said \"AccessDeniedException for [hidden]\"";
         assert!(cause.why.starts_with(expected) && cause.may_pass, "{cause:?}");
         let cause = run_key_command(&["cat root.key".to_owned()], COMMAND_TIMEOUT)
@@ -143,7 +148,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("pid");
         let script = format!("echo $$ > {}; exec sleep 60", file.display());
-        let cause = run_key_command(&shell(&script), Duration::from_secs(2)).await.unwrap_err();
+        let cause = run_key_command(&shell(&script), Duration::from_secs(2))
+            .await
+            .unwrap_err();
         assert!(
             cause.why.contains("did not end within 2s") && cause.may_pass,
             "{cause:?}"

@@ -121,12 +121,18 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         lookup_cache::clear_periodically(shard.clone()).boxed(),
     );
     spawn("recovering", await_recovery(shard.clone()).boxed());
-    spawn("measuring", measuring::measure_periodically(parts.clone()).boxed());
+    spawn(
+        "measuring",
+        measuring::measure_periodically(parts.clone()).boxed(),
+    );
     spawn(
         "telling its health",
         health::update_periodically(parts.clone(), health.clone()).boxed(),
     );
-    spawn("comparing members", polling::poll_periodically(members.clone()).boxed());
+    spawn(
+        "comparing members",
+        polling::poll_periodically(members.clone()).boxed(),
+    );
     spawn("checking its id", node_id::recheck_id(shard.clone()).boxed());
     spawn("asking to join", auto_join::join_via_seeds(shard.clone()).boxed());
     spawn(
@@ -138,7 +144,10 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     spawn("opening keys", unwrapping.boxed());
     spawn("tokens", privacy::root_key::renew_tokens(shard.clone()).boxed());
     if node.config.ledger_place().is_some() {
-        spawn("the ledger", privacy::ledger::copy_periodically(parts.privacy.clone()).boxed());
+        spawn(
+            "the ledger",
+            privacy::ledger::copy_periodically(parts.privacy.clone()).boxed(),
+        );
         spawn("the fence", fence::watch(writer.clone()).boxed());
         spawn(
             "the note of the last stop",

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Clock, Millis, span_text};
+use holdfast_types::{Clock, Millis, approximate_duration_text};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -132,7 +132,7 @@ impl ClockGuard {
             let side = if offset_ms > 0 { "ahead of" } else { "behind" };
             Some(format!(
                 "its clock is {} {side} its peers' clocks",
-                span_text(offset_ms.unsigned_abs())
+                approximate_duration_text(offset_ms.unsigned_abs())
             ))
         } else if self.is_confirmed_by_quorum() {
             Some("its clock has jumped, and no majority agrees with the new time".to_owned())

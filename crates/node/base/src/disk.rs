@@ -47,7 +47,9 @@ impl DiskGuard {
     pub fn record_usage(&self, usage: &Usage) {
         let Some(free) = usage.disk_free_bytes else { return };
         self.free_bytes.store(free, Ordering::Relaxed);
-        let reserve_bytes = self.reserve_bytes_min.max(usage.disk_bytes / DATA_TO_RESERVE_RATIO);
+        let reserve_bytes = self
+            .reserve_bytes_min
+            .max(usage.disk_bytes / DATA_TO_RESERVE_RATIO);
         self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
         let was = self.nearly_full.load(Ordering::Relaxed);
         let until = reserve_bytes + if was { reserve_bytes / 10 } else { 0 };

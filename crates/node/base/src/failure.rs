@@ -56,7 +56,7 @@ impl Failure {
             };
         }
         if has_request_id {
-            problem = problem.of_request_id();
+            problem = problem.covering_earlier_attempts();
         }
         problem.into()
     }
@@ -90,7 +90,7 @@ impl Failure {
     fn into_problem(self) -> Result<Problem, Box<Status>> {
         match self {
             Failure::Local(problem) => Ok(*problem),
-            Failure::Remote(status) => Problem::of_status(&status).ok_or(status),
+            Failure::Remote(status) => Problem::from_grpc_status(&status).ok_or(status),
         }
     }
 

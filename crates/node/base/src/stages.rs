@@ -287,7 +287,10 @@ mod tests {
         }
         assert_eq!(timeline.enter(Stage::Commit), None, "too many steps");
         let stage_spans = timeline.take_stage_spans().unwrap();
-        assert_eq!((stage_spans.ended.len(), stage_spans.left_out), (STAGE_SPANS_MAX, 3));
+        assert_eq!(
+            (stage_spans.ended.len(), stage_spans.left_out),
+            (STAGE_SPANS_MAX, 3)
+        );
         assert_eq!(
             (stage_spans.ended[0].stage, stage_spans.ended[1].stage),
             (Stage::Prepare, Stage::Forward)

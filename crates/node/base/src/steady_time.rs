@@ -193,7 +193,7 @@ mod tests {
     /// Advances the steady time every two seconds, with these errors of the wall clocks. Returns
     /// the error of the steady time, and its distance from the wall clocks.
     async fn simulate_skew(errors_ms: impl IntoIterator<Item = i64>) -> (i64, i64) {
-        let (steady, log, mut now) = (SteadyTime::default(), Stamp::first_of(START), START);
+        let (steady, log, mut now) = (SteadyTime::default(), Stamp::earliest_in_first_era(START), START);
         steady.advance(Some(now), log);
         let mut wall = now;
         for error_ms in errors_ms {
@@ -226,11 +226,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_starts_believes_a_member_that_has_run() {
-        let (steady, log) = (SteadyTime::default(), Stamp::first_of(START));
+        let (steady, log) = (SteadyTime::default(), Stamp::earliest_in_first_era(START));
         let (now, wall) = (START.plus(3_600_000), Some(START.plus(40 * DAY_MS as u64)));
         steady.advance(wall, log);
         assert!(steady.read(wall, log).is_after_outage());
-        steady.record_lower_bound(Stamp::first_of(now), true, log);
+        steady.record_lower_bound(Stamp::earliest_in_first_era(now), true, log);
         let reading = steady.read(wall, log);
         assert_eq!((reading.time, reading.is_after_outage()), (now, false));
     }

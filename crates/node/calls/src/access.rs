@@ -75,7 +75,9 @@ pub fn authorize_monitoring_request(calls: &Calls, extensions: &Extensions) -> R
         ClientIdentity::Nothing => {
             return Err(Status::unauthenticated("this page needs a client certificate"));
         }
-        identity => call::caller_name(identity, &MetadataMap::new()).map_err(|problem| problem.to_status())?,
+        identity => {
+            call::caller_name(identity, &MetadataMap::new()).map_err(|problem| problem.to_status())?
+        }
     };
     let method = &methods::GET_OVERVIEW;
     let call = Call {
@@ -96,7 +98,11 @@ pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), F
     match authorize_locally(shard, callers, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
-            Box::pin(reads::read_barrier(shard, call.deadline.at_most(REFUSAL_BARRIER_TIMEOUT))).await?;
+            Box::pin(reads::read_barrier(
+                shard,
+                call.deadline.at_most(REFUSAL_BARRIER_TIMEOUT),
+            ))
+            .await?;
             authorize_locally(shard, callers, call)
         }
         checked => checked,
@@ -113,7 +119,7 @@ pub async fn admit_in_any_realm(shard: &Shard, callers: Callers, call: &Call) ->
     let has_role = rules::enforced_rules(shard)?.is_some_and(|rules| {
         let mut roles = rules
             .value
-            .realms_of(call.caller.as_str())
+            .realm_roles_of(call.caller.as_str())
             .flat_map(|(_, roles)| roles);
         roles.any(|role| callers.include(*role))
     });

@@ -297,7 +297,12 @@ fn audited_call(call: &Call, method: &str) -> AuditedCall {
 }
 
 /// Adds these audit entries to the buffer, each with the current time and a `count` of 1.
-fn buffer_entries(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
+fn buffer_entries(
+    calls: &Calls,
+    kind: AuditKind,
+    call: AuditedCall,
+    entries: impl IntoIterator<Item = AuditEntry>,
+) {
     let time = calls.node.clock.now();
     let mut collected = calls.audit.collected.lock();
     for entry in entries {

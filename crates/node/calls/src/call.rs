@@ -85,7 +85,8 @@ impl Call {
             trace: trace.clone(),
             deadline: Deadline::of_call(metadata, method.deadline, method.deadline_max),
         };
-        let token = token.inspect_err(|problem| audit::record_failed_authentication(calls, &call, method, problem))?;
+        let token = token
+            .inspect_err(|problem| audit::record_failed_authentication(calls, &call, method, problem))?;
         Ok(Call { token, ..call })
     }
 

@@ -41,7 +41,7 @@ impl OwnClusterId {
         tracing::debug!(method = method.name, why, "call refused");
         let mut problem = Problem::new(Reason::WrongCluster, why);
         if method.has_request_id() {
-            problem = problem.of_request_id();
+            problem = problem.covering_earlier_attempts();
         }
         let mut status = problem.to_status();
         self.add_to(status.metadata_mut());

@@ -192,8 +192,9 @@ async fn build_entries(
             orphans.writes.push(row.removal());
         }
         for request in requests {
-            let has_room =
-                |entry: &mut DueBatch| entry.items < ITEMS_PER_LOG_ENTRY_MAX && entry.rows.len() < CHANGES_PER_ENTRY;
+            let has_room = |entry: &mut DueBatch| {
+                entry.items < ITEMS_PER_LOG_ENTRY_MAX && entry.rows.len() < CHANGES_PER_ENTRY
+            };
             let mut entry = entries.pop_if(has_room).unwrap_or_default();
             entry.items += cleanup_size_and_has_more(&request).0;
             entry.rows.push(row.clone());
@@ -298,12 +299,15 @@ fn due_requests(
             }
         }
         DueAction::ExpireItems => {
-            let request = |step| item_cleanup::internal_request(row.realm, account, Operation::Expire(step), "");
+            let request =
+                |step| item_cleanup::internal_request(row.realm, account, Operation::Expire(step), "");
             return Ok(schema::expiry::steps(&**view, realm, now, steps)?
                 .into_iter()
                 .map(request)
                 .collect());
         }
     };
-    Ok(vec![item_cleanup::internal_request(row.realm, account, operation, reason)])
+    Ok(vec![item_cleanup::internal_request(
+        row.realm, account, operation, reason,
+    )])
 }

@@ -46,8 +46,8 @@ fn has_request_record_before(
     last: Bucket,
 ) -> Result<bool, EngineError> {
     for bucket in (first.0..=last.0).map(Bucket) {
-        let from = layout::request_birth_key(bucket, Millis(0));
-        let to = layout::request_birth_key(bucket, before);
+        let from = layout::first_request_key_since(bucket, Millis(0));
+        let to = layout::first_request_key_since(bucket, before);
         let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
         let oldest = view.scan(Family::Request, from, to, Direction::Forward).next();
         if oldest.transpose()?.is_some() {
@@ -87,7 +87,7 @@ mod tests {
         assert!(!any(1_000));
         let mut batch = Batch::default();
         for (bucket, birth) in [(15, 1), (32, 1), (20, 500)] {
-            let key = layout::request_birth_key(Bucket(bucket), Millis(birth));
+            let key = layout::first_request_key_since(Bucket(bucket), Millis(birth));
             batch.put(Family::Request, key, vec![1]);
         }
         engine.write(batch).unwrap();

@@ -82,7 +82,7 @@ async fn read_fence(shard: &Shard, place: &mut Option<Place>) -> Result<FenceSta
     let keys = key.map(Keys::from).unwrap_or_default();
     let stored = shard.successor();
     let read = place
-        .fence_of(&shard.node.cluster_id().to_string(), stored.as_deref(), &keys)
+        .fencing_successor_of(&shard.node.cluster_id().to_string(), stored.as_deref(), &keys)
         .await;
     let mut seen = shard.fence.lock();
     if matches!(read, Ok(_) | Err(BackupError::Refused(_))) {

@@ -50,7 +50,11 @@ pub async fn finish_moving_items(
     index
 }
 
-fn next_item_move_request(writer: &Writer, number: RealmNumber, merged: &AccountId) -> Result<Option<Request>, Failure> {
+fn next_item_move_request(
+    writer: &Writer,
+    number: RealmNumber,
+    merged: &AccountId,
+) -> Result<Option<Request>, Failure> {
     let shard = &writer.shard;
     let view: Arc<dyn View> = shard.group.view();
     let safe_time = shard.safe_time(&*view)?;
@@ -59,7 +63,7 @@ fn next_item_move_request(writer: &Writer, number: RealmNumber, merged: &Account
         let Some(merged) = accounts::find_account(&rows, merged)?.map(|row| row.value.id) else {
             return Ok(None);
         };
-        let step = schema::item::next_move(&rows, &shard.keys.ring, &merged, safe_time)?;
+        let step = schema::item::next_item_move_step(&rows, &shard.keys.ring, &merged, safe_time)?;
         Ok(step.map(|(from, step)| internal_request(number, &from, Operation::Tidy(step), "")))
     };
     step().map_err(|error| shard.stop_on_unreadable_row(&error))

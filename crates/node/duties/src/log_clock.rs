@@ -25,7 +25,7 @@ use holdfast_node_shard::Shard;
 use holdfast_node_write::proposal::{self, ProposalOutcome, proposal_outcome};
 use holdfast_node_write::{Writer, feature_level};
 use holdfast_storage::schema::{self, Record, clock::Clock};
-use holdfast_types::{Correction, Feature, Millis, Stamp, span_text};
+use holdfast_types::{Correction, Feature, Millis, Stamp, approximate_duration_text};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
@@ -100,7 +100,10 @@ async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
 
 /// Adopts the wall clocks as the cluster's time, because an operator has confirmed them. This node
 /// must lead.
-pub async fn confirm_wall_clocks(writer: &Writer, deadline: Deadline) -> Result<ConfirmedClockChange, Failure> {
+pub async fn confirm_wall_clocks(
+    writer: &Writer,
+    deadline: Deadline,
+) -> Result<ConfirmedClockChange, Failure> {
     let shard = &*writer.shard;
     let mut now = ClockState::of(shard)?;
     let set_back_ms = now.steady.backward_jump_ms();
@@ -266,15 +269,15 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
         format!(
             "the cluster's time is {} ahead of the nodes' wall clocks. {DEFERRED_WORK_TEXT} wait for the wall clocks. If these \
              are wrong, correct them. If they are right, {upgrade}{CONFIRM_HINT}",
-            span_text(steady.backward_jump_ms())
+            approximate_duration_text(steady.backward_jump_ms())
         )
     } else if steady.leap_ms() > 0 && steady.is_witnessed {
         format!(
             "the nodes' wall clocks have leapt {} ahead of their monotonic clocks. The cluster ignores that for {}, \
              so nothing expires or is purged early. If the wall clocks are wrong, correct them. If they are right, \
              {CONFIRM_HINT}",
-            span_text(steady.leap_ms()),
-            span_text(CLOCK_JUMP_IGNORED_FOR.as_millis() as u64)
+            approximate_duration_text(steady.leap_ms()),
+            approximate_duration_text(CLOCK_JUMP_IGNORED_FOR.as_millis() as u64)
         )
     } else if record.unconfirmed_ms > 0 {
         let or_wait = match record.confirm_time_ms {
@@ -284,7 +287,7 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
         format!(
             "the nodes' wall clocks have moved {} ahead, and no node has seen that time pass. {DEFERRED_WORK_TEXT} are held back \
              by that much. If the wall clocks are wrong, correct them. If they are right, {CONFIRM_HINT}{or_wait}",
-            span_text(record.unconfirmed_ms)
+            approximate_duration_text(record.unconfirmed_ms)
         )
     } else if floor > steady.time {
         format!(

@@ -91,13 +91,13 @@ fn first_retained_index(
         bytes_max = config.change_log_bytes_max.max(bytes_max);
     }
     let oldest = schema::clock::corrections(view)?.stamp_at(safe_time.minus(retention_ms));
-    let by_time = log.first_at(oldest)?;
+    let by_time = log.first_change_since_stamp(oldest)?;
     let by_time = by_time.map_or(applied + 1, |place| place.index);
     let by_size = log.oldest_index_within_bytes(bytes_max)?;
     // Also keep the newest expired change. It proves that no later change was deleted, so the
     // change log is known to cover the whole retention period, even if nothing changed in that
     // period.
-    let Some(last) = log.last_before(by_time.max(by_size).max(by_entries))? else {
+    let Some(last) = log.last_change_before_index(by_time.max(by_size).max(by_entries))? else {
         return Ok(None);
     };
     // Changes are deleted only in large steps, because each deletion adds an entry to the Raft log,
@@ -152,12 +152,12 @@ mod tests {
         };
         let change = schema::change::encode(realm.number, &change);
         for hour in 1..=hours {
-            let stamp = Stamp::first_of(Millis(hour * HOUR_MS));
+            let stamp = Stamp::earliest_in_first_era(Millis(hour * HOUR_MS));
             let key = layout::change_key(SHARD, hour * 10, 0);
             batch.put(Family::Change, key, envelope::encode(0, stamp, &change));
         }
         let state = State {
-            stamp: Stamp::first_of(Millis(hours * HOUR_MS)),
+            stamp: Stamp::earliest_in_first_era(Millis(hours * HOUR_MS)),
             ..State::new(SHARD)
         };
         batch.put(Family::Meta, layout::state_key(SHARD), state.encode());

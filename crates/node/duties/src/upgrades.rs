@@ -61,7 +61,7 @@ pub async fn backfill_storage_usage(task: &Task) -> Result<(), Failure> {
         ..counted.await?.1 - grown
     };
     reached!("realms.older-accounts-counted");
-    let end = ScanStep::write(usage::set_base(DEFAULT, base));
+    let end = ScanStep::write(usage::set_base_usage(DEFAULT, base));
     task.execute(end, proposal::leader_term(&task.shard)?)
         .await
         .map(drop)

@@ -411,7 +411,9 @@ fn is_voter(status: &GroupStatus, node: NodeId) -> bool {
 /// checks this again when it makes the change.
 fn require_membership_id(status: &GroupStatus, terms: &MembershipChangeOptions) -> Result<(), Failure> {
     match &terms.expected_membership_id {
-        Some(expected) if *expected != status.membership_id => Err(stale_membership_error(&status.membership_id)),
+        Some(expected) if *expected != status.membership_id => {
+            Err(stale_membership_error(&status.membership_id))
+        }
         _ => Ok(()),
     }
 }

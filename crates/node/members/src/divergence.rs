@@ -109,7 +109,11 @@ pub(crate) fn confirm_if_equal(shard: &Shard, other: &ReplicaReport) {
 
 /// Compares this node's state with the other members'. Begins or ends its disputes, and stops the
 /// node if it is the damaged one. `voter_sets` are the voter sets of the current membership.
-pub(crate) async fn compare_replicas(members: &Members, mut others: Vec<ReplicaReport>, voter_sets: Vec<Vec<NodeId>>) {
+pub(crate) async fn compare_replicas(
+    members: &Members,
+    mut others: Vec<ReplicaReport>,
+    voter_sets: Vec<Vec<NodeId>>,
+) {
     let voters = VoterSets(voter_sets);
     if voters.have_majority(|node| node == members.node.id()) {
         // A cluster's only voter needs no other member to confirm its state.

@@ -94,7 +94,9 @@ pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, 
             }
             // A leader may already be elected, although no log shows it yet.
             ProbeReply::Known(reply) if reply.term > 0 => voted.push(member.id),
-            ProbeReply::Known(reply) => directories.extend(directory_id_from_report(reply).map(|name| (member.id, name))),
+            ProbeReply::Known(reply) => {
+                directories.extend(directory_id_from_report(reply).map(|name| (member.id, name)))
+            }
             _ => {}
         }
     }

@@ -84,8 +84,8 @@ pub(crate) async fn verify_new_member(
                 return Err(old_release_error(node));
             }
             check_ports(&reply, addresses)?;
-            let directory =
-                directory_id_from_report(&reply).ok_or_else(|| silent("its answer names no data directory"))?;
+            let directory = directory_id_from_report(&reply)
+                .ok_or_else(|| silent("its answer names no data directory"))?;
             return Ok((directory, messages::location_from_report(&reply)));
         }
         Ok(Err(status)) => status,

@@ -3,7 +3,7 @@
 //! A node whose directory is empty may have lost votes and log entries, so it must not take part
 //! under its old ID. Before it starts, it asks the members that its configuration names. If they
 //! remember the ID and `automation.rebuild_empty` allows it, the node takes its next ID (the old
-//! one plus `REBUILD_STEP`). `rebuilding` then replaces the old member with it.
+//! one plus `REBUILD_ID_INCREMENT`). `rebuilding` then replaces the old member with it.
 //!
 //! Safety does not depend on these answers. Members recognise a reused node ID by its different
 //! directory ID and refuse it. The node then asks again at its next start.
@@ -22,7 +22,7 @@ use holdfast_node_transport::Tls;
 use holdfast_node_transport::peers::Peers;
 use holdfast_node_transport::start_error::StartError;
 use holdfast_storage::engine::Engine;
-use holdfast_types::{NodeId, REBUILD_STEP, former_ids};
+use holdfast_types::{NodeId, REBUILD_ID_INCREMENT, former_ids};
 use holdfast_wire::internal::{CheckIdReply, CheckIdRequest};
 use tokio::time::Instant;
 
@@ -151,7 +151,11 @@ async fn find_id_conflict(
 /// directory ID, which node ID it may use.
 pub async fn handle_check_id(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdReply {
     let group = &shard.group;
-    let confirmed = shard.is_member() && group.read_barrier(Instant::now() + READ_BARRIER_TIMEOUT).await.is_ok();
+    let confirmed = shard.is_member()
+        && group
+            .read_barrier(Instant::now() + READ_BARRIER_TIMEOUT)
+            .await
+            .is_ok();
     let status = group.status();
     let is_member = |id: NodeId| status.members.iter().any(|member| member.id == id);
     // A member without data keeps its node ID if its data directory is still the one that the
@@ -166,7 +170,7 @@ pub async fn handle_check_id(shard: &Shard, node: NodeId, directory: &[u8]) -> C
     let is_used = |id: &NodeId| {
         roster::is_node_id_used(shard, *id) || is_passed(id) || (is_member(*id) && is_other(*id))
     };
-    let line = std::iter::successors(Some(node), |id| id.checked_add(REBUILD_STEP));
+    let line = std::iter::successors(Some(node), |id| id.checked_add(REBUILD_ID_INCREMENT));
     let used: Vec<NodeId> = line.take_while(is_used).collect();
     let mut running_at = String::new();
     for member in status.members.iter().filter(|member| used.contains(&member.id)) {
@@ -177,7 +181,9 @@ pub async fn handle_check_id(shard: &Shard, node: NodeId, directory: &[u8]) -> C
         }
     }
     CheckIdReply {
-        node_id: used.last().map_or(node, |last| last.saturating_add(REBUILD_STEP)),
+        node_id: used
+            .last()
+            .map_or(node, |last| last.saturating_add(REBUILD_ID_INCREMENT)),
         confirmed,
         running_at,
     }

@@ -133,7 +133,9 @@ async fn poll_member(
         header: Some(members.shard.header(member.id)),
         digest: Some(divergence::to_message(StateDigest { index, digest })),
     });
-    let is_far = member.location.is_far_from(&members.node.config.location());
+    let is_far = member
+        .location
+        .is_in_other_region_than(&members.node.config.location());
     let limit = if is_far {
         CROSS_REGION_REPORT_TIMEOUT
     } else {

@@ -130,7 +130,7 @@ fn best_standby(status: &GroupStatus, old: Option<&MemberStatus>) -> Option<Node
     let ready = status.members.iter().filter(|one| is_promotable(status, one));
     let best = ready.min_by_key(|spare| {
         let is_beside = old.is_some_and(|old| old.location.shares_zone(&spare.location));
-        let is_far = voters(status).all(|voter| voter.location.is_far_from(&spare.location));
+        let is_far = voters(status).all(|voter| voter.location.is_in_other_region_than(&spare.location));
         (!is_beside, is_far, voters_in_zone_of(status, spare))
     });
     best.map(|spare| spare.id)
@@ -340,7 +340,10 @@ mod tests {
     #[test]
     fn a_change_by_an_operator_delays_the_next_one_only_briefly() {
         assert_eq!(backoff_after_failure(Reason::MembershipChanged), CHECK_INTERVAL);
-        assert_eq!(backoff_after_failure(Reason::MembershipChangeInProgress), CHECK_INTERVAL);
+        assert_eq!(
+            backoff_after_failure(Reason::MembershipChangeInProgress),
+            CHECK_INTERVAL
+        );
         assert_eq!(backoff_after_failure(Reason::QuorumAtRisk), REFUSAL_BACKOFF);
     }
 

@@ -86,7 +86,8 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
     if let Some(message) = observer.node.disk.alarm() {
         raise(v1::AlarmKind::DiskFull, None, message);
     }
-    let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::member_timeout_ms(&observer.node));
+    let is_new =
+        observer.node.started.elapsed() < Duration::from_millis(gauges::member_timeout_ms(&observer.node));
     let slow_sync_ms = status
         .sync_age_ms
         .filter(|age_ms| *age_ms > observer.node.config.raft.election_timeout_ms_max);

@@ -108,7 +108,7 @@ impl RealmMeasurements {
             self.check_quota(format_args!("the realm {id}"), bytes, limit);
         }
         if !config.caller_shares.is_empty() {
-            for (caller, usage) in usage::of_callers(view, *number)? {
+            for (caller, usage) in usage::usage_by_caller(view, *number)? {
                 let limit = config.limits_of_caller(&caller).stored_bytes_max;
                 self.check_quota(format_args!("{caller:?} in the realm {id}"), usage.bytes(), limit);
             }

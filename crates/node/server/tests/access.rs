@@ -8,7 +8,7 @@ mod tokens;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_node::Config;
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
@@ -281,7 +281,7 @@ async fn a_stream_ends_when_its_caller_loses_the_role() {
 
 /// The credentials of an account with a password.
 fn password_credentials() -> Vec<v1::Credential> {
-    let hash = invented_hash("password");
+    let hash = fake_password_hash("password");
     vec![v1::Credential {
         value: Some(v1::credential::Value::PasswordHash(v1::PasswordHash { hash })),
         ..v1::Credential::default()

@@ -443,7 +443,7 @@ async fn a_stream_whose_next_changes_are_deleted_is_refused() {
     let group = cluster.nodes[&1].group();
     let (view, applied) = group.view_at().unwrap();
     let log = ChangeLog::open(&*view, ShardId(0), applied).unwrap();
-    let newest = log.last_before(applied + 1).unwrap().unwrap();
+    let newest = log.last_change_before_index(applied + 1).unwrap().unwrap();
     let trim = Command {
         era: holdfast_types::Era::FIRST,
         epoch: group.state().epoch,

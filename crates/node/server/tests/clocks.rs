@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_backup::{SCHEDULED_BACKUP_PREFIX, scheduled_name, time_text};
+use holdfast_backup::{SCHEDULED_BACKUP_PREFIX, scheduled_backup_name, time_text};
 use holdfast_node::config::BackupSection;
 use holdfast_types::{Clock, Millis, RowKind};
 use holdfast_wire::v1::AlarmKind;
@@ -337,7 +337,7 @@ async fn the_backup_after_an_outage_is_named_after_its_own_day() {
     };
     let before = backups().await;
     world.restart_with_skew(5 * DAY_MS).await;
-    let today = scheduled_name(Millis(world.cluster.clocks[&1].now().0 / 1_000 * 1_000));
+    let today = scheduled_backup_name(Millis(world.cluster.clocks[&1].now().0 / 1_000 * 1_000));
     assert_eq!(backups().await, before);
     world.api().confirm_time(&*world.cluster.clocks[&1]).await;
     let after = backups().await;

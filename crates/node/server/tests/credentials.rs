@@ -4,7 +4,7 @@ mod safeguards;
 mod sessions;
 
 use futures::future::join_all;
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
 use holdfast_wire::v1::credential::Value;
@@ -32,7 +32,7 @@ async fn create_ann(cluster: &Cluster) -> String {
 /// A made-up password hash that contains this word.
 pub(crate) fn password(word: &str) -> Value {
     Value::PasswordHash(v1::PasswordHash {
-        hash: invented_hash(word),
+        hash: fake_password_hash(word),
     })
 }
 
@@ -107,7 +107,7 @@ async fn a_login_reads_all_it_needs_at_once() {
         let record = record.unwrap().into_inner();
         assert_eq!(record.name, name);
         assert_eq!(record.state(), v1::AccountState::Active);
-        assert_eq!(hash_of(&record), invented_hash("old"));
+        assert_eq!(hash_of(&record), fake_password_hash("old"));
         assert_eq!(record.matched_identifier.unwrap().value, "ann@example.com");
     }
     let other_kinds = v1::GetLoginRecordRequest {
@@ -139,7 +139,7 @@ async fn a_login_record_can_be_read_by_the_name_of_the_account() {
     };
     let record = credentials.get_login_record(named(&name)).await;
     let record = record.unwrap().into_inner();
-    assert_eq!(hash_of(&record), invented_hash("old"));
+    assert_eq!(hash_of(&record), fake_password_hash("old"));
     assert_eq!(
         (record.state(), record.matched_identifier),
         (v1::AccountState::Active, None)
@@ -202,7 +202,7 @@ async fn an_old_hash_does_not_replace_a_new_password() {
     let record = credentials
         .get_login_record(login_record_for("ann@example.com"))
         .await;
-    assert_eq!(hash_of(record.unwrap().get_ref()), invented_hash("new"));
+    assert_eq!(hash_of(record.unwrap().get_ref()), fake_password_hash("new"));
 }
 
 /// Fifty failures at once count fifty, and the account's etag stays valid.
@@ -249,7 +249,7 @@ async fn every_failed_login_counts_and_none_changes_the_account() {
 async fn a_recovery_code_lets_one_login_in() {
     let (cluster, name) = start_with_account().await;
     let code = v1::RecoveryCode {
-        hash: invented_hash("code"),
+        hash: fake_password_hash("code"),
         use_time: None,
     };
     let codes = Value::RecoveryCodes(v1::RecoveryCodes { codes: vec![code] });
@@ -336,7 +336,7 @@ async fn an_account_is_imported_with_its_password() {
         (3, request_id(), Patch, "newer", (Updated, 3, "newer")),
         (1, request_id(), Skip, "newest", (Skipped, 3, "newer")),
     ] {
-        let item = item(invented_hash(word));
+        let item = item(fake_password_hash(word));
         let result = import_one(cluster.accounts(node), import_id, mode, item).await;
         let result = result.unwrap();
         assert_eq!(
@@ -346,7 +346,7 @@ async fn an_account_is_imported_with_its_password() {
         );
         let login = login_record_for("ann@example.com");
         let record = cluster.credentials(node).get_login_record(login).await;
-        assert_eq!(hash_of(record.unwrap().get_ref()), invented_hash(stored));
+        assert_eq!(hash_of(record.unwrap().get_ref()), fake_password_hash(stored));
     }
 
     let pasted = item("hunter2".into());

@@ -1,7 +1,7 @@
 //! Authorization depends on a change's effects, not its method, and each change records who made
 //! it.
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
 use holdfast_wire::v1::access_service_client::AccessServiceClient;
@@ -161,7 +161,7 @@ impl RoleCluster {
 async fn only_a_login_service_opens_a_way_into_an_account() {
     let world = RoleCluster::new().await;
     let password = v1::credential::Value::PasswordHash(v1::PasswordHash {
-        hash: invented_hash("known"),
+        hash: fake_password_hash("known"),
     });
     let add = v1::AddCredentialRequest {
         name: account_name("bob"),

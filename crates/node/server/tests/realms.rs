@@ -8,7 +8,7 @@ mod rights;
 use std::ops::Bound::Unbounded;
 use std::time::Duration;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_storage::engine::{Batch, Direction, Engine};
 use holdfast_types::Family;
 use serde_json::{Value, json};
@@ -68,7 +68,7 @@ async fn realms_share_nothing_and_a_purged_one_leaves_nothing() {
     api.put(&there, "notes/a", 2).await;
     api.ok(
         "AddCredential",
-        json!({ "name": there, "credential": { "passwordHash": { "hash": invented_hash("a") } } }),
+        json!({ "name": there, "credential": { "passwordHash": { "hash": fake_password_hash("a") } } }),
     )
     .await;
     assert_eq!(

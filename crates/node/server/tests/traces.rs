@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_wire::v1;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
@@ -164,7 +164,7 @@ async fn a_forwarded_request_is_one_trace_without_personal_data() {
         .await;
     let name = created.unwrap().into_inner().account.unwrap().name;
     let hash = v1::PasswordHash {
-        hash: invented_hash(PII_MARKER),
+        hash: fake_password_hash(PII_MARKER),
     };
     let add = v1::AddCredentialRequest {
         name,

@@ -63,7 +63,7 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
         name: created.unwrap().into_inner().account.unwrap().name,
         credential: Some(v1::Credential {
             value: Some(v1::credential::Value::PasswordHash(v1::PasswordHash {
-                hash: holdfast_accounts::testing::invented_hash("password"),
+                hash: holdfast_accounts::testing::fake_password_hash("password"),
             })),
             ..v1::Credential::default()
         }),

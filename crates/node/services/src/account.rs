@@ -121,7 +121,7 @@ impl Read for v1::LookupAccountRequest {
 
 impl Read for v1::BatchLookupAccountsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BatchLookupAccountsResponse, Failure> {
-        batch::look_up_identifiers(&calls.shard, batches::look_up_accounts(self)?, call.deadline).await
+        batch::look_up_identifiers(&calls.shard, batches::parse_batch_lookup(self)?, call.deadline).await
     }
 }
 

@@ -20,7 +20,7 @@ use holdfast_node_calls::mutations::{execute_all, requests_of};
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
-use holdfast_storage::reading::FETCH_BATCH;
+use holdfast_storage::reading::READINGS_PER_FETCH;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{CanonicalIdentifier, FieldViolation, Realm, RealmNumber, Rejection};
 use holdfast_wire::convert::accounts as messages;
@@ -67,7 +67,7 @@ async fn lookup_results(
     let realm = fresh.realm();
     let mut results = Vec::with_capacity(read.identifiers.len());
     let mut bytes = 0;
-    for wanted in read.identifiers.chunks(FETCH_BATCH) {
+    for wanted in read.identifiers.chunks(READINGS_PER_FETCH) {
         let named: Vec<_> = wanted.iter().map(|wanted| canonicalize(realm, wanted)).collect();
         let find = |rows: &RowView, named: &CanonicalLookup<'_>| match named {
             Ok((wanted, named)) => {

@@ -15,7 +15,7 @@ use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::FETCH_BATCH;
+use holdfast_storage::reading::READINGS_PER_FETCH;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountId, AccountState, Consents, FieldViolation, Realm, Rejection};
 use holdfast_wire::convert::privacy as messages;
@@ -116,7 +116,7 @@ impl Read for v1::BatchGetPurposeKeysRequest {
             ..Default::default()
         };
         let mut names = self.names.into_iter();
-        for ids in accounts.chunks(FETCH_BATCH) {
+        for ids in accounts.chunks(READINGS_PER_FETCH) {
             for (consents, name) in fresh
                 .read_each(ids, consents_of_person)
                 .await?

@@ -13,7 +13,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::{FETCH_BATCH, RowExpectation};
+use holdfast_storage::reading::{READINGS_PER_FETCH, RowExpectation};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{Account, AccountId, AccountState, Family, Millis, RealmId, Rejection};
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -104,7 +104,7 @@ impl Read for v1::BatchGetAccountsRequest {
             ..v1::BatchGetAccountsResponse::default()
         });
         let mut bytes = 0;
-        for ids in read.accounts.chunks(FETCH_BATCH) {
+        for ids in read.accounts.chunks(READINGS_PER_FETCH) {
             if bytes >= RESPONSE_BYTES_MAX {
                 answer.rest.unread_names.extend(ids.iter().map(name));
                 continue;

@@ -15,7 +15,7 @@ use holdfast_node_shard::{SHARD, Shard};
 use holdfast_node_streams::changes::to_message;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::{ChangeLog, Found};
-use holdfast_types::{Account, OlderChange};
+use holdfast_types::{Account, PreviousChangeLocation};
 use holdfast_wire::convert::changes::ListAccountChanges;
 use holdfast_wire::convert::cursor;
 use holdfast_wire::status::Problem;
@@ -42,7 +42,7 @@ pub(super) async fn read_page(
         None => return Err(Problem::account_not_readable(None).into()),
     };
     let account = fresh
-        .read(|rows| accounts::refresh_undo_time(rows, account.clone()))
+        .read(|rows| accounts::clear_obsolete_undo_time(rows, account.clone()))
         .await?;
     let realm = fresh.realm();
     let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
@@ -60,14 +60,14 @@ pub(super) async fn read_page(
     } else {
         stamp
     };
-    let mut next = list.place.or(newest.map(OlderChange::At));
+    let mut next = list.place.or(newest.map(PreviousChangeLocation::At));
     let may_read = |collection: &str| {
         collections::require(shard, &call.caller, realm, collection, CollectionAccess::Read).is_ok()
     };
     while let Some(place) = next {
         let full = answer.changes.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
         if full || searches == 0 || deadline.has_passed() {
-            answer.next_page_token = cursor::encode_page(&list.name, place);
+            answer.next_page_token = cursor::encode_history_page_token(&list.name, place);
             break;
         }
         let older = log.older(realm.number, &account.id, list.of_items, place, ROWS_PER_YIELD);

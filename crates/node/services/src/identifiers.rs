@@ -112,7 +112,9 @@ impl ExecuteOnLeader<Service> for v1::CreateVerificationCodeRequest {
         let rows = calls.shard.rows(view, realm.clone());
         let codes = rows.get::<kind::VerificationCodes>(account).map_err(unreadable)?;
         let codes = codes.map(|row| row.value).unwrap_or_default();
-        let stored = codes.iter().find(|stored| accounts::is_code(stored, &code));
+        let stored = codes
+            .iter()
+            .find(|stored| accounts::matches_stored_code(stored, &code));
         Ok(v1::CreateVerificationCodeResponse {
             expire_time: stored.map(|stored| time::timestamp(stored.expire_time)),
             code: code.0,

@@ -17,11 +17,12 @@ use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::FETCH_BATCH;
+use holdfast_storage::reading::READINGS_PER_FETCH;
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::item::{self, KeyRange, ScannedItem, Scope};
 use holdfast_types::{
-    AccountId, AuditKind, Collection, FieldViolation, HELD_ITEMS, Inventory, Item, Millis, RealmId, Rejection,
+    AccountId, AuditKind, Collection, FieldViolation, HELD_ITEMS_COLLECTION, Inventory, Item, Millis,
+    RealmId, Rejection,
 };
 use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
@@ -166,7 +167,7 @@ async fn read_batch(
         ..Default::default()
     };
     let (mut names, mut bytes) = (names.iter().cloned(), 0);
-    for keys in get.keys.chunks(FETCH_BATCH) {
+    for keys in get.keys.chunks(READINGS_PER_FETCH) {
         if bytes > RESPONSE_BYTES_MAX {
             break;
         }
@@ -210,7 +211,7 @@ impl Read for v1::ListItemsRequest {
             let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
             let mut owner = list.account.clone();
             if let Some(collection) = &list.collection {
-                if collection != HELD_ITEMS {
+                if collection != HELD_ITEMS_COLLECTION {
                     let rules =
                         declared_collection(&fresh, collection, owner.is_some(), || "parent".to_owned())?;
                     owner = owner.or(rules.of_realm.map(|_| AccountId::realm()));
@@ -246,7 +247,7 @@ impl Read for v1::ListItemsRequest {
             };
             let (answer, end) = page.read_page().await?;
             if fresh.may_serve_expiring_items(end).await? {
-                if list.collection.as_deref() == Some(HELD_ITEMS) {
+                if list.collection.as_deref() == Some(HELD_ITEMS_COLLECTION) {
                     Box::pin(audit_held_reads(calls, call, &list, &answer.items)).await;
                 }
                 return Ok(answer);
@@ -364,7 +365,7 @@ impl ItemPage<'_> {
     /// legal hold. A hold preserves a copy of an item only when its row is removed, which can be
     /// days after a session has ended.
     async fn includes_ended_held_items(&mut self, account: &AccountId) -> Result<bool, Failure> {
-        if self.list.collection.as_deref() != Some(HELD_ITEMS) {
+        if self.list.collection.as_deref() != Some(HELD_ITEMS_COLLECTION) {
             return Ok(false);
         }
         if self.held.as_ref().is_none_or(|(id, _)| id != account) {
@@ -399,7 +400,9 @@ impl ItemPage<'_> {
         // not revive sessions.
         let is_wanted = match &self.list.collection {
             Some(name) => *name == place.collection,
-            None => !place.is_internal() && !self.fresh.realm().config.has_sessions_in(&place.collection),
+            None => {
+                !place.is_internal() && !self.fresh.realm().config.is_session_collection(&place.collection)
+            }
         };
         if !is_wanted || !key_range_of(self.list).has(&place.key) {
             return Ok(false);

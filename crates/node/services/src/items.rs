@@ -150,7 +150,12 @@ fn rotate_session_response(
     }
 }
 
-fn put_item_response(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
+fn put_item_response(
+    _: &RealmId,
+    _: ResponseShape,
+    done: Done,
+    consistency_token: Bytes,
+) -> v1::PutItemResponse {
     v1::PutItemResponse {
         etag: done.items.revision.to_string(),
         expire_time: done.items.expire_time.map(time::timestamp),

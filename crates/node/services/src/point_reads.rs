@@ -23,7 +23,7 @@ use holdfast_node_base::admission::{Permit, SMALL_PARTIAL_RESPONSE_BYTES};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_storage::reading::{FETCH_BATCH, Reading};
+use holdfast_storage::reading::{READINGS_PER_FETCH, Reading};
 use holdfast_types::Millis;
 use tonic::{Response, Status};
 
@@ -167,7 +167,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         let kept = large.filter(|bytes| *bytes > SMALL_PARTIAL_RESPONSE_BYTES).sum();
         // Fetched in chunks, because each row may be as large as a MiB.
         while !misses.is_empty() {
-            let next = ..misses.len().min(FETCH_BATCH);
+            let next = ..misses.len().min(READINGS_PER_FETCH);
             self.fetch_misses(
                 on,
                 misses.drain(next).collect(),

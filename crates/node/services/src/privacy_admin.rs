@@ -13,7 +13,7 @@ use holdfast_node_shard::reads::read_barrier;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::feature_level;
-use holdfast_storage::schema::keys::{self, RECEIPT_KEY};
+use holdfast_storage::schema::keys::{self, RECEIPT_KEY_ID};
 use holdfast_storage::schema::{self, ledger, visit};
 use holdfast_types::{Feature, Millis};
 use holdfast_wire::convert::accounts::account_name;
@@ -112,7 +112,7 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
     let data_keys = stored
         .keys
         .iter()
-        .filter(|key| key.key_id() != RECEIPT_KEY)
+        .filter(|key| key.key_id() != RECEIPT_KEY_ID)
         .map(|key| v1::DataKey {
             id: key.id,
             root_key: key.root_key.clone(),
@@ -167,7 +167,9 @@ impl ExecuteOnLeader<Service> for v1::ForgetRequest {
         feature_level::ensure_feature(&calls.writer, Feature::Erasures, call.deadline).await?;
         read_barrier(&calls.shard, call.deadline).await?;
         let number = calls.shard.read_applied(ledger::last)?;
-        let index = privacy::update_erasure_stages(&calls.writer, |stages| stages.asked = stages.asked.max(number)).await?;
+        let index =
+            privacy::update_erasure_stages(&calls.writer, |stages| stages.asked = stages.asked.max(number))
+                .await?;
         let consistency_token = calls.shard.token(realms::DEFAULT, index);
         Ok(v1::ForgetResponse {
             number,

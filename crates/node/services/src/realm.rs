@@ -77,7 +77,7 @@ pub(super) fn realm_with_usage(shard: &Shard, view: &dyn View, realm: &Realm) ->
     let mut message = messages::to_message(realm);
     add_index_progress(shard, view, realm, &mut message)?;
     if let Some(usage) = schema::usage::of_realm(view, realm.number).map_err(unreadable)? {
-        let callers = schema::usage::of_callers(view, realm.number).map_err(unreadable)?;
+        let callers = schema::usage::usage_by_caller(view, realm.number).map_err(unreadable)?;
         message.usage = Some(realm_life::usage_to_message(usage, callers));
     }
     Ok(message)

@@ -169,7 +169,11 @@ fn evaluate_realm_creation(
     ))
 }
 
-fn evaluate_realm_deletion(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<RealmUpdate, Failure> {
+fn evaluate_realm_deletion(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    request: &RealmChange<u64>,
+) -> Result<RealmUpdate, Failure> {
     let found = realms::by_name(shard, view, &request.realm)?;
     // A legal hold may still be placed before the deletion takes effect, so the purge checks for
     // holds again.
@@ -191,7 +195,11 @@ fn evaluate_realm_deletion(shard: &Shard, view: &Arc<dyn View>, request: &RealmC
     set_deletion(shard, &**view, &found, Some(deletion))
 }
 
-fn evaluate_realm_undeletion(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<RealmUpdate, Failure> {
+fn evaluate_realm_undeletion(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    request: &RealmChange<()>,
+) -> Result<RealmUpdate, Failure> {
     let found = realms::by_name_even_if_deleted(shard, view, &request.realm)?;
     if let Some(mut deletion) = found.value.deletion {
         // The leader may not have noticed yet that the grace period is over.
@@ -219,7 +227,7 @@ fn set_deletion(
     if shard.machine_state_in(view)?.has(Feature::RequestsInLedger) {
         let entry = schema::ledger::append(
             view,
-            [(Some(&after), &Erasure::of_deletion(None, deletion, false))],
+            [(Some(&after), &Erasure::of_deletion_change(None, deletion, false))],
         );
         mutation.extend(entry.map_err(|error| shard.stop_on_unreadable_row(&error))?);
     }

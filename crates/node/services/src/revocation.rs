@@ -136,7 +136,11 @@ fn set_revoked(rules: &mut AccessRules, revoke: &RevokeCertificate, now: Millis)
 
 /// Refuses to revoke a certificate that the caller or a running member uses. Nodes may share a
 /// certificate, so one revocation could otherwise break the quorum that is needed to undo it.
-async fn require_certificate_unused(shard: &Shard, call: &Call, serial: &SerialNumber) -> Result<(), Failure> {
+async fn require_certificate_unused(
+    shard: &Shard,
+    call: &Call,
+    serial: &SerialNumber,
+) -> Result<(), Failure> {
     let in_use = |why: String| Problem::new(Reason::CertificateInUse, why).fact("serial_number", serial);
     if call.serial_number() == serial.as_str() {
         let why = "this is the certificate that you are calling with; create a new one, and revoke this one with that";

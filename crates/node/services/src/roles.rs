@@ -17,7 +17,7 @@ use holdfast_node_write::features;
 use holdfast_storage::schema;
 use holdfast_types::{
     ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, CALLER_PATTERN_PREFIX, Caller, Feature,
-    FieldViolation, Role, TOKEN_CALLER, is_verified_name,
+    FieldViolation, Role, TOKEN_CALLER_PREFIX, is_verified_name,
 };
 use holdfast_wire::convert::{access as messages, audit, time};
 use holdfast_wire::status::{Problem, Reason};
@@ -56,7 +56,7 @@ impl AccessService for Service {
             Ok(v1::GetCallerResponse {
                 name: name.to_owned(),
                 realm_rules: rules
-                    .realms_of(name)
+                    .realm_roles_of(name)
                     .map(|one| messages::realm_rule(name, one))
                     .collect(),
                 certified: is_authenticated(&self.node, &call.caller),
@@ -160,7 +160,7 @@ impl ExecuteOnLeader<Service> for v1::UpdateAccessRequest {
 pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
     let of_token = name
         .trim_start_matches(CALLER_PATTERN_PREFIX)
-        .strip_prefix(TOKEN_CALLER);
+        .strip_prefix(TOKEN_CALLER_PREFIX);
     let Some(named) = of_token.and_then(|name| name.split(':').next()) else {
         return Ok(());
     };

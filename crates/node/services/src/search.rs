@@ -13,7 +13,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::reading::FETCH_BATCH;
+use holdfast_storage::reading::READINGS_PER_FETCH;
 use holdfast_storage::schema;
 use holdfast_types::{Realm, SearchField};
 use holdfast_wire::convert::accounts as messages;
@@ -48,7 +48,9 @@ pub(super) async fn read_page(
     let mut rows = schema::index::find(&*fresh.view, realm.number, &request.search, after).peekable();
     loop {
         let room = request.page_size.saturating_sub(answer.accounts.len());
-        let next = rows.by_ref().take(room.min(rows_left).clamp(1, FETCH_BATCH));
+        let next = rows
+            .by_ref()
+            .take(room.min(rows_left).clamp(1, READINGS_PER_FETCH));
         let next = next.collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
         rows_left = rows_left.saturating_sub(next.len());
         let accounts = fresh.read_each(&next, |rows, row| match row.is_repeated {

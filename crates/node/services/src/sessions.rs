@@ -77,7 +77,7 @@ async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) ->
         return Ok(());
     };
     let fresh = fresh_rows(shard, &request.realm, &Freshness::default(), call.deadline).await?;
-    if !fresh.realm().config.has_sessions_in(&step.place.collection) {
+    if !fresh.realm().config.is_session_collection(&step.place.collection) {
         return Ok(());
     }
     collections::require(

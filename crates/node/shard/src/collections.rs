@@ -89,7 +89,12 @@ pub fn require_for_steps(
 /// Refuses an account merge if the caller may not move or delete the items in this collection. If
 /// every application may write the collection, the right to merge is enough. Any other collection
 /// may hold login secrets, such as tokens, so it requires write access.
-pub fn require_merge_access(shard: &Shard, caller: &Caller, realm: &Realm, name: &str) -> Result<(), Failure> {
+pub fn require_merge_access(
+    shard: &Shard,
+    caller: &Caller,
+    realm: &Realm,
+    name: &str,
+) -> Result<(), Failure> {
     match realm.config.collections.get(name) {
         // Moving login tokens to the surviving account would let their holders access that account.
         Some(one) if one.may_have_tokens() && one.on_merge == OnMerge::Move => {

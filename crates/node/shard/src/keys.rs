@@ -6,7 +6,7 @@ use holdfast_keys::{DataKey, Keyring, ReceiptKey, RootKeys};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_config::Config;
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::schema::keys::{Keys, RECEIPT_KEY, WrappedKey};
+use holdfast_storage::schema::keys::{Keys, RECEIPT_KEY_ID, WrappedKey};
 use holdfast_wire::status::Reason;
 use parking_lot::Mutex;
 
@@ -142,7 +142,7 @@ impl UnwrappedKeys {
         let opened = root.unwrap(&wrapped).await.map_err(|error| error.to_string())?;
         let mut seeds = self.receipt_seeds.lock();
         for (stored, key) in keys.iter().zip(opened) {
-            if stored.key_id() == RECEIPT_KEY && !seeds.contains(&key) {
+            if stored.key_id() == RECEIPT_KEY_ID && !seeds.contains(&key) {
                 seeds.push(key.clone());
             }
             self.ring.insert(stored.key_id(), key);
@@ -152,7 +152,7 @@ impl UnwrappedKeys {
 
     /// The unwrapped key with this ID. Fails if this node could not unwrap it.
     pub fn get(&self, stored: &Keys, key_id: u8) -> Result<DataKey, Failure> {
-        if key_id == RECEIPT_KEY {
+        if key_id == RECEIPT_KEY_ID {
             return Ok(self.stored_receipt_key(stored)?.seed().clone());
         }
         self.ring
@@ -168,7 +168,8 @@ impl UnwrappedKeys {
     /// Whether the stored key for signing erasure receipts came from the cluster that this one was
     /// restored from.
     pub fn is_receipt_key_inherited(&self, stored: &Keys) -> bool {
-        ReceiptKey::cluster_of(&stored.verifier_key).is_some_and(|maker| maker != self.cluster_id)
+        ReceiptKey::cluster_id_of_verifier_key(&stored.verifier_key)
+            .is_some_and(|maker| maker != self.cluster_id)
     }
 
     /// A random receipt key for this cluster.
@@ -177,11 +178,15 @@ impl UnwrappedKeys {
     }
 
     fn stored_receipt_key(&self, stored: &Keys) -> Result<ReceiptKey, Failure> {
-        let maker = ReceiptKey::cluster_of(&stored.verifier_key).unwrap_or_default();
+        let maker = ReceiptKey::cluster_id_of_verifier_key(&stored.verifier_key).unwrap_or_default();
         let seeds = self.receipt_seeds.lock().clone();
         let mut keys = seeds.into_iter().rev().map(|seed| ReceiptKey::new(maker, seed));
         keys.find(|key| key.verifier_key() == stored.verifier_key)
-            .ok_or_else(|| missing_key_error(&EngineError::Locked { key_id: RECEIPT_KEY }))
+            .ok_or_else(|| {
+                missing_key_error(&EngineError::Locked {
+                    key_id: RECEIPT_KEY_ID,
+                })
+            })
     }
 }
 

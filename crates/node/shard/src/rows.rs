@@ -151,12 +151,13 @@ impl FreshRows<'_> {
     /// see uncached rows as absent, so it must have no side effects.
     pub async fn read<T>(&self, read: impl Fn(&RowView) -> Result<T, EngineError>) -> Result<T, Failure> {
         let mut readings = [Reading::for_read_request(RowExpectation::Present)];
-        self.run_reads_with_fetch(&mut readings, |_, rows| read(rows)).await?;
+        self.run_reads_with_fetch(&mut readings, |_, rows| read(rows))
+            .await?;
         self.result(&mut readings[0])
     }
 
     /// The result of [`read`](Self::read) for each item. Callers pass up to
-    /// [`reading::FETCH_BATCH`] items at a time, because each result may have a MiB.
+    /// [`reading::READINGS_PER_FETCH`] items at a time, because each result may have a MiB.
     pub async fn read_each<I, T>(
         &self,
         items: &[I],
@@ -203,8 +204,8 @@ impl FreshRows<'_> {
         let bytes = |readings: &[Reading<T>]| readings.iter().map(Reading::bytes).sum();
         // Yield after a full batch that was served from the OS page cache. Unlike a disk fetch,
         // such reads do not yield by themselves, and more batches may follow.
-        let must_yield = readings.len() == reading::FETCH_BATCH
-            && !readings.iter().all(Reading::had_cached_rows)
+        let must_yield = readings.len() == reading::READINGS_PER_FETCH
+            && !readings.iter().all(Reading::found_all_rows_in_cache)
             && !readings.iter().any(Reading::has_unfetched_rows);
         self.fetch(readings, bytes(readings), read).await?;
         let kept = self.kept.fetch_add(bytes(readings), Ordering::Relaxed) + bytes(readings);

@@ -77,7 +77,7 @@ pub fn refusal(rules: &AccessRules, caller: &str, realm: Option<&RealmId>, roles
         roles => format!("only {}", role_names(roles).join(", ")),
     };
     let place = match realm {
-        _ if rules.realms_of(caller).next().is_none() => String::new(),
+        _ if rules.realm_roles_of(caller).next().is_none() => String::new(),
         Some(realm) => format!(" in the realm {realm}"),
         None => " for the whole cluster".to_owned(),
     };

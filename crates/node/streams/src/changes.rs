@@ -24,7 +24,7 @@ pub fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>)
 /// The reason is free text, and could contain personal data. So once the account is purged or
 /// merged, the reasons of earlier changes are left out. The purge or merge itself keeps its reason,
 /// and so does a later release of an identifier. A merged account loses even these reasons once its
-/// survivor is purged ([`holdfast_accounts::refresh_undo_time`]).
+/// survivor is purged ([`holdfast_accounts::clear_obsolete_undo_time`]).
 fn may_show_reason(account: &Account, change: &ChangeEvent, time: Millis) -> bool {
     match (account.state(), change.kind) {
         (AccountState::Deleted, ChangeKind::Purged) => true,

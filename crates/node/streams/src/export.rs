@@ -78,7 +78,9 @@ pub async fn start(
         async move {
             // `send_accounts` owns the storage snapshot, so it is released without waiting for the
             // caller to read the last batches.
-            let export = Box::pin(send_accounts(&streams, fresh, realm, export, secrets, &call, &outbox));
+            let export = Box::pin(send_accounts(
+                &streams, fresh, realm, export, secrets, &call, &outbox,
+            ));
             let export =
                 access::run_while_authorized(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
             let ended = outbox.fill_and_drain(&streams.shard, export).await;
@@ -110,7 +112,9 @@ async fn send_accounts(
         consistency_token: streams.shard.token(realm.value.number, fresh.index),
         realm: Some(realm_messages::to_message(&realm.value)),
     };
-    outbox.send(response_with_payload(Payload::Header(header))).await?;
+    outbox
+        .send(response_with_payload(Payload::Header(header)))
+        .await?;
     crash_point!("export.begun").await;
     let export = Arc::new(export);
     let mut builder = BatchBuilder::new(Instant::now());
@@ -131,7 +135,9 @@ async fn send_accounts(
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             HoldRedactor::of(&streams.shard, &call.caller, Some(&realm.value.id))
                 .redact(&mut builder.batch.accounts);
-            outbox.send(response_with_payload(Payload::Batch(builder.take(now)))).await?;
+            outbox
+                .send(response_with_payload(Payload::Batch(builder.take(now))))
+                .await?;
         }
         if !has_more {
             return Ok(());

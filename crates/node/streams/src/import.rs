@@ -553,7 +553,7 @@ async fn next_request(asked: &mut Streaming<v1::ImportAccountsRequest>) -> Resul
         },
         Ok(Ok(None)) => Ok(None),
         // Only the transport can fail here: it could not read the message, or had no room for it.
-        Ok(Err(status)) => Err(Problem::of_status(&status)
+        Ok(Err(status)) => Err(Problem::from_grpc_status(&status)
             .unwrap_or_else(|| Problem::from_transport(&status))
             .into()),
         Err(_) => Err(Failure::new(

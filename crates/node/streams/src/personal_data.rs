@@ -27,8 +27,8 @@ use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::change::{ChangeLog, Found};
 use holdfast_storage::schema::item::{self, ScannedItem, Scope};
 use holdfast_types::{
-    Account, AccountId, AccountState, Collection, Credential, ItemPlace, LoginActivity, Millis, OlderChange,
-    Realm, Rejection,
+    Account, AccountId, AccountState, Collection, Credential, ItemPlace, LoginActivity, Millis,
+    PreviousChangeLocation, Realm, Rejection,
 };
 use holdfast_wire::convert::privacy::{AccountReadRequest, decision_to_message};
 use holdfast_wire::convert::{accounts, credentials, items, time};
@@ -138,7 +138,7 @@ enum PendingPart {
     Changes {
         account: AccountId,
         of_items: bool,
-        place: OlderChange,
+        place: PreviousChangeLocation,
     },
     Items {
         account: AccountId,
@@ -227,7 +227,7 @@ impl Export {
     /// Whether the export shows the values of this secret collection's items. Their keys are
     /// withheld in any case.
     fn shows_item_values(&self, collection: &str) -> bool {
-        self.with_session_values && self.rows.realm().config.has_sessions_in(collection)
+        self.with_session_values && self.rows.realm().config.is_session_collection(collection)
     }
 
     /// Adds the changes of one account and of its items to the pending parts, and notes which
@@ -242,7 +242,7 @@ impl Export {
             (false, rows.account_header(id)?.map(|row| row.stamp)),
             (true, of_items),
         ] {
-            let (account, place) = (id.clone(), newest.map(OlderChange::At));
+            let (account, place) = (id.clone(), newest.map(PreviousChangeLocation::At));
             self.parts.extend(place.map(|place| PendingPart::Changes {
                 account,
                 of_items,
@@ -311,9 +311,9 @@ impl Export {
         &self,
         id: &AccountId,
         of_items: bool,
-        mut place: OlderChange,
+        mut place: PreviousChangeLocation,
         answer: &mut ExportMessage,
-    ) -> Result<Option<OlderChange>, EngineError> {
+    ) -> Result<Option<PreviousChangeLocation>, EngineError> {
         let (realm, log) = (
             self.rows.realm(),
             ChangeLog::open(self.rows.stored(), SHARD, self.index)?,

@@ -163,7 +163,9 @@ async fn send_chunks(
     mut export: Box<StateExport>,
     outbox: &Outbox<v1::ExportStateResponse>,
 ) -> Result<(), Failure> {
-    outbox.send(response_with_payload(Payload::Header(header))).await?;
+    outbox
+        .send(response_with_payload(Payload::Header(header)))
+        .await?;
     loop {
         let reading = streams.node.budget.run(Priority::Lowest, export, |export| {
             export.next_chunk_with(&yield_cpu)

@@ -168,7 +168,8 @@ async fn read_body(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> 
     let mut kept = BytesMut::with_capacity(announced.min(bytes_max));
     let mut too_large = false;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|status| Problem::of_status(&status).unwrap_or_else(incomplete_request_error))?;
+        let frame = frame
+            .map_err(|status| Problem::from_grpc_status(&status).unwrap_or_else(incomplete_request_error))?;
         let Ok(data) = frame.into_data() else { continue };
         too_large |= kept.len() + data.len() > bytes_max;
         if too_large {
@@ -187,7 +188,7 @@ async fn read_body(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> 
 /// disconnected. This call did nothing, but an earlier one with the same request ID may have.
 fn incomplete_request_error() -> Problem {
     let why = "the request did not arrive completely; send it again";
-    Problem::new(Reason::DeadlineExceeded, why).of_request_id()
+    Problem::new(Reason::DeadlineExceeded, why).covering_earlier_attempts()
 }
 
 /// The encoding of a call's messages.

@@ -24,7 +24,7 @@ use tonic::{Extensions, Request, Status};
 use tower_layer::{Identity as Plain, Stack};
 
 use super::accept::{Connections, IdleTimeouts};
-use super::buffers::{AccountingLayer, Pool, CLIENT_HTTP2_WINDOW_BYTES};
+use super::buffers::{AccountingLayer, CLIENT_HTTP2_WINDOW_BYTES, Pool};
 use super::connect_protocol::ConnectLayer;
 use super::handshake::{Handshakes, PortTls, shared_connection_stream};
 use super::ready_connection::ClientInfo;
@@ -313,7 +313,10 @@ pub fn caller_certificate(extensions: &Extensions) -> Option<Arc<PeerCertificate
 
 /// Allows only callers with a node's certificate to call `service`. Without TLS, the network itself
 /// is trusted.
-pub fn require_peer_certificate<S>(service: S, tls: Option<&Tls>) -> InterceptedService<S, PeerCertificateCheck> {
+pub fn require_peer_certificate<S>(
+    service: S,
+    tls: Option<&Tls>,
+) -> InterceptedService<S, PeerCertificateCheck> {
     InterceptedService::new(
         service,
         PeerCertificateCheck {

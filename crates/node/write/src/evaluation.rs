@@ -16,7 +16,7 @@ use holdfast_node_shard::node::Node;
 use holdfast_node_shard::{Shard, collections, rules};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{
-    AccessRules, Account, ClockUncertainty, Millis, Realm, Rejection, Role, Stamp, span_text,
+    AccessRules, Account, ClockUncertainty, Millis, Realm, Rejection, Role, Stamp, approximate_duration_text,
 };
 use holdfast_wire::status::{Problem, Reason};
 
@@ -204,7 +204,7 @@ fn replayed_answer(
     };
     let Some(taken) = taken else {
         let why = "this request has taken the item, but its value is no longer kept";
-        return failed(Problem::new(Reason::RequestIdExpired, why).of_request_id());
+        return failed(Problem::new(Reason::RequestIdExpired, why).covering_earlier_attempts());
     };
     Ok(NoPlanReason::Replayed(Box::new(Ok(Done {
         account,
@@ -235,10 +235,12 @@ pub(super) fn rejection_error(shard: &Shard, request: &Request, rejection: &Reje
                 "request ids from before {} are refused, because the cluster's time is or was {} ahead of its \
                  machines' clocks; the alarm CLOCK_LEAPT says what to do",
                 time_text(*oldest),
-                span_text(ahead_ms)
+                approximate_duration_text(ahead_ms)
             );
             let problem = Problem::new(Reason::RequestIdExpired, why).fact("oldest_birth_ms", oldest.0);
-            problem.fact("cluster_ahead_ms", ahead_ms).of_request_id()
+            problem
+                .fact("cluster_ahead_ms", ahead_ms)
+                .covering_earlier_attempts()
         }
         _ => Problem::rejected(rejection),
     };

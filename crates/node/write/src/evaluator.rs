@@ -21,7 +21,7 @@ use holdfast_node_shard::{Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{ProposedView, Written};
 use holdfast_storage::reading::{self, Reading, RowExpectation};
-use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
+use holdfast_storage::schema::{self, RowView, encode_plan, encode_plan_without_guards};
 use holdfast_types::{
     AccountId, ClockUncertainty, Erasure, Family, ItemPlace, Millis, Realm, RealmNumber, Usage, UsageOwner,
 };
@@ -174,7 +174,9 @@ impl Evaluator {
     pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<EvaluationResult>]) {
         for (request, reading) in requests.iter().zip(readings) {
             yield_cpu();
-            if !self.prefetch_realm_items(request, reading) && !self.probe_for_uncached_login_rows(request, reading) {
+            if !self.prefetch_realm_items(request, reading)
+                && !self.probe_for_uncached_login_rows(request, reading)
+            {
                 reading.compute(&self.applied, |rows| {
                     self.evaluate(request, self.rules(request.realm), rows)
                 });
@@ -210,7 +212,11 @@ impl Evaluator {
     /// Requests all rows that a login needs at once, unless `reading` has already run. Returns
     /// whether any is uncached. An evaluation would stop at each uncached row, and so fetch them
     /// one by one.
-    fn probe_for_uncached_login_rows(&self, request: &Request, reading: &mut Reading<EvaluationResult>) -> bool {
+    fn probe_for_uncached_login_rows(
+        &self,
+        request: &Request,
+        reading: &mut Reading<EvaluationResult>,
+    ) -> bool {
         let (Operation::RecordLogin(login), true) = (&request.operation, reading.is_new()) else {
             return false;
         };
@@ -329,7 +335,11 @@ impl Evaluator {
             Ok(plan) => plan,
             Err(no_plan) => return Ok(Err(no_plan)),
         };
-        let encode = if REPLICAS_VERIFY_EVALUATIONS { encode_plan } else { encode_changes };
+        let encode = if REPLICAS_VERIFY_EVALUATIONS {
+            encode_plan
+        } else {
+            encode_plan_without_guards
+        };
         // Prefetches the usage rows, so that the sequencer finds them in memory when it updates
         // them.
         for payer in plan.growth.keys() {

@@ -53,7 +53,9 @@ pub fn required_by_operation(operation: &Operation) -> Feature {
             | Lifecycle::RemoveRestriction { etag: Some(_), .. },
         ) => Feature::Undo,
         Operation::AddCredential { new, .. } => required_by_credential(&new.value),
-        Operation::ReplaceCredential(new) => new.value.as_ref().map_or(Feature::Logins, required_by_credential),
+        Operation::ReplaceCredential(new) => {
+            new.value.as_ref().map_or(Feature::Logins, required_by_credential)
+        }
         Operation::RevokeCredential { .. } => Feature::Logins,
         Operation::RecordLogin(login) if login.password.is_some() || login.session.is_some() => {
             let of_session = login

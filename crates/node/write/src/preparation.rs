@@ -9,7 +9,7 @@ use holdfast_consensus::ProposeError;
 use holdfast_markers::{reached, unlucky};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::stages::{self, Stage};
-use holdfast_storage::reading::{self, FETCH_BATCH, Reading};
+use holdfast_storage::reading::{self, READINGS_PER_FETCH, Reading};
 use holdfast_wire::status::{OutcomeView, Problem};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -62,8 +62,8 @@ pub(super) async fn evaluate(
         ..SpeculativeEvaluations::default()
     };
     let (budget, is_bulk) = (&writer.node.budget, is_bulk(&requests));
-    for from in (0..requests.len()).step_by(FETCH_BATCH) {
-        let to = requests.len().min(from + FETCH_BATCH);
+    for from in (0..requests.len()).step_by(READINGS_PER_FETCH) {
+        let to = requests.len().min(from + READINGS_PER_FETCH);
         let mut evaluator = Evaluator::new(&writer.shard, leader_term(&writer.shard)?, Vec::new(), None)?;
         loop {
             let mut state = (evaluator, requests, early);
@@ -94,7 +94,7 @@ pub(super) async fn evaluate(
             break;
         };
         early.memory.push(memory);
-        if to - from == FETCH_BATCH && !is_bulk {
+        if to - from == READINGS_PER_FETCH && !is_bulk {
             tokio::task::yield_now().await;
         }
     }

@@ -316,7 +316,12 @@ async fn answer_entry(
 
 /// Sends answers that depend only on applied rows, once a quorum has confirmed that this node still
 /// led in `term`, the term of their evaluation.
-async fn answer_after_read_barrier(writer: Arc<Writer>, prepared: Vec<EvaluatedItem>, tally: OutcomeCounts, term: u64) {
+async fn answer_after_read_barrier(
+    writer: Arc<Writer>,
+    prepared: Vec<EvaluatedItem>,
+    tally: OutcomeCounts,
+    term: u64,
+) {
     let deadlines = prepared.iter().filter_map(|prepared| match prepared {
         EvaluatedItem::Job { job, .. } => {
             // Nothing is proposed, so a caller that gives up now can be told that there was no

@@ -130,7 +130,10 @@ fn reason_schema(api: &DescriptorPool) -> Result<Value, String> {
     let reasons = api
         .get_enum_by_name("holdfast.v1.Reason")
         .ok_or("the API has no reasons")?;
-    let mut about = vec![unwrapped_comment(&reasons.parent_file(), reasons.path()), String::new()];
+    let mut about = vec![
+        unwrapped_comment(&reasons.parent_file(), reasons.path()),
+        String::new(),
+    ];
     for reason in reasons.values().skip(1) {
         let name = reason.name().trim_start_matches("REASON_");
         let meaning = unwrapped_comment(&reason.parent_file(), reason.path());

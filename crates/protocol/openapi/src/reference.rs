@@ -29,7 +29,10 @@ pub(crate) fn pages(api: &DescriptorPool) -> Result<Vec<(String, String)>, Strin
         ("alarms.md".to_owned(), problems::alarms_page(api)?),
     ];
     for service in api.services() {
-        pages.push((text::page_file_name(service.name()), services::service_page(&service)?));
+        pages.push((
+            text::page_file_name(service.name()),
+            services::service_page(&service)?,
+        ));
     }
     let marked = pages
         .into_iter()

@@ -139,7 +139,11 @@ impl Schemas {
         let mut about = vec![unwrapped_comment(&file, choices.path()), String::new()];
         let mut names = Vec::new();
         for value in choices.values() {
-            about.push(format!("- `{}`: {}", value.name(), unwrapped_comment(&file, value.path())));
+            about.push(format!(
+                "- `{}`: {}",
+                value.name(),
+                unwrapped_comment(&file, value.path())
+            ));
             names.push(value.name().to_owned());
         }
         let schema = json!({ "type": "string", "enum": names, "description": about.join("\n") });

@@ -31,7 +31,7 @@ thread_local! {
 }
 
 /// Sets the default bandwidth, for links without a limit of their own. `None`: no limit.
-pub fn limit_all(kbit_per_s: Option<NonZeroU64>) {
+pub fn set_default_bandwidth(kbit_per_s: Option<NonZeroU64>) {
     LINKS.with_borrow_mut(|links| links.usual_kbit_per_s = kbit_per_s);
 }
 

@@ -136,8 +136,11 @@ impl<T> Receiver<T> {
                 // The writer went away mid-stream. The reader learns of that after the latency of a
                 // message.
                 None => {
-                    network::await_delivery(connection.machine_of(self.side), connection.machine_of(self.side.other()))
-                        .await;
+                    network::await_delivery(
+                        connection.machine_of(self.side),
+                        connection.machine_of(self.side.other()),
+                    )
+                    .await;
                     Err(reset_error())
                 }
             }

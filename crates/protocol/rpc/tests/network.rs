@@ -355,9 +355,9 @@ fn calls_share_the_bandwidth_of_each_direction() {
         let (one, other) = futures::join!(call(), call());
         assert!((180..210).contains(&one.min(other)), "{one} {other}");
         assert!((260..290).contains(&one.max(other)), "{one} {other}");
-        bandwidth::limit_all(NonZeroU64::new(1));
+        bandwidth::set_default_bandwidth(NonZeroU64::new(1));
         assert!((260..290).contains(&call().await));
-        bandwidth::limit_all(None);
+        bandwidth::set_default_bandwidth(None);
         bandwidth::limit(scene.client.id(), scene.server.id(), None);
         assert!(call().await < 130);
     });

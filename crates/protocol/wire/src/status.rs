@@ -8,7 +8,7 @@
 //!
 //! A mutation with a request id may have been sent before, by the caller or by a library that
 //! retries by itself. So the outcome in a response is that of all requests sent with the id:
-//! [`Problem::of_request_id`].
+//! [`Problem::covering_earlier_attempts`].
 //!
 //! Details are sent in an HTTP/2 trailer, which many clients limit to 8 KiB. So a problem keeps
 //! only [`VIOLATIONS_BYTES_MAX`] of violations. Its message says how many there are.
@@ -131,7 +131,7 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
                  that created it, otherwise read the data, and decide again",
             )
             .fact("oldest_birth_ms", oldest.0)
-            .of_request_id(),
+            .covering_earlier_attempts(),
             Rejection::RequestIdFromFuture { latest } => Problem::new(
                 Reason::RequestIdFromFuture,
                 "this request id has a creation time in the future",
@@ -190,7 +190,9 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
                 lifecycle::refusal_problem(refusal)
             }
             Refusal::RealmMirrored => mirror::realm_mirrored_error(),
-            Refusal::IdentifierUnavailable { kind, index } => identifier_taken_error(operation, *kind, *index),
+            Refusal::IdentifierUnavailable { kind, index } => {
+                identifier_taken_error(operation, *kind, *index)
+            }
             Refusal::Item { index, obstacle } => items::refused_step_error(*obstacle, *index, operation),
             Refusal::InPart { part, refusal } => items::transaction_part_error(*part, refusal, operation),
             Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden_error(*obstacle),
@@ -208,7 +210,7 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
 
     /// Parses a gRPC status into a [`Problem`]. `None` if the status does not come from Holdfast,
     /// or has a reason of a newer release.
-    pub fn of_status(status: &Status) -> Option<Self> {
+    pub fn from_grpc_status(status: &Status) -> Option<Self> {
         let view = ErrorView::of(status)?;
         let reason = view.known_reason();
         if reason == Reason::Unspecified {
@@ -256,7 +258,7 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
     /// "Not applied" becomes "unknown", because an earlier call with the id may have taken effect,
     /// unless the reason rules that out (see [`reason_is_final_for_request_id`]).
     #[must_use]
-    pub fn of_request_id(self) -> Self {
+    pub fn covering_earlier_attempts(self) -> Self {
         if self.outcome == OutcomeView::Unknown || reason_is_final_for_request_id(self.reason) {
             return self;
         }

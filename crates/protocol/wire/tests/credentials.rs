@@ -245,7 +245,7 @@ fn an_account_can_be_imported_with_its_valid_credentials() {
     let all = [password("hunter2"), password(HASH), password(""), password(HASH)];
     let nothing = v1::Credential::default();
     let all = all.into_iter().chain([nothing]).collect();
-    let (valid, violations) = import::valid_credentials(all);
+    let (valid, violations) = import::partition_credentials(all);
     assert_eq!(valid, [password(HASH)]);
     let fields: Vec<&str> = violations.iter().map(|wrong| wrong.field.as_str()).collect();
     let expected = [

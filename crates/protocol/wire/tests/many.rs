@@ -51,7 +51,7 @@ fn a_malformed_item_does_not_refuse_the_others() {
     let twice = vec![email("a@b.example"), email("a@b.example")];
     let mut identifiers = twice.clone();
     identifiers.push(v1::IdentifierReference::default());
-    let read = batch::look_up_accounts(lookup_request(identifiers)).unwrap();
+    let read = batch::parse_batch_lookup(lookup_request(identifiers)).unwrap();
     assert!(
         read.identifiers[..2].iter().all(Result::is_ok),
         "duplicates are kept"
@@ -73,7 +73,7 @@ fn a_malformed_item_does_not_refuse_the_others() {
 #[test]
 fn a_batch_is_refused_as_a_whole_if_it_is_empty_or_too_long() {
     for count in [0, BATCH_ITEMS_MAX + 1] {
-        let read = batch::look_up_accounts(lookup_request(vec![email("a@b.example"); count]));
+        let read = batch::parse_batch_lookup(lookup_request(vec![email("a@b.example"); count]));
         assert_eq!(wrong_fields(read), ["identifiers"]);
         let changes = vec![delete_change("realms/default/accounts/ann"); count];
         let Err(Rejection::Invalid(wrong)) = batch::changes(change_request(changes)) else {

@@ -75,8 +75,8 @@ impl CleanWalFiles {
         let mut are_all = true;
         for number in &logs {
             let path = store.join(format!("{number:06}.log"));
-            let is_clean =
-                *number >= first && none_if_not_found(&path, self.has_no_recycled_bytes(&path, *number))? == Some(true);
+            let is_clean = *number >= first
+                && none_if_not_found(&path, self.has_no_recycled_bytes(&path, *number))? == Some(true);
             are_all &= is_clean;
         }
         // List the logs again, because a directory listing can miss a log that is being renamed.

@@ -164,7 +164,8 @@ impl Rewrite for RocksErasureCompaction {
         // if there is no snapshot.
         let _newest = core.db.snapshot();
         let oldest = core.db.property_int_value(c"rocksdb.oldest-snapshot-sequence");
-        let oldest = oldest.map_err(|error| core.failure_state.stop_on_rocks_error(OPERATION_NAME, &error))?;
+        let oldest =
+            oldest.map_err(|error| core.failure_state.stop_on_rocks_error(OPERATION_NAME, &error))?;
         Ok(oldest.unwrap_or(0) < self.began)
     }
 

@@ -45,10 +45,13 @@ pub(super) fn list_tables(core: &SharedDatabase, family: Family) -> Result<Vec<T
         .db
         .property_value_cf(&core.handle(family), properties::SSTABLES);
     let listing = listing.map_err(|error| rocks_error(OPERATION_NAME, &error))?;
-    listing.as_deref().and_then(parse_table_listing).ok_or_else(|| EngineError::Io {
-        operation: OPERATION_NAME,
-        message: "RocksDB lists its tables in a form that this release does not know".into(),
-    })
+    listing
+        .as_deref()
+        .and_then(parse_table_listing)
+        .ok_or_else(|| EngineError::Io {
+            operation: OPERATION_NAME,
+            message: "RocksDB lists its tables in a form that this release does not know".into(),
+        })
 }
 
 /// Reads RocksDB's listing of a family's files. No other interface has their sequence numbers.

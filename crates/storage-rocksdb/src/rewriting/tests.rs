@@ -16,7 +16,7 @@ use rocksdb::WaitForCompactOptions;
 
 use super::*;
 use crate::OpenOptions;
-use crate::search::texts_in;
+use crate::search::find_texts_in_files;
 
 const FAMILIES: [Family; 4] = [Family::Account, Family::Activity, Family::Search, Family::RaftLog];
 
@@ -108,7 +108,7 @@ async fn planted_texts_leave_every_file() {
     engine.write(removal).unwrap();
     let rows = all_rows(&engine);
 
-    let found = texts_in(directory.path(), &texts).unwrap();
+    let found = find_texts_in_files(directory.path(), &texts).unwrap();
     assert_eq!(found.len(), texts.len());
     for kind in [".sst", ".blob", ".log", "MANIFEST", "kept/"] {
         let mut files = found.values().flatten();
@@ -135,7 +135,10 @@ async fn planted_texts_leave_every_file() {
     assert_eq!(run(&mut pass).await, None);
     is_over.store(true, Ordering::SeqCst);
     let written = writer.join().unwrap();
-    assert_eq!(texts_in(directory.path(), &texts).unwrap(), BTreeMap::new());
+    assert_eq!(
+        find_texts_in_files(directory.path(), &texts).unwrap(),
+        BTreeMap::new()
+    );
 
     drop((pass, kept, _later, engine));
     let mut found = all_rows(&open(directory.path()));
@@ -214,7 +217,11 @@ async fn a_pass_waits_for_a_checkpoint_a_scan_and_damaged_data() {
         }
         let waiting = Progress::Waiting(CompactionBlocker::ObsoleteFiles);
         assert_eq!(pass.step().await.unwrap(), Some(waiting));
-        assert!(!texts_in(directory.path(), &["lovelace"]).unwrap().is_empty());
+        assert!(
+            !find_texts_in_files(directory.path(), &["lovelace"])
+                .unwrap()
+                .is_empty()
+        );
     };
     core.db.disable_file_deletions().unwrap();
     assert_waits().await;
@@ -227,7 +234,11 @@ async fn a_pass_waits_for_a_checkpoint_a_scan_and_damaged_data() {
     assert_eq!(run(&mut pass).await, Some(CompactionBlocker::DamagedData));
     fs::remove_dir(damaged).unwrap();
     assert_eq!(run(&mut pass).await, None);
-    assert!(texts_in(directory.path(), &["lovelace"]).unwrap().is_empty());
+    assert!(
+        find_texts_in_files(directory.path(), &["lovelace"])
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[tokio::test]

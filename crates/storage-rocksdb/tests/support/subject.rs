@@ -17,7 +17,7 @@ use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::ErasureCompactor;
 use holdfast_storage::staging::TableStaging;
 use holdfast_storage_rocksdb::RocksEngine;
-use holdfast_storage_rocksdb::search::texts_in;
+use holdfast_storage_rocksdb::search::find_texts_in_files;
 use holdfast_storage_testing::contract::{Factory, Subject};
 use holdfast_types::{Family, SplitMix64};
 
@@ -164,7 +164,9 @@ impl Subject for Store {
     }
 
     fn has_text(&self, text: &str) -> bool {
-        !texts_in(&self.directory(), &[text]).unwrap().is_empty()
+        !find_texts_in_files(&self.directory(), &[text])
+            .unwrap()
+            .is_empty()
     }
 
     /// Damages the first block of every table, which contains rows.

@@ -241,7 +241,7 @@ pub fn accounts_after<'v>(
     realm: &Realm,
     after: Option<&AccountId>,
 ) -> impl Iterator<Item = Result<Versioned<Account>, EngineError>> + Send + use<'v> {
-    rows_after(view, realm, after).scan(false, |has_failed, row| {
+    raw_accounts_after(view, realm, after).scan(false, |has_failed, row| {
         let (id, (key, value)) = match row {
             _ if *has_failed => return None,
             Ok(row) => row,
@@ -254,7 +254,7 @@ pub fn accounts_after<'v>(
 }
 
 /// Like [`accounts_after`], but yields each account's ID and undecoded row.
-pub(super) fn rows_after<'v>(
+pub(super) fn raw_accounts_after<'v>(
     view: &'v dyn View,
     realm: &Realm,
     after: Option<&AccountId>,

@@ -26,7 +26,7 @@ pub const DEFAULT: RealmNumber = RealmNumber(1);
 
 /// The Raft log index that is assigned to bulk-loaded rows. In a cluster that was not bulk-loaded,
 /// all changes have higher indexes.
-pub const LOADED_INDEX: u64 = 1;
+pub const BULK_LOAD_LOG_INDEX: u64 = 1;
 
 /// The mutation that creates the default realm with new keys, and records the cluster's initial
 /// feature level. It has no effect if the realm exists. For `oldest_normalizer`, see [`Realm`].
@@ -42,7 +42,7 @@ pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutat
     if oldest_normalizer == NORMALIZER_VERSION {
         mutation
             .writes
-            .extend(usage::set_base(DEFAULT, Usage::default()).writes);
+            .extend(usage::set_base_usage(DEFAULT, Usage::default()).writes);
     }
     Ok(mutation)
 }

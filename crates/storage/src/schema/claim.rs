@@ -48,7 +48,7 @@ pub fn key(realm: &Realm, generation: &ClaimKey, identifier: &CanonicalIdentifie
 
 /// Whether this may be the claim (uniqueness index row) of an item's key, rather than that of an
 /// email, a user name or a phone number.
-pub fn may_be_of_item(key: &[u8]) -> bool {
+pub fn may_be_item_key_claim(key: &[u8]) -> bool {
     key.get(8) == Some(&(IdentifierKind::External.namespace() as u8))
 }
 
@@ -70,11 +70,12 @@ fn cached_hmac(secret: &[u8; 32]) -> Hmac<Sha256> {
 
 /// All storage keys that an identifier's claim may have: one per HMAC key, newest first.
 pub fn keys(realm: &Realm, identifier: &CanonicalIdentifier) -> impl Iterator<Item = Bytes> {
-    std::iter::once_with(|| key(realm, newest_hmac_key(realm), identifier)).chain(older_keys(realm, identifier))
+    std::iter::once_with(|| key(realm, newest_hmac_key(realm), identifier))
+        .chain(older_storage_keys(realm, identifier))
 }
 
 /// The storage keys that an identifier's claim may have under the realm's older HMAC keys.
-pub fn older_keys(realm: &Realm, identifier: &CanonicalIdentifier) -> impl Iterator<Item = Bytes> {
+pub fn older_storage_keys(realm: &Realm, identifier: &CanonicalIdentifier) -> impl Iterator<Item = Bytes> {
     let older = realm.claim_keys.iter().rev().skip(1);
     older.map(move |generation| key(realm, generation, identifier))
 }

@@ -127,7 +127,7 @@ pub(super) fn correct_item_expiry(
         if error_ms > 0 {
             (item.expire_time, item.counted_from) = (Some(end.minus(error_ms)), Some(corrected));
         }
-    } else if corrections.was_ahead_and_trusted(stamp) && !key.place.is_internal() {
+    } else if corrections.was_clock_ahead_and_trusted(stamp) && !key.place.is_internal() {
         // The item does not record whether its expiry was computed from the wrong clock. Assume so,
         // because a session must not outlive its `ttl`.
         item.expire_time = Some(corrections.corrected_expiry(stamp, end));

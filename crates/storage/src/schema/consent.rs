@@ -8,7 +8,7 @@ use holdfast_types::{
     AccountId, Consents, Decision, Family, Millis, Origin, Purpose, PurposeKey, Realm, RowKind, Secret,
 };
 
-use super::{Damaged, decode_account_ids, bytes, credential, message, to_array};
+use super::{Damaged, bytes, credential, decode_account_ids, message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Consents;

@@ -123,5 +123,5 @@ fn is_created_before(request_key: &[u8], time: Millis) -> bool {
     let Some(bucket) = request_key.first_chunk::<2>() else {
         return true;
     };
-    request_key < &layout::request_birth_key(Bucket(u16::from_be_bytes(*bucket)), time)[..]
+    request_key < &layout::first_request_key_since(Bucket(u16::from_be_bytes(*bucket)), time)[..]
 }

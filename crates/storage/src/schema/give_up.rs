@@ -16,7 +16,7 @@ use holdfast_accounts::{
 };
 use holdfast_machine::{ExpectedRowState, Mutation, State};
 use holdfast_types::{
-    AccountId, Actor, Caller, Family, LoginNamespace, Realm, RealmNumber, RowKind, Usage, UsageOwner,
+    AccountId, Actor, Caller, Family, IdentifierNamespace, Realm, RealmNumber, RowKind, Usage, UsageOwner,
 };
 
 use super::cursor::Cursor;
@@ -90,7 +90,10 @@ pub fn step(
             step.discard_row(kind, &found)?;
         }
         step.bytes += found.1.len() as u64;
-        if count >= STEP_ROWS_MAX || step.mutation.writes.len() >= STEP_WRITES_MAX || step.bytes >= STEP_BYTES_MAX {
+        if count >= STEP_ROWS_MAX
+            || step.mutation.writes.len() >= STEP_WRITES_MAX
+            || step.bytes >= STEP_BYTES_MAX
+        {
             next = Progress {
                 kind: progress.kind,
                 after: Some(found.0),
@@ -207,7 +210,7 @@ impl DiscardStep<'_> {
             return Err(Damaged::new(Family::Claim, "its key has the wrong format").into());
         };
         let Versioned { value: held, stamp } = row::open(KIND, key, value, claim::decode)?;
-        if namespace == LoginNamespace::External as u8
+        if namespace == IdentifierNamespace::External as u8
             && matches!(held.state, ClaimState::Held { .. })
             && let Some(rows) = self.realm_view(RealmNumber(u32::from_be_bytes([a, b, c, d])))?
             && let Some(owner) = rows.account(&held.owner)?
@@ -237,7 +240,7 @@ mod tests {
     #[test]
     fn every_kind_that_is_sealed_is_given_up() {
         for kind in RowKind::ALL {
-            let is_sealed = (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret);
+            let is_sealed = (kind.owner(), kind.record_sensitivity()) == (Owner::Account, Content::Secret);
             assert!(!is_sealed || DISCARD_ORDER.contains(kind), "{kind:?}");
         }
     }

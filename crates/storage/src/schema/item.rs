@@ -15,8 +15,8 @@ use holdfast_types::{
 
 pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{
-    CollectionsInUse, KeyRange, ScannedItem, Scope, cleanup_step, find_session, inventory, next_move, scan,
-    scan_collections_in_use,
+    CollectionsInUse, KeyRange, ScannedItem, Scope, cleanup_step, find_session, inventory,
+    next_item_move_step, scan, scan_collections_in_use,
 };
 use super::{Damaged, account, bytes, credential, message, session, to_array};
 use crate::proto;
@@ -225,9 +225,9 @@ mod tests {
     #[test]
     fn golden_bytes_of_unique_keys() {
         use crate::schema::{claim, collection};
-        use holdfast_accounts::{key_claim, placeholder_account_for_key};
+        use holdfast_accounts::{placeholder_account_for_key, unique_key_claim};
         let (realm, place) = (arbitrary::realm(7), ItemPlace::new("a", "b/é"));
-        let claim = claim::key(&realm, claim::newest_hmac_key(&realm), &key_claim(&place));
+        let claim = claim::key(&realm, claim::newest_hmac_key(&realm), &unique_key_claim(&place));
         assert_eq!(
             (
                 hex(&claim).as_str(),

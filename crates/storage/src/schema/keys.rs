@@ -16,7 +16,7 @@ pub use crate::proto::{Keys, WrappedKey};
 
 /// The key ID under which the signing key for erasure receipts is stored. No data key has this ID:
 /// in a stored row, it means that the record is not encrypted.
-pub const RECEIPT_KEY: u8 = PLAINTEXT_KEY_ID;
+pub const RECEIPT_KEY_ID: u8 = PLAINTEXT_KEY_ID;
 
 /// Reads the cluster's wrapped keys. If the cluster has no keys, the record's `generation` is 0.
 pub fn read(view: &dyn View) -> Result<Record<Keys>, EngineError> {
@@ -40,7 +40,7 @@ impl Keys {
 
     /// The key ID for a new data key, from 1 to 255. It is derived from `generation`, so that IDs
     /// are not reused soon. A key whose Raft proposal failed may still be in some nodes' keyrings.
-    pub fn id_of_generation(&self) -> u32 {
+    pub fn new_data_key_id(&self) -> u32 {
         ((self.generation - 1) % 255 + 1) as u32
     }
 
@@ -64,10 +64,10 @@ impl Keys {
 
     fn replace_all_keys(&mut self, wrapped: Vec<WrappedDataKey>, now: Millis) {
         self.generation += 1;
-        if self.current().map(u32::from) == Some(self.id_of_generation()) {
+        if self.current().map(u32::from) == Some(self.new_data_key_id()) {
             self.generation += 1;
         }
-        let ids = [RECEIPT_KEY.into(), self.id_of_generation()];
+        let ids = [RECEIPT_KEY_ID.into(), self.new_data_key_id()];
         let stored = |(id, wrapped): (u32, WrappedDataKey)| WrappedKey {
             id,
             root_key: wrapped.root_key,

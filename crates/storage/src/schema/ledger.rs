@@ -19,7 +19,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, Record, SHARD, decode_account_ids, bytes, message, realm_key, row, to_array};
+use super::{Damaged, Record, SHARD, bytes, decode_account_ids, message, realm_key, row, to_array};
 use crate::engine::{EngineError, View};
 use crate::proto::{self, ErasureKind, ErasureNumber};
 pub use crate::proto::{LogMark, Order, Stages};
@@ -49,7 +49,7 @@ impl Entry {
         self.realm == realm.number && self.fingerprint == fingerprint(realm)
     }
 
-    /// Decodes the stored value of an entry, as [`stored_after`] returns it.
+    /// Decodes the stored value of an entry, as [`raw_entries_after`] returns it.
     pub fn decode(value: &Bytes) -> Result<Entry, Damaged> {
         let envelope = envelope::decode(value).map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
         let stored: proto::Erasure = message(FAMILY, envelope.body)?;
@@ -157,9 +157,11 @@ fn key(number: u64) -> Bytes {
 
 /// The number of the newest entry. 0: there is none.
 pub fn last(view: &dyn View) -> Result<u64, EngineError> {
-    Ok(Record::<ErasureNumber>::read_singleton(view, RowKind::LastErasure)?
-        .value
-        .number)
+    Ok(
+        Record::<ErasureNumber>::read_singleton(view, RowKind::LastErasure)?
+            .value
+            .number,
+    )
 }
 
 /// The mutation that appends entries to the erasure ledger. It has no effect if a concurrent append
@@ -192,7 +194,10 @@ pub fn append<'e>(
 }
 
 /// The undecoded values of the ledger entries after `number`, in order.
-pub fn stored_after(view: &dyn View, number: u64) -> impl Iterator<Item = Result<Bytes, EngineError>> + Send {
+pub fn raw_entries_after(
+    view: &dyn View,
+    number: u64,
+) -> impl Iterator<Item = Result<Bytes, EngineError>> + Send {
     let (from, end) = (Bound::Excluded(key(number)), Bound::Included(key(u64::MAX)));
     Cursor::new(view, FAMILY, from, end).map(|row| Ok(row?.1))
 }
@@ -219,7 +224,7 @@ pub fn entries_after_stamp(
             _ => end = middle - 1,
         }
     }
-    Ok(stored_after(view, earlier).map(|value| Ok(Entry::decode(&value?)?)))
+    Ok(raw_entries_after(view, earlier).map(|value| Ok(Entry::decode(&value?)?)))
 }
 
 /// The ledger entry for the purge of an account. `None` if the account is not purged, or if its
@@ -264,11 +269,11 @@ mod tests {
         });
         let samples: [(_, &[u8]); 6] = [
             (
-                Erasure::of_deletion(Some(a()), deletion, true),
+                Erasure::of_deletion_change(Some(a()), deletion, true),
                 b"\x20\x07\x2a\x01a\x38\x01\x40\x02\x48\x01",
             ),
             (
-                Erasure::of_deletion(None, deletion, false),
+                Erasure::of_deletion_change(None, deletion, false),
                 b"\x20\x07\x38\x01\x40\x02",
             ),
             (Erasure::Undeleted(Some(a())), b"\x20\x08\x2a\x01a"),

@@ -124,7 +124,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::schema::arbitrary::{self, hex, plain_account, merge_undo_data};
+    use crate::schema::arbitrary::{self, hex, merge_undo_data, plain_account};
 
     proptest! {
         #[test]

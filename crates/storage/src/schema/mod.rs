@@ -73,7 +73,7 @@ use holdfast_types::{
 
 use crate::engine::EngineError;
 
-pub use plan::{encode_changes, encode_plan};
+pub use plan::{encode_plan, encode_plan_without_guards};
 pub use row::Record;
 pub use row_view::RowView;
 

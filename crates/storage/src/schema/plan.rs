@@ -36,7 +36,7 @@ pub fn encode_plan(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError>
 
 /// Encodes the writes of a plan, without guards (preconditions). It is for the leader's sequencer,
 /// whose commands need no guards: each takes effect only on the state that it was evaluated on.
-pub fn encode_changes(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError> {
+pub fn encode_plan_without_guards(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError> {
     build_mutation(view, plan, &mut Vec::new())
 }
 
@@ -56,7 +56,7 @@ fn build_mutation(view: &RowView, plan: &Plan, guards: &mut Vec<Guard>) -> Resul
             None => row::delete(row.kind(), key),
         });
         if let RowKey::Claim(identifier) = row {
-            let older = claim::older_keys(realm, identifier);
+            let older = claim::older_storage_keys(realm, identifier);
             writes.extend(older.map(|key| row::delete(RowKind::Claim, key)));
         }
     }
@@ -115,7 +115,7 @@ fn guard_claim(
     match expect {
         ExpectedRowState::Absent => {
             guards.push(guard(newest));
-            guards.extend(claim::older_keys(view.realm(), identifier).map(guard));
+            guards.extend(claim::older_storage_keys(view.realm(), identifier).map(guard));
         }
         ExpectedRowState::Stamp(_) => {
             guards.push(guard(view.older_claim_storage_key(identifier).unwrap_or(newest)))

@@ -19,8 +19,8 @@ use holdfast_types::{
 
 use super::cursor::Cursor;
 use super::{
-    Damaged, SHARD, account, bytes, collection, consent, decode_identifier_kind, inhabited, message, retaining, row,
-    sweep, to_array, usage,
+    Damaged, SHARD, account, bytes, collection, consent, decode_identifier_kind, inhabited, message,
+    retaining, row, sweep, to_array, usage,
 };
 use crate::engine::{EngineError, View};
 use crate::proto;
@@ -60,7 +60,7 @@ pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineErro
         .push(row::put(KIND, key(realm.number), encode(realm)));
     mutation
         .writes
-        .extend(usage::set_base(realm.number, Usage::default()).writes);
+        .extend(usage::set_base_usage(realm.number, Usage::default()).writes);
     Ok(mutation)
 }
 
@@ -241,7 +241,11 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
         id: RealmId::new(realm.id).map_err(|error| Damaged::new(FAMILY, error.reason))?,
         number: RealmNumber(realm.number),
         slot_key: to_array(FAMILY, "a slot key", &realm.slot_key)?,
-        claim_keys: realm.claim_keys.iter().map(claim_key_from_proto).collect::<Result<_, _>>()?,
+        claim_keys: realm
+            .claim_keys
+            .iter()
+            .map(claim_key_from_proto)
+            .collect::<Result<_, _>>()?,
         config: RealmConfig {
             quarantine_ms: config.quarantine_ms,
             deletion_grace_ms: config.deletion_grace_ms,

@@ -325,10 +325,10 @@ mod tests {
             let request = RequestId::from_parts(Millis(birth), entropy);
             let bucket = account::slot(&realm, &home).bucket();
             let key = key(&realm, &RequestKey { home, request, caller: Caller::new("c") });
-            prop_assert!(key >= layout::request_birth_key(bucket, Millis(0)));
-            prop_assert_eq!(key < layout::request_birth_key(bucket, Millis(bound)), birth < bound);
+            prop_assert!(key >= layout::first_request_key_since(bucket, Millis(0)));
+            prop_assert_eq!(key < layout::first_request_key_since(bucket, Millis(bound)), birth < bound);
             if bucket.0 + 1 < Bucket::COUNT {
-                prop_assert!(key < layout::request_birth_key(Bucket(bucket.0 + 1), Millis(0)));
+                prop_assert!(key < layout::first_request_key_since(Bucket(bucket.0 + 1), Millis(0)));
             }
         }
     }

@@ -219,6 +219,10 @@ mod tests {
         let row = opened(kind, PLAINTEXT_KEY_ID).unwrap();
         assert_eq!((&row.value[..], row.stamp), (&b"record"[..], Stamp(7)));
         assert!(opened(kind, 3).unwrap_err().contains("encrypted with key 3"));
-        assert!(opened(RowKind::Access, PLAINTEXT_KEY_ID).unwrap_err().contains("its key"));
+        assert!(
+            opened(RowKind::Access, PLAINTEXT_KEY_ID)
+                .unwrap_err()
+                .contains("its key")
+        );
     }
 }

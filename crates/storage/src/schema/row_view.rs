@@ -155,7 +155,7 @@ impl RowView {
         if let Some(claim) = self.read_row(name, &self.key(name).1)? {
             return Ok(Some(claim));
         }
-        for key in claim::older_keys(self.realm(), identifier) {
+        for key in claim::older_storage_keys(self.realm(), identifier) {
             if let Some(claim) = self.read_row(name, &key)? {
                 let mut older = self.older_claims.lock();
                 older.insert(identifier.claim_bytes(), key);

@@ -102,7 +102,8 @@ fn list_next_batches(
         return Ok(None);
     };
     let last = read(view, number)?;
-    let mut rows = account::rows_after(view, &realm.value, last.as_ref().map(|last| &last.value)).peekable();
+    let mut rows =
+        account::raw_accounts_after(view, &realm.value, last.as_ref().map(|last| &last.value)).peekable();
     let mut portions = Vec::new();
     while portions.len() < portions_max && rows.peek().is_some() {
         let (mut portion, mut bytes) = (Vec::new(), 0);

@@ -67,7 +67,7 @@ pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, Engine
 
 /// The mutation that stores the realm's usage from before tracking began, unless it is stored
 /// already.
-pub fn set_base(realm: RealmNumber, base: Usage) -> Mutation {
+pub fn set_base_usage(realm: RealmNumber, base: Usage) -> Mutation {
     row::put_if(
         KIND,
         part_key(realm, BASE_PART, ""),
@@ -83,7 +83,7 @@ pub fn of_realm(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, En
 }
 
 /// The usage of a realm's callers, by name.
-pub fn of_callers(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String, Usage>, EngineError> {
+pub fn usage_by_caller(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String, Usage>, EngineError> {
     let (from, end) = (part_key(realm, b"c", ""), part_key(realm, b"d", ""));
     let name_at = from.len();
     let rows = Cursor::new(view, FAMILY, Bound::Included(from), Bound::Excluded(end));

@@ -23,7 +23,7 @@ use holdfast_markers::sizes::{VISIT_ROWS_MAX, VISIT_WRITES_MAX};
 use holdfast_types::{CaseId, Erasure, Family, Feature, Millis, Realm, RealmNumber, RowKind, Slot};
 
 use super::cursor::Cursor;
-use super::keys::{self, RECEIPT_KEY};
+use super::keys::{self, RECEIPT_KEY_ID};
 use super::{Damaged, Record, account, bytes, claim, ledger, realm, row, slotted};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
@@ -47,7 +47,7 @@ pub fn read(view: &dyn View) -> Result<Record<Visit>, EngineError> {
 
 impl Visit {
     /// The state of a completed scan, for a cluster that has no account yet.
-    pub fn without_accounts(key_id: Option<u8>) -> Self {
+    pub fn completed_without_accounts(key_id: Option<u8>) -> Self {
         Visit {
             key_id: key_id.map_or(0, u32::from),
             family: SCANNED_FAMILIES.len() as u32,
@@ -61,11 +61,11 @@ impl Visit {
     pub fn ratio(&self) -> f64 {
         // Secrets are in the first half of `SCANNED_FAMILIES`, so they are done when the scan is
         // half done.
-        (self.ratio_of_all() * 2.0).min(1.0)
+        (self.fraction_of_all_rows() * 2.0).min(1.0)
     }
 
     /// The fraction of all rows that the scan has processed, from 0 to 1.
-    pub fn ratio_of_all(&self) -> f64 {
+    pub fn fraction_of_all_rows(&self) -> f64 {
         (f64::from(self.family) + f64::from(self.slot) / 65_536.0) / SCANNED_FAMILIES.len() as f64
     }
 }
@@ -109,7 +109,7 @@ pub fn step(
         if !is_resealing {
             return Ok(None);
         }
-        let is_needed = |key: &keys::WrappedKey| key.key_id() == RECEIPT_KEY || key.id == key_id;
+        let is_needed = |key: &keys::WrappedKey| key.key_id() == RECEIPT_KEY_ID || key.id == key_id;
         keys.value.keys.retain(is_needed);
         keys.value.resealed = true;
         let mut end = keys.mutation();
@@ -292,7 +292,7 @@ impl VisitStep<'_> {
             return Ok(());
         };
         let deleted = deletion.map(|one| {
-            Erasure::of_deletion(Some(id.clone()), Some(account::deletion_from_proto(one)), false)
+            Erasure::of_deletion_change(Some(id.clone()), Some(account::deletion_from_proto(one)), false)
         });
         let held = holds.iter().map(|hold| Erasure::Held {
             account: id.clone(),
@@ -313,7 +313,7 @@ impl VisitStep<'_> {
         for found in realm::all(self.view) {
             let found = found?;
             if found.value.deletion.is_some_and(|deletion| !deletion.purged) {
-                let deleted = Erasure::of_deletion(None, found.value.deletion, false);
+                let deleted = Erasure::of_deletion_change(None, found.value.deletion, false);
                 self.erasures.push((found.value.number, deleted));
                 self.mutation.guards.push(realm::guard(&found));
             }

@@ -14,7 +14,7 @@ use crate::stats::ClientStats;
 use crate::target::{
     Change, Class, ExistingAccountPolicy, Extension, Failure, Found, Login, Session, Updated,
 };
-use crate::workload::{FIRST_VERSION, AccountChooser, Operation};
+use crate::workload::{AccountChooser, FIRST_VERSION, Operation};
 
 /// Maximum number of attempts at one update. Long runs of conflicts are normal if all clients
 /// update the most popular account, because each success is a conflict for all the others. Reaching

@@ -255,7 +255,8 @@ pub async fn run_traced<S: Store>(
         Load::Open { per_second } => Some(Arc::new(Schedule::new(span.clone(), per_second))),
     };
     let seconds = Arc::new(LatencyTimeline::new(span.clone()));
-    let counters: Arc<Vec<ProgressCounters>> = Arc::new((0..plan.clients).map(|_| ProgressCounters::default()).collect());
+    let counters: Arc<Vec<ProgressCounters>> =
+        Arc::new((0..plan.clients).map(|_| ProgressCounters::default()).collect());
     let mut clients = JoinSet::new();
     for (client, (session, mut tally)) in sessions.into_iter().zip(tallies).enumerate() {
         let span = span.clone();
@@ -277,7 +278,10 @@ pub async fn run_traced<S: Store>(
         total.add(&task_result(result)??);
     }
     let mut never_begun = 0;
-    for due in schedule.iter().flat_map(|schedule| schedule.unstarted_due_times()) {
+    for due in schedule
+        .iter()
+        .flat_map(|schedule| schedule.unstarted_due_times())
+    {
         total.record_never_started(due);
         never_begun += u64::from(due >= span.measured);
     }

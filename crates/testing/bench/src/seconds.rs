@@ -114,7 +114,10 @@ mod tests {
         let mut last = 0;
         for value in (1..5_000).chain((1..400).map(|step| step * step * 977)) {
             let bucket = bucket_index(value);
-            assert!(bucket < BUCKET_COUNT && (value < 5_000 || bucket >= last), "{value}");
+            assert!(
+                bucket < BUCKET_COUNT && (value < 5_000 || bucket >= last),
+                "{value}"
+            );
             last = last.max(bucket);
             let near = bucket_midpoint(bucket) as f64 / value as f64;
             assert!(

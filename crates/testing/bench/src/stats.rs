@@ -299,7 +299,11 @@ mod tests {
         let all = tally.overall_latency();
         assert_eq!(all.count, 3);
         assert!((499_000..501_000).contains(&all.max_us), "{all:?}");
-        let done: Vec<u64> = tally.per_second_results().iter().map(|window| window.done).collect();
+        let done: Vec<u64> = tally
+            .per_second_results()
+            .iter()
+            .map(|window| window.done)
+            .collect();
         assert_eq!(
             done,
             [2, 0],

@@ -93,8 +93,11 @@ impl LocalCluster {
         for node in self.nodes() {
             let path = node.config();
             if !path.exists() {
-                fs::write(&path, configuration::render_node_config(node.id, base_port, cluster_id))
-                    .map_err(|why| LocalError::io(format!("cannot write {}", path.display()), why))?;
+                fs::write(
+                    &path,
+                    configuration::render_node_config(node.id, base_port, cluster_id),
+                )
+                .map_err(|why| LocalError::io(format!("cannot write {}", path.display()), why))?;
             }
         }
         self.add_root_key()

@@ -63,7 +63,9 @@ pub(crate) fn run_crash_hook(name: &'static str) -> bool {
 }
 
 pub(crate) fn should_inject_fault(name: &'static str) -> bool {
-    let unlucky = lock(&FAULT_INJECTION_HOOK).as_mut().is_some_and(|hook| hook(name));
+    let unlucky = lock(&FAULT_INJECTION_HOOK)
+        .as_mut()
+        .is_some_and(|hook| hook(name));
     if unlucky {
         count_reached(name);
     }

@@ -71,8 +71,10 @@ pub fn read_end_state(
     };
     // Drop the accounts of the login, item and privacy workloads, because they do not occur in the
     // history's operations. The comparison between replicas still covers them.
-    end.accounts.retain(|row| !has_workload_specific_checker(&row.account));
-    end.claims.retain(|claim| !has_workload_specific_checker(&claim.owner));
+    end.accounts
+        .retain(|row| !has_workload_specific_checker(&row.account));
+    end.claims
+        .retain(|claim| !has_workload_specific_checker(&claim.owner));
     Ok(end)
 }
 

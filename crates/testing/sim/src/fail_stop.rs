@@ -135,7 +135,10 @@ impl FailStopJudge {
             return;
         }
         let path = overheard.path.path();
-        if !SERVICES_FORBIDDEN_AFTER_FAILURE.iter().any(|binding| path.starts_with(binding)) {
+        if !SERVICES_FORBIDDEN_AFTER_FAILURE
+            .iter()
+            .any(|binding| path.starts_with(binding))
+        {
             return;
         }
         if let Some(node) = cluster.node_on_machine(overheard.from) {

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
-use holdfast_accounts::{ItemKey, SessionDueKey, View as _, item_bytes, key_claim, kind, usage_of};
+use holdfast_accounts::{ItemKey, SessionDueKey, View as _, item_bytes, kind, unique_key_claim, usage_of};
 use holdfast_keys::Keyring;
 use holdfast_machine::envelope;
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
 use holdfast_types::{
-    Account, AccountId, AccountState, CollectionCounts, Family, ItemPlace, LoginNamespace, Millis, Owner,
-    RowKind, Stamp, Usage,
+    Account, AccountId, AccountState, CollectionCounts, Family, IdentifierNamespace, ItemPlace, Millis,
+    Owner, RowKind, Stamp, Usage,
 };
 
 use crate::history::ITEM_ACCOUNT_PREFIX;
@@ -24,7 +24,10 @@ use crate::privacy::keys::read_keyring;
 ///
 /// # Errors
 /// If something stored cannot be read.
-pub(crate) fn find_item_inconsistencies(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<String>, EngineError> {
+pub(crate) fn find_item_inconsistencies(
+    view: &Arc<dyn View>,
+    log_clock: Millis,
+) -> Result<Vec<String>, EngineError> {
     let (mut problems, mut realms) = (Vec::new(), BTreeSet::new());
     let ring = read_keyring(&**view)?;
     for realm in schema::realm::all(&**view) {
@@ -62,7 +65,7 @@ pub(crate) fn find_item_inconsistencies(view: &Arc<dyn View>, log_clock: Millis)
         }
         let counted = (
             usage::of_realm(&**view, realm.number)?,
-            usage::of_callers(&**view, realm.number)?,
+            usage::usage_by_caller(&**view, realm.number)?,
         );
         // After an upgrade, the realm's usage counter may not exist yet. Tolerate that only in a
         // realm without collections, which has no items to count.
@@ -103,7 +106,7 @@ fn check_item_inventory(
     // count includes ended sessions until the next write, and only an outdated stamp marks them as
     // ended.
     let is_stamped_wrongly = |(name, tally): (&String, &CollectionCounts)| {
-        tally.items > 0 && tally.stamp.is_some() != rows.realm().config.has_sessions_in(name)
+        tally.items > 0 && tally.stamp.is_some() != rows.realm().config.is_session_collection(name)
     };
     let wrong = if account.state() == AccountState::Deleted && (is_left || !scanned.is_empty()) {
         "is purged, but has rows of items"
@@ -188,13 +191,17 @@ fn check_session_indexes(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, 
 
 /// Checks that each item with a unique key has a claim (a row that reserves that key), and that
 /// each such claim has an item.
-fn check_unique_key_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec<String>, EngineError> {
+fn check_unique_key_claims(
+    ring: &Keyring,
+    rows: &RowView,
+    log_clock: Millis,
+) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
     let (mut problems, mut explained) = (Vec::new(), BTreeSet::new());
     for row in item::scan(view, ring, realm, Scope::Realm, None) {
         let Some((key, item)) = row?.item else { continue };
         let (name, rules) = (
-            key_claim(&key.place),
+            unique_key_claim(&key.place),
             realm.config.collections.get(&key.place.collection),
         );
         if rows
@@ -213,7 +220,7 @@ fn check_unique_key_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) ->
     // They do not interfere, because the accounts of the item workload have neither.
     let prefix = [
         &realm.number.0.to_be_bytes()[..],
-        &[LoginNamespace::External as u8],
+        &[IdentifierNamespace::External as u8],
     ]
     .concat();
     for row in view.scan(Family::Claim, Unbounded, Unbounded, Direction::Forward) {

@@ -170,7 +170,8 @@ impl LifeContext<'_> {
         match chapter {
             Chapter::Fault { fault, for_ms } => {
                 self.request_erasure_compaction().await?;
-                self.run_clients_during(self.inject_fault(fault.clone(), *for_ms)).await
+                self.run_clients_during(self.inject_fault(fault.clone(), *for_ms))
+                    .await
             }
             Chapter::EmptyFirstNode => {
                 let target = Target::Node(self.cluster.active_node_ids()[0]);

@@ -235,7 +235,9 @@ async fn run_phases(
     verdict.violations.extend(wrong);
     verdict.violations.extend(people.violations());
     verdict.violations.extend(cluster.fail_stop_judge().violations());
-    verdict.violations.extend(cluster.divergence_judge().violations(&cluster));
+    verdict
+        .violations
+        .extend(cluster.divergence_judge().violations(&cluster));
     let mut summary = summarize(&configuration, &history, counts, observed, verdict);
     let safety = safety_from..safety_from + configuration.safety_ms * 1_000_000;
     let begun = |operation: &&Operation| safety.contains(&operation.invoked);
@@ -280,7 +282,10 @@ async fn check_after_faults(
     for id in cluster.all_node_ids() {
         cluster.unblock_restart(id);
     }
-    let zones = madsim::task::spawn(zones::check_leader_zone(Arc::clone(cluster), configuration.clone()));
+    let zones = madsim::task::spawn(zones::check_leader_zone(
+        Arc::clone(cluster),
+        configuration.clone(),
+    ));
     match wait_for_convergence(cluster, &none_behind).await {
         Err(why) => wrong.push(violation("liveness", format!("after the power cycle, {why}"))),
         Ok(()) => {

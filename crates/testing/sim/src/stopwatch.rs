@@ -53,7 +53,10 @@ mod tests {
         all.extend((0..4 * cores).map(|_| start("exec nice -n 19 sh -c 'while kill -0 $PPID; do :; done'")));
         let mut watches: Vec<_> = all.iter().map(|one| Stopwatch::start(one.id())).collect();
         std::thread::sleep(Duration::from_secs(3));
-        let times: Vec<_> = watches.iter_mut().map(Stopwatch::elapsed_without_cpu_wait).collect();
+        let times: Vec<_> = watches
+            .iter_mut()
+            .map(Stopwatch::elapsed_without_cpu_wait)
+            .collect();
         for mut one in all {
             one.kill().unwrap();
             one.wait().unwrap();

@@ -112,7 +112,12 @@ impl DivergenceJudge {
         let is_suspect = cluster.node(id).is_some_and(|node| node.group().is_suspect());
         let mut inner = self.lock();
         let is_settled = inner.suspects.get(&id).is_some_and(|suspect| suspect.is_settled);
-        if is_suspect && is_settled && SERVICES_FORBIDDEN_WHEN_DIVERGED.iter().any(|service| path.starts_with(service)) {
+        if is_suspect
+            && is_settled
+            && SERVICES_FORBIDDEN_WHEN_DIVERGED
+                .iter()
+                .any(|service| path.starts_with(service))
+        {
             inner.report_violation(id, &format!("answered a call of {path} although it is a suspect"));
         }
     }

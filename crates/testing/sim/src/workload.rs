@@ -88,7 +88,10 @@ struct Endpoint {
 /// The nodes whose machines have not been switched off permanently. Nodes that are down for a while
 /// are included. The list changes, because nodes join and leave during a run.
 fn endpoints_of(cluster: &Cluster) -> Vec<Endpoint> {
-    let ids = cluster.all_node_ids().into_iter().filter(|id| !cluster.is_retired(*id));
+    let ids = cluster
+        .all_node_ids()
+        .into_iter()
+        .filter(|id| !cluster.is_retired(*id));
     ids.map(endpoint).collect()
 }
 

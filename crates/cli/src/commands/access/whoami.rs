@@ -47,7 +47,7 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
             (true, false) => roles.join(", "),
         };
         let origin = match caller.certified {
-            true if caller.name.starts_with(holdfast_types::TOKEN_CALLER) => "your token",
+            true if caller.name.starts_with(holdfast_types::TOKEN_CALLER_PREFIX) => "your token",
             true => "your certificate",
             false => "not a certificate, so no role can belong to this name",
         };

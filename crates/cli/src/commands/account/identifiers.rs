@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use holdfast_types::RealmConfig;
 use v1::identifier_change::Change as OneChange;
 
-use super::reference::{parse_replacement_value, parse_reference};
+use super::reference::{parse_reference, parse_replacement_value};
 use super::spelling::{fetch_spelling_rules, find_identifier, has_exact_spelling};
 use super::{identifier_conflict, show};
 use crate::terminal::args::{ChangeArgs, Global, not_empty};
@@ -88,7 +88,9 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
         read_mask: None,
     };
     match client.change_identifiers(request.clone(), &global.call()).await {
-        Ok(response) => show::print_changed_account(global, "changed", response.account, &response.consistency_token),
+        Ok(response) => {
+            show::print_changed_account(global, "changed", response.account, &response.consistency_token)
+        }
         Err(error) => Err(identifier_conflict::explain_conflict(error, &client, global, &request).await),
     }
 }

@@ -94,7 +94,9 @@ pub(crate) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         }
     }
     match client.update_account(request, &global.call()).await {
-        Ok(response) => show::print_changed_account(global, "changed", response.account, &response.consistency_token),
+        Ok(response) => {
+            show::print_changed_account(global, "changed", response.account, &response.consistency_token)
+        }
         Err(error) if one_by_one => Err(with_retry_hint(error, update)),
         Err(error) => Err(error.into()),
     }
@@ -173,7 +175,11 @@ fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRe
     }
     if !update.restriction.is_empty() || update.clear_restrictions {
         paths.push("restrictions".to_owned());
-        account.restrictions = update.restriction.iter().map(|code| restriction_with_code(code)).collect();
+        account.restrictions = update
+            .restriction
+            .iter()
+            .map(|code| restriction_with_code(code))
+            .collect();
     }
     let mut set_attributes = std::collections::BTreeMap::new();
     for (name, form) in parse_attributes("set", &update.set)? {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_backup::{Generations, LiftRequest};
+use holdfast_backup::{Generations, LiftFenceRequest};
 use holdfast_node::SystemClock;
 use holdfast_types::Clock;
 use serde_json::json;
@@ -44,7 +44,7 @@ pub(super) async fn run(lift: &LiftFence, global: &Global) -> Result<(), Failure
     let mut generations = Generations::read(vec![place], keys, None)
         .await
         .map_err(backup_failure)?;
-    let lifting = LiftRequest {
+    let lifting = LiftFenceRequest {
         cluster_id: lift.cluster.to_string(),
         test: lift.not_erasures_of.map(|id| id.to_string()),
         now: SystemClock.now(),

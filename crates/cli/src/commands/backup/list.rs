@@ -96,7 +96,7 @@ impl BackupEntry {
 /// Runs the command.
 pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let place = Place::open(&list.place).map_err(backup_failure)?;
-    let place = place.with_retries(retry_policy().with_short_duration());
+    let place = place.with_retries(retry_policy().with_fail_fast_timeout());
     let backups = place.list().await.map_err(backup_failure)?;
     let entries = with_archived_logs(&place, backups).await?;
     let generations = Generations::read(vec![place.clone()], Keys::default(), None)

@@ -338,7 +338,10 @@ mod tests {
         );
 
         config.node.host = Some("hf2".into());
-        assert_eq!(describe_new_cluster(&config, old).unwrap().addresses.peer, "hf2:7300");
+        assert_eq!(
+            describe_new_cluster(&config, old).unwrap().addresses.peer,
+            "hf2:7300"
+        );
         config.cluster.initial_members.push(InitialMember {
             id: 2,
             peer: "a:1".into(),

@@ -25,7 +25,8 @@ use super::ledgers::LedgerArgs;
 use super::left_out::LeftOutChangesFile;
 use super::scratch::ScratchDir;
 use super::{
-    backup_failure, engine_options, describe_new_cluster, open_backup_location, read_key, require_unused_cluster_id,
+    backup_failure, describe_new_cluster, engine_options, open_backup_location, read_key,
+    require_unused_cluster_id,
 };
 use crate::serve::data_dir;
 use crate::terminal::args::{Global, duration_with_unit, not_empty};
@@ -172,7 +173,7 @@ impl RestoreArgs {
 
     fn erasure_exemptions(&self) -> Result<ExemptedChanges, Failure> {
         let mut sparing = match &self.with_plan {
-            Some(file) => ExemptedChanges::of_plan(&text::read(file)?).map_err(backup_failure)?,
+            Some(file) => ExemptedChanges::from_edited_plan(&text::read(file)?).map_err(backup_failure)?,
             None => ExemptedChanges::default(),
         };
         sparing.actors.extend(self.spare_by_actor.iter().cloned());

@@ -46,7 +46,10 @@ impl RootKeyArgs {
 
 /// Reports which root key the restored state needs, as JSON and as a line of text. Fails if `root`
 /// lacks that key.
-pub(super) async fn verify_root_key(view: &dyn View, root: Option<&RootKeys>) -> Result<(Value, String), Failure> {
+pub(super) async fn verify_root_key(
+    view: &dyn View,
+    root: Option<&RootKeys>,
+) -> Result<(Value, String), Failure> {
     let stored = keys::read(view).map_err(engine_failure)?.value;
     let name = stored.root_key();
     let result = match root {

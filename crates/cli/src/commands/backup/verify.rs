@@ -7,7 +7,7 @@ use clap::Args;
 use holdfast_backup::{
     ClusterFamily, Generations, LaterErasures, Ledger, LedgerProblem, digest_text, time_text,
 };
-use holdfast_restore::{losses, require_newest, restore};
+use holdfast_restore::{losses, require_newest_state, restore};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger;
 use serde_json::json;
@@ -17,7 +17,8 @@ use super::ledgers::{LedgerArgs, problem_failure, problem_hint};
 use super::scratch::ScratchDir;
 use super::secrets::{self, RootKeyArgs};
 use super::{
-    StateArgs, backup_failure, backup_json, engine_failure, open_backup_location, open_engine, warn_if_no_digest,
+    StateArgs, backup_failure, backup_json, engine_failure, open_backup_location, open_engine,
+    warn_if_no_digest,
 };
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
@@ -91,7 +92,9 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
         .family(&manifest.cluster_id, &verify.ledgers.erasure_reapply_choices()?)
         .await
         .map_err(backup_failure)?;
-    require_newest(&kin, &chosen).await.map_err(backup_failure)?;
+    require_newest_state(&kin, &chosen)
+        .await
+        .map_err(backup_failure)?;
     let temporary =
         ScratchDir::new(&verify.temp_dir).map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
     let visible = is_visible(global.output, verify.no_progress);
@@ -107,7 +110,8 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let log_time = time_text(state.stamp.millis());
     let state_digest = digest_text(state.digest);
     let later = check_ledgers(verify, &kin, &restored.restored.view()).await?;
-    let (root_key, root_key_line) = secrets::verify_root_key(&*restored.restored.view(), root.as_ref()).await?;
+    let (root_key, root_key_line) =
+        secrets::verify_root_key(&*restored.restored.view(), root.as_ref()).await?;
     // Close the restored engine's files before their directory is deleted.
     drop(restored);
     drop(progress);
@@ -171,7 +175,7 @@ async fn check_ledgers(
     for place in &kin.places {
         missing.push(
             Ledger::new(place, &kin.lineage.cluster_id)
-                .first_missing(&stages)
+                .first_missing_entry_number(&stages)
                 .await
                 .map_err(backup_failure)?,
         );

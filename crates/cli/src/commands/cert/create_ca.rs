@@ -38,7 +38,9 @@ pub(super) fn run(create: &CreateCa, format: Format) -> Result<(), Failure> {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate().map_err(|error| cert_creation_failure(&error))?;
-    let certificate = params.self_signed(&key).map_err(|error| cert_creation_failure(&error))?;
+    let certificate = params
+        .self_signed(&key)
+        .map_err(|error| cert_creation_failure(&error))?;
     files.write(&certificate.pem(), &key.serialize_pem())?;
     let expires = expiry_date(&params);
     let document = json!({ "ca": files.certificate, "ca_key": files.key, "expire_date": expires });

@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use holdfast_node::SystemClock;
-use holdfast_types::{Clock, span_text};
+use holdfast_types::{Clock, approximate_duration_text};
 use holdfast_wire::convert::time::timestamp;
 use serde_json::json;
 
@@ -38,10 +38,13 @@ pub(crate) async fn run(confirm: &ConfirmTime, global: &Global) -> Result<(), Fa
     output::result(global.output, &document, || {
         let what = match (confirmed_s, set_back_s) {
             (0, 0) => "the cluster's time was right already".to_owned(),
-            (_, 0) => format!("the leap of {} is confirmed", span_text(confirmed_s * 1_000)),
+            (_, 0) => format!(
+                "the leap of {} is confirmed",
+                approximate_duration_text(confirmed_s * 1_000)
+            ),
             _ => format!(
                 "the cluster's time was set back by {}",
-                span_text(set_back_s * 1_000)
+                approximate_duration_text(set_back_s * 1_000)
             ),
         };
         match &resume_time {

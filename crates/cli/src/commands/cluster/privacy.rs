@@ -18,7 +18,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) type PrivacyStatus = v1::GetPrivacyStatusResponse;
 
 /// Gets the privacy status from one node, which collects it from the other members.
-pub(crate) async fn fetch_privacy_status(client: &Client, global: &Global) -> Result<PrivacyStatus, ClientError> {
+pub(crate) async fn fetch_privacy_status(
+    client: &Client,
+    global: &Global,
+) -> Result<PrivacyStatus, ClientError> {
     let request = v1::GetPrivacyStatusRequest {};
     client.get_privacy_status(request, &global.call()).await
 }

@@ -14,7 +14,8 @@ use serde_json::json;
 use super::progress::StageProgress;
 use super::rules;
 use crate::commands::backup::{
-    backup_failure, describe_new_cluster, open_engine_with_budget, require_unused_cluster_id, with_disk_full_hint,
+    backup_failure, describe_new_cluster, open_engine_with_budget, require_unused_cluster_id,
+    with_disk_full_hint,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::{AuditArgs, Global};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_import::ReportDisplay;
 use holdfast_load::{Observer, Stage};
-use holdfast_types::span_text;
+use holdfast_types::approximate_duration_text;
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -87,7 +87,10 @@ impl Observer for StageProgress {
         bar.inc(units);
         if self.has_lines && last_line.elapsed() >= PRINT_INTERVAL {
             *last_line = Instant::now();
-            let (done, left) = (bar.position(), span_text(bar.eta().as_millis() as u64));
+            let (done, left) = (
+                bar.position(),
+                approximate_duration_text(bar.eta().as_millis() as u64),
+            );
             match bar.length() {
                 Some(total) if done > total => {
                     note!("{}: {done}, which is more than estimated", bar.message())

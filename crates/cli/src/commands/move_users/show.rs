@@ -77,7 +77,10 @@ pub(super) fn status_report_text(status: &Status) -> String {
             if status.running { "running" } else { "not running" }.to_owned(),
         ),
         ("copy", copy),
-        ("time left", join_lines(status.seconds_left.map(time_estimate_text))),
+        (
+            "time left",
+            join_lines(status.seconds_left.map(time_estimate_text)),
+        ),
         (
             "queue",
             format!(

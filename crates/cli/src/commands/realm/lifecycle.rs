@@ -171,7 +171,12 @@ fn realm_name(realm: &str) -> String {
     format!("realms/{}", realm.strip_prefix("realms/").unwrap_or(realm))
 }
 
-fn print_realm_state(global: &Global, state: &str, realm: Option<v1::Realm>, token: &[u8]) -> Result<(), Failure> {
+fn print_realm_state(
+    global: &Global,
+    state: &str,
+    realm: Option<v1::Realm>,
+    token: &[u8],
+) -> Result<(), Failure> {
     let realm = realm.unwrap_or_default();
     let done = format!("{} is {state}", realm.name);
     let purge = realm

@@ -155,7 +155,10 @@ mod tests {
 
     #[test]
     fn names_of_fields_have_no_capitals() {
-        assert_eq!(parse_field_name(" attributes.Tier"), Ok("attributes.tier".to_owned()));
+        assert_eq!(
+            parse_field_name(" attributes.Tier"),
+            Ok("attributes.tier".to_owned())
+        );
         assert!(parse_field_name(" ").is_err());
     }
 

@@ -267,7 +267,10 @@ impl Fence {
             let Some(life) = old.liveness().await? else {
                 continue;
             };
-            let (id, rest) = (&old.cluster_id, life.time_until_presumed_stopped(old.place.probe().await?.now));
+            let (id, rest) = (
+                &old.cluster_id,
+                life.time_until_presumed_stopped(old.place.probe().await?.now),
+            );
             if rest.is_zero() {
                 continue;
             }
@@ -321,7 +324,7 @@ impl Fence {
 }
 
 /// A request to lift a fence or a restore's claim.
-pub struct LiftRequest {
+pub struct LiftFenceRequest {
     /// The cluster that is to take writes again.
     pub cluster_id: String,
     /// The ID of the replacement cluster, if the operator has declared that it was only a test.
@@ -337,7 +340,7 @@ impl Generations {
     ///
     /// # Errors
     /// Also if the successor may have served real users, whose erasures would then be lost.
-    pub async fn lift(&mut self, lifting: &LiftRequest) -> Result<Option<String>, BackupError> {
+    pub async fn lift(&mut self, lifting: &LiftFenceRequest) -> Result<Option<String>, BackupError> {
         let id = &lifting.cluster_id;
         let Some(last) = self
             .members
@@ -394,7 +397,7 @@ impl Generations {
     /// Fails unless the replacement cluster has never run, or the operator has declared it a test.
     async fn require_successor_unused(
         &mut self,
-        lifting: &LiftRequest,
+        lifting: &LiftFenceRequest,
         new_id: &str,
     ) -> Result<(), BackupError> {
         let line = self.follow_successors(&lifting.cluster_id).await?;

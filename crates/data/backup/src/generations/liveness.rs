@@ -193,7 +193,10 @@ impl Liveness {
     /// see whether another one arrives.
     pub(super) async fn may_still_be_running(&mut self) -> Result<bool, BackupError> {
         self.refresh().await?;
-        let (rest, began) = (self.time_until_presumed_stopped(self.place.probe().await?.now), Instant::now());
+        let (rest, began) = (
+            self.time_until_presumed_stopped(self.place.probe().await?.now),
+            Instant::now(),
+        );
         if rest > HEARTBEAT_TIMEOUT_MIN {
             return Ok(true);
         }

@@ -122,7 +122,8 @@ impl Generations {
             Role::Copy => return Ok(()),
             Role::Replaced(_) => {
                 for place in &self.places {
-                    if line.gaps.is_empty() && clusters_with_backups(place).await?.contains(line.newest_id()) {
+                    if line.gaps.is_empty() && clusters_with_backups(place).await?.contains(line.newest_id())
+                    {
                         return Ok(());
                     }
                 }

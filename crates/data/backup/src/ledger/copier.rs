@@ -20,7 +20,8 @@ use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
 use super::{
-    END_FILE, EndMarker, Ledger, entry_stamp, state_has_entry, missing_ranges, origin_fingerprint, state_read_error,
+    END_FILE, EndMarker, Ledger, entry_stamp, missing_ranges, origin_fingerprint, state_has_entry,
+    state_read_error,
 };
 use crate::log_archive::{LogContent, LogFile};
 use crate::{BackupError, Fault, Format, Key, Keys};
@@ -418,7 +419,7 @@ impl CopyRun<'_> {
 
     async fn write(&self, file: &LogFile) -> Result<(), BackupError> {
         let count = (file.last - file.first + 1) as usize;
-        let entries = ledger::stored_after(self.view, file.first.saturating_sub(1)).take(count);
+        let entries = ledger::raw_entries_after(self.view, file.first.saturating_sub(1)).take(count);
         let content = LogContent {
             previous_term: 0,
             state_digest: None,

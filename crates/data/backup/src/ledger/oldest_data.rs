@@ -7,7 +7,7 @@ use crate::{BackupError, Place};
 
 /// How old the backups and archived logs in a backup location are, as seen by one cluster.
 #[derive(Debug)]
-pub struct OldestBackupTimes {
+pub struct OldestBackupData {
     /// A log index that no backup and no archived log entry precedes. `0`: the location has data of
     /// another cluster, or of unknown age.
     pub oldest: u64,
@@ -15,13 +15,13 @@ pub struct OldestBackupTimes {
     pub doubt: Option<String>,
 }
 
-impl OldestBackupTimes {
+impl OldestBackupData {
     /// Lists the backups and archived logs in a backup location.
     ///
     /// # Errors
     /// If the location cannot be read.
     pub async fn read(place: &Place, cluster_id: &str) -> Result<Self, BackupError> {
-        let mut found = OldestBackupTimes {
+        let mut found = OldestBackupData {
             oldest: u64::MAX,
             doubt: None,
         };
@@ -43,13 +43,17 @@ impl OldestBackupTimes {
                     }
                     found.add_caveat(format!("{what} is not complete or cannot be read"));
                 }
-                Some(manifest) if manifest.cluster_id != cluster_id => found.note_data_of_other_cluster(&what),
+                Some(manifest) if manifest.cluster_id != cluster_id => {
+                    found.note_data_of_other_cluster(&what)
+                }
                 Some(manifest) => found.oldest = found.oldest.min(manifest.shard()?.log_index),
             }
         }
         for cluster in place.subdirectories(LOG_PREFIX).await? {
             match LogArchive::new(place, &cluster).files().await?.first() {
-                Some(_) if cluster != cluster_id => found.note_data_of_other_cluster(&format!("{LOG_PREFIX}{cluster}")),
+                Some(_) if cluster != cluster_id => {
+                    found.note_data_of_other_cluster(&format!("{LOG_PREFIX}{cluster}"))
+                }
                 Some(first) => found.oldest = found.oldest.min(first.first.saturating_sub(1)),
                 None => {}
             }

@@ -19,7 +19,7 @@ impl RelatedLedgerCursors {
     ///
     /// # Errors
     /// If the backup location cannot be reached.
-    pub async fn find_missed<'s>(
+    pub async fn find_cluster_with_missed_erasures<'s>(
         &mut self,
         place: &Place,
         stages: &'s Stages,
@@ -31,7 +31,11 @@ impl RelatedLedgerCursors {
             }
             let watched = self.0.entry(cluster.clone()).or_default();
             watched.harmless = watched.harmless.max(*repeated);
-            if watched.has_news || watched.poll_for_new_erasures(&Ledger::new(place, cluster), keys).await? {
+            if watched.has_news
+                || watched
+                    .poll_for_new_erasures(&Ledger::new(place, cluster), keys)
+                    .await?
+            {
                 watched.has_news = true;
                 return Ok(Some(cluster));
             }

@@ -311,7 +311,10 @@ impl LedgerReader<'_> {
         copies: &LedgerCopies,
     ) -> Result<Option<ReadEntries>, BackupError> {
         if let Some(repeated) = self.stages.repeated.get(cluster) {
-            return self.read_entries_after(cluster, copies, *repeated).await.map(Some);
+            return self
+                .read_entries_after(cluster, copies, *repeated)
+                .await
+                .map(Some);
         }
         let first_file = copies.files.first().map(|(file, _)| file.first.saturating_sub(1));
         let inherited = copies

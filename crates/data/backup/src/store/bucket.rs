@@ -11,7 +11,7 @@ use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{Certificate, ClientOptions, Error, ObjectStore, RetryConfig};
 
-use super::real::{Medium, error_chain, describe};
+use super::real::{Medium, describe, error_chain};
 use super::retry::ATTEMPT_TIMEOUT;
 use super::{Backend, Client, EnvironmentVariables, Versioning};
 use crate::error::{Fault, StoreError};

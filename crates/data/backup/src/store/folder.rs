@@ -13,7 +13,7 @@ use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
 use super::Backend;
-use super::real::{Medium, error_chain, describe};
+use super::real::{Medium, describe, error_chain};
 use crate::error::{Fault, StoreError};
 
 /// object_store writes a file as `NAME#NUMBER`, and then renames it.

@@ -72,7 +72,7 @@ impl RetryPolicy {
         Duration::from_secs(RETRY_TIMEOUT.as_secs() + 2 * ATTEMPT_TIMEOUT.as_secs() + BACKOFF_MAX.as_secs());
 
     /// Shortens the retries to a few seconds.
-    pub fn with_short_duration(self) -> Self {
+    pub fn with_fail_fast_timeout(self) -> Self {
         RetryPolicy {
             limit: FAIL_FAST_TIMEOUT,
             ..self
@@ -200,7 +200,8 @@ mod tests {
         }
         assert!(end(RetryPolicy::default(), Fault::Unreachable).await < FAIL_FAST_TIMEOUT);
         assert!(
-            end(RetryPolicy::default().with_short_duration(), Fault::Transient).await < 2 * FAIL_FAST_TIMEOUT
+            end(RetryPolicy::default().with_fail_fast_timeout(), Fault::Transient).await
+                < 2 * FAIL_FAST_TIMEOUT
         );
     }
 }

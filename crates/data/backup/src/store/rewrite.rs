@@ -70,7 +70,10 @@ impl Store {
     ) -> Result<Option<(Bytes, Millis)>, BackupError> {
         let versions = versions_dir(directory, file);
         match self.newest_version(&versions).await? {
-            Some(newest) => self.read_with_write_time(&versions, &version_name(newest), None).await,
+            Some(newest) => {
+                self.read_with_write_time(&versions, &version_name(newest), None)
+                    .await
+            }
             None => self.read_with_write_time(directory, file, None).await,
         }
     }

@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_backup::{
-    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestBackupTimes, Place,
-    Progress, Reservation, Source, Writer, delete_expired, scheduled_name, time_text,
+    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestBackupData, Place,
+    Progress, Reservation, Source, Writer, delete_expired, scheduled_backup_name, time_text,
 };
 use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, PeerAddresses, PointInTime, ReplayOutcome,
@@ -504,10 +504,10 @@ async fn a_backup_that_cannot_be_read_keeps_its_log_and_is_reported_once_it_has_
     let place = Place::open(directory.path().to_str().unwrap()).unwrap();
     let archive = LogArchive::new(&place, "1");
     let day = |day: u64| Millis(day * 86_400_000);
-    let path = |number: u64| directory.path().join(scheduled_name(day(number)));
+    let path = |number: u64| directory.path().join(scheduled_backup_name(day(number)));
     for number in [10, 20, 30] {
         let manifest = serde_json::json!({
-            "format": 1, "kind": "full", "name": scheduled_name(day(number)), "create_time": "",
+            "format": 1, "kind": "full", "name": scheduled_backup_name(day(number)), "create_time": "",
             "cluster_id": "1", "node_id": 1, "release": "",
             "shards": [{
                 "shard": 0, "log_index": number, "log_term": 1, "log_time": time_text(day(number)),
@@ -535,7 +535,7 @@ async fn a_backup_that_cannot_be_read_keeps_its_log_and_is_reported_once_it_has_
     let deletion = delete_expired(&place, ("1", false), day(31), day(40))
         .await
         .unwrap();
-    assert_eq!(deletion.deleted, [scheduled_name(day(20))]);
+    assert_eq!(deletion.deleted, [scheduled_backup_name(day(20))]);
     assert!(!path(20).exists());
     assert!(matches!(deletion.problems[..], [BackupError::NotDeleted(_)]));
     assert_eq!(archive.files().await.unwrap().len(), 1);
@@ -578,11 +578,11 @@ async fn an_incomplete_backup_may_be_of_any_age_unless_its_name_tells() {
     let (group, folder) = (empty_group().await, tempfile::tempdir().unwrap());
     let index = put_row(&group, 0, 1, 10).await;
     let place = Place::open(folder.path().to_str().unwrap()).unwrap();
-    let of_day = |day: u64| scheduled_name(Millis(day * 86_400_000));
+    let of_day = |day: u64| scheduled_backup_name(Millis(day * 86_400_000));
     back_up(&group, &place, &of_day(2), None, usize::MAX).await;
     for (name, oldest) in [(of_day(3), index), (of_day(1), 0), ("manual".into(), 0)] {
         let reserved = place.reserve(&name).await.unwrap();
-        let found = OldestBackupTimes::read(&place, "1").await.unwrap();
+        let found = OldestBackupData::read(&place, "1").await.unwrap();
         assert_eq!((found.oldest, found.doubt.is_some()), (oldest, true), "{name}");
         reserved.discard().await;
     }

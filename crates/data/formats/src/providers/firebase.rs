@@ -309,7 +309,10 @@ mod tests {
             (row.as_str(), claims),
             ("a,false,,", r#"{"role":"admin","level":3}"#)
         );
-        assert_eq!(split_off_custom_claims(r#"a,false,"{""role"":""admin""}","#), None);
+        assert_eq!(
+            split_off_custom_claims(r#"a,false,"{""role"":""admin""}","#),
+            None
+        );
         assert_eq!(split_off_custom_claims("a,false,,"), None);
     }
 

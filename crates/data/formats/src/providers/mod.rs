@@ -266,7 +266,10 @@ fn candidate_services(fields: &[String]) -> Vec<Service> {
 pub(crate) fn is_service_field(name: &str) -> bool {
     let name = names::normalize(name);
     let marks = SERVICE_SIGNATURES.iter().flat_map(|(_, marks)| marks.iter());
-    FIELDS_OF_MANY_SERVICES.iter().chain(marks).any(|field| *field == name)
+    FIELDS_OF_MANY_SERVICES
+        .iter()
+        .chain(marks)
+        .any(|field| *field == name)
 }
 
 /// Whether a provider's field holds ids or free text, for the check of spreadsheet damage.
@@ -296,7 +299,11 @@ mod tests {
         let Value::Object(fields) = user else {
             panic!("an object")
         };
-        describe_result(service.convert_to_account(fields, &Arc::new(mapping(maps))).unwrap())
+        describe_result(
+            service
+                .convert_to_account(fields, &Arc::new(mapping(maps)))
+                .unwrap(),
+        )
     }
 
     pub(super) fn mapping(maps: &[&str]) -> Mapping {
@@ -375,7 +382,9 @@ mod tests {
         let Value::Object(user) = user else {
             panic!("an object")
         };
-        let why = Service::Auth0.convert_to_account(user, &Arc::default()).unwrap_err();
+        let why = Service::Auth0
+            .convert_to_account(user, &Arc::default())
+            .unwrap_err();
         assert_eq!(why, "field `email`: expected text");
     }
 }

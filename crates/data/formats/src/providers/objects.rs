@@ -146,7 +146,10 @@ impl JsonLayout {
     }
 
     /// Converts a JSON object to an account, and the extra data such as credentials.
-    pub(crate) fn convert_to_account(&self, object: Map<String, Value>) -> Result<(AccountJson, ExtraData), String> {
+    pub(crate) fn convert_to_account(
+        &self,
+        object: Map<String, Value>,
+    ) -> Result<(AccountJson, ExtraData), String> {
         let row = self.to_row(object);
         let unknown = row.unknown.iter().filter(|(_, has_value)| *has_value);
         let ambiguity = |(path, _): &(String, bool)| {

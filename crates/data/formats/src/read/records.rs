@@ -19,7 +19,7 @@ use crate::providers::{
     MappingStats, Origin, Service, USERS_IN_HINT,
 };
 use crate::text::encoding::{NamedEncoding, TextReader};
-use crate::text::split::{LineSplitter, LineCounter, RecordBytes, CsvRowSplitter, read_record};
+use crate::text::split::{CsvRowSplitter, LineCounter, LineSplitter, RecordBytes, read_record};
 use crate::text::{RECORD_BYTES_MAX, check, open};
 
 /// One record of the input: its text and position, and the account that was parsed from it.
@@ -208,7 +208,11 @@ impl Records {
         self.text.consume(above);
         let line = self.lines.line_number();
         if table.has_header() {
-            let row = read_record(&mut self.text, &mut self.lines, CsvRowSplitter::new(table.separator()))?;
+            let row = read_record(
+                &mut self.text,
+                &mut self.lines,
+                CsvRowSplitter::new(table.separator()),
+            )?;
             // A header must be a single line. If the row goes on, a quotation mark is missing, and
             // the next lines may be accounts.
             if self.lines.line_number() > line + 1 {
@@ -328,9 +332,11 @@ impl Records {
         let line = self.lines.line_number();
         let piece = match &self.parser.form {
             TextFormat::Items => return self.next_item(),
-            TextFormat::Table(_, table) => {
-                read_record(&mut self.text, &mut self.lines, CsvRowSplitter::new(table.separator()))?
-            }
+            TextFormat::Table(_, table) => read_record(
+                &mut self.text,
+                &mut self.lines,
+                CsvRowSplitter::new(table.separator()),
+            )?,
             _ => read_record(&mut self.text, &mut self.lines, LineSplitter)?,
         };
         Ok(piece.map(|piece| self.unparsed_record(piece, line, line)))

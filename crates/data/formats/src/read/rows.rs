@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 
 use super::embedded_rows::check_embedded_rows;
 use super::table::{
-    COLUMNS_MAX, TRUNCATED_ROW_MESSAGE, check_row, check_column_count, detect_header, id_from_cells, split_cells,
-    unnamed_column_error,
+    COLUMNS_MAX, TRUNCATED_ROW_MESSAGE, check_column_count, check_row, detect_header, id_from_cells,
+    split_cells, unnamed_column_error,
 };
 use crate::Error;
 use crate::json::AccountJson;
@@ -160,12 +160,13 @@ impl ForeignTable {
             RowConverter::Service(service) => {
                 self.check_cells(&cells, true).ok()?;
                 Some(
-                    service.extract_account_id(self
-                        .names
-                        .iter()
-                        .cloned()
-                        .zip(cells.into_iter().map(Value::from))
-                        .collect()),
+                    service.extract_account_id(
+                        self.names
+                            .iter()
+                            .cloned()
+                            .zip(cells.into_iter().map(Value::from))
+                            .collect(),
+                    ),
                 )
             }
         }

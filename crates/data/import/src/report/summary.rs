@@ -1,7 +1,7 @@
 //! The summary at the end of an import.
 
 use holdfast_formats::Error;
-use holdfast_types::{counted, one_or_many, thousands};
+use holdfast_types::{counted, singular_or_plural, thousands};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -159,7 +159,7 @@ impl Report {
         let mut text = String::new();
         if self.credentials > 0 {
             let stored = if self.dry_run { "to store" } else { "stored" };
-            let credentials = one_or_many(self.credentials, "credential", "credentials");
+            let credentials = singular_or_plural(self.credentials, "credential", "credentials");
             text.push_str(&format!(
                 "\n{} {credentials} {stored}",
                 thousands(self.credentials)

@@ -83,7 +83,9 @@ impl Session<'_> {
             Err(AttemptError::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
                 ..
-            })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => self.invalidate_after_rewind().await,
+            })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => {
+                self.invalidate_after_rewind().await
+            }
             ended => ended,
         }
     }

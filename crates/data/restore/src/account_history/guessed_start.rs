@@ -43,7 +43,10 @@ impl AccountHistory {
 impl RestrictionDiff<'_> {
     /// Records the restriction changes of a log entry when the account's previous restrictions are
     /// uncertain: a restore may have re-applied any of those in `guessed`.
-    pub(super) fn record_steps_from_guessed_restrictions(&self, guessed: &[Restriction]) -> Result<(), EngineError> {
+    pub(super) fn record_steps_from_guessed_restrictions(
+        &self,
+        guessed: &[Restriction],
+    ) -> Result<(), EngineError> {
         let maybe_lifted = self.lifted_restriction_codes(guessed);
         // The log entry is known to have changed a restriction. If only one restriction may have
         // changed, the entry made that change, not the restore.

@@ -67,7 +67,11 @@ impl AccountHistory {
 
     /// The claim keys of the identifiers that the account, or its merge survivor, has in the
     /// restored state.
-    fn restored_identifier_keys(&self, realm: &SharedRealm, id: &AccountId) -> Result<BTreeSet<Claim>, EngineError> {
+    fn restored_identifier_keys(
+        &self,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<BTreeSet<Claim>, EngineError> {
         let found = self.follow_merges(Some(&self.restored), realm, id)?;
         Ok(found.map_or_else(BTreeSet::new, |(account, _)| claim_keys(&realm.value, &account)))
     }

@@ -11,8 +11,8 @@ use holdfast_storage::schema::{account, change};
 use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::{
-    AccountHistory, AccountNotes, Action, Author, Claim, SharedRealm, recovery_code_use_times, has_same_secret,
-    is_secret_still_accepted,
+    AccountHistory, AccountNotes, Action, Author, Claim, SharedRealm, has_same_secret,
+    is_secret_still_accepted, recovery_code_use_times,
 };
 use crate::log_reader::RowSink;
 use crate::support::damaged_row_error;
@@ -278,7 +278,11 @@ impl AccountHistory {
 
     /// Updates [`AccountNotes::unseen`]: the credentials that the restored state has, but that the
     /// cluster whose log is being read never had.
-    fn note_credentials_unknown_to_successor(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
+    fn note_credentials_unknown_to_successor(
+        &self,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<(), EngineError> {
         let before = self.notes(&realm.value, id)?.unseen;
         let mut unseen = before.clone();
         unseen.retain(|(_, time)| *time > self.fork);
@@ -301,7 +305,11 @@ impl AccountHistory {
 
     /// Updates [`AccountNotes::unmoved`]: the credentials that the cluster whose log is being read
     /// lacks because it never had the merge that moved them.
-    fn note_credentials_of_missed_merges(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
+    fn note_credentials_of_missed_merges(
+        &self,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<(), EngineError> {
         let mut parts = BTreeMap::new();
         for step in self.steps(&realm.value, id)? {
             if let Action::Absorb(part) = &step.action {
@@ -389,7 +397,9 @@ impl AccountHistory {
                         .map(|one| one.id.to_string()),
                 );
             }
-            let uses = before.iter().map(|one| (one.id.to_string(), recovery_code_use_times(one)));
+            let uses = before
+                .iter()
+                .map(|one| (one.id.to_string(), recovery_code_use_times(one)));
             used.extend(uses.filter(|(id, times)| ids.contains(id) && !times.is_empty()));
         }
         let authors = Vec::from_iter(writes.events_changing("credentials").map(author_of_event));

@@ -116,7 +116,11 @@ impl RestrictionDiff<'_> {
         in_force.map(|one| one.code.clone()).filter(is_gone).collect()
     }
 
-    pub(super) fn record_restriction_set(&self, new: &Restriction, authors: Vec<Author>) -> Result<(), EngineError> {
+    pub(super) fn record_restriction_set(
+        &self,
+        new: &Restriction,
+        authors: Vec<Author>,
+    ) -> Result<(), EngineError> {
         let mut replaced = self.old.iter().filter(|one| one.code == new.code);
         let is_shorter = replaced.any(|one| !covers_restriction(&self.account.restrictions, one));
         self.add_step(&new.code, Some(new), is_shorter, authors)

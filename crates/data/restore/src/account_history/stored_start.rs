@@ -142,7 +142,11 @@ impl AccountHistory {
 
     /// The start record entries for the account with this key, and for the accounts that it is
     /// merged into, which receive its restrictions.
-    fn start_record_entries_for(&self, view: &Arc<dyn View>, key: &[u8]) -> Result<Vec<StartEntry>, EngineError> {
+    fn start_record_entries_for(
+        &self,
+        view: &Arc<dyn View>,
+        key: &[u8],
+    ) -> Result<Vec<StartEntry>, EngineError> {
         let owner = account::decode_key(key)?;
         let is_same = |realm: &&SharedRealm| account::key(&realm.value, &owner.id) == key;
         let Some(realm) = self.realms.get(&owner.realm).filter(is_same) else {

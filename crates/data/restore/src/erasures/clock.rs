@@ -46,7 +46,10 @@ impl ErasureReplay<'_> {
 
     /// Begins a new era of the log clock if a ledger entry's timestamp is ahead of the new
     /// cluster's clock. The cluster's own entries must sort after the re-applied ones.
-    pub(super) async fn advance_clock_past_ledger(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
+    pub(super) async fn advance_clock_past_ledger(
+        &self,
+        state: &mut AmendableState,
+    ) -> Result<(), ReplayFailure> {
         let own = state.state().stamp;
         let newest = self.later.entries.iter().map(|entry| entry.stamp).max();
         let Some(newest) = newest.filter(|newest| *newest > own.next(self.latest_plausible_time())) else {

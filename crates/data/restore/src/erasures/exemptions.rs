@@ -98,7 +98,10 @@ fn erased_subjects(final_states: &FinalStates) -> BTreeMap<Subject, bool> {
 
 /// Builds the ledger entries that tell later restores which erasures in this realm the operator has
 /// excluded.
-pub(super) fn exemption_ledger_entries(exemptions: &[Exemption], rows: &RowView) -> Result<Vec<Erasure>, EngineError> {
+pub(super) fn exemption_ledger_entries(
+    exemptions: &[Exemption],
+    rows: &RowView,
+) -> Result<Vec<Erasure>, EngineError> {
     let (mut entries, mut deletions) = (Vec::new(), Vec::new());
     for one in exemptions.iter().filter(|one| one.realm == rows.realm().number) {
         let deletion = match &one.subject {
@@ -120,7 +123,7 @@ pub(super) fn exemption_ledger_entries(exemptions: &[Exemption], rows: &RowView)
                 .map(Erasure::MergeUndone),
         );
         entries.push(Erasure::Spared(one.subject.clone()));
-        deletions.extend(deletion.map(|_| Erasure::of_deletion(one.subject.clone(), deletion, false)));
+        deletions.extend(deletion.map(|_| Erasure::of_deletion_change(one.subject.clone(), deletion, false)));
     }
     // A `Spared` entry also ends a deletion, even that of a merged account, so the deletion entries
     // come last.

@@ -165,7 +165,7 @@ impl FinalStates {
                 .map(|one| (Some(one.clone()), FinalState::default())),
         );
         let mut waiting = new.iter().peekable();
-        for stored in ledger::stored_after(view, 0) {
+        for stored in ledger::raw_entries_after(view, 0) {
             let known = Entry::decode(&stored?)?;
             while let Some(entry) = waiting.next_if(|entry| entry.stamp < known.stamp) {
                 final_states.apply_entry(entry, true, later);
@@ -339,7 +339,9 @@ impl FinalStates {
             | Erasure::Undeleted(Some(account)) => drop(self.survivors.remove(account)),
             Erasure::Purged { account, merged } => {
                 self.survivors.remove(account);
-                let parts = merged.iter().filter(|one| !self.merges.is_merge_undone(one, account));
+                let parts = merged
+                    .iter()
+                    .filter(|one| !self.merges.is_merge_undone(one, account));
                 self.survivors
                     .extend(parts.map(|one| (one.clone(), account.clone())));
             }

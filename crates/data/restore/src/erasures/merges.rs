@@ -64,7 +64,7 @@ fn accounts_treated_as_unmerged(erasure: &Erasure) -> &[AccountId] {
 impl Merges {
     pub(super) fn read(view: &dyn View, realm: &Realm, later: &LaterErasures) -> Result<Self, EngineError> {
         let mut merges = Merges::default();
-        for stored in ledger::stored_after(view, 0) {
+        for stored in ledger::raw_entries_after(view, 0) {
             let known = Entry::decode(&stored?)?;
             if known.realm == realm.number {
                 merges.add(&known, &later.own, false);

@@ -219,7 +219,7 @@ impl<'r> RealmWriter<'r> {
             }
             Edit::Realm(deletion) => {
                 let (after, mut mutation) = schema::realm::with_deletion(self.realm, deletion);
-                let entry = Erasure::of_deletion(None, deletion, false);
+                let entry = Erasure::of_deletion_change(None, deletion, false);
                 mutation.extend(ledger::append(&*self.state.view(), [(Some(&after), &entry)])?);
                 self.state.apply(Body::Mutate(mutation), time).await?;
                 repeated.count_deletion_change(self.realm.value.deletion, deletion);
@@ -261,8 +261,12 @@ impl<'r> RealmWriter<'r> {
     async fn finish_item_move(&mut self, account: &AccountId) -> Result<(), ReplayFailure> {
         loop {
             let log_clock = self.state.state().stamp.millis();
-            let Some((from, edit)) =
-                schema::item::next_move(&self.rows(), self.erasure_replay.ring, account, log_clock)?
+            let Some((from, edit)) = schema::item::next_item_move_step(
+                &self.rows(),
+                self.erasure_replay.ring,
+                account,
+                log_clock,
+            )?
             else {
                 return Ok(());
             };
@@ -314,7 +318,7 @@ impl<'r> RealmWriter<'r> {
             _ if plan.writes.is_empty() => return Ok(false),
             _ => {}
         }
-        let (view, mut mutation) = (rows.stored(), schema::encode_changes(&rows, &plan)?);
+        let (view, mut mutation) = (rows.stored(), schema::encode_plan_without_guards(&rows, &plan)?);
         for (payer, by) in &plan.growth {
             let sum = usage::usage_since_tracking_began(view, realm.number, payer)? + *by;
             mutation.writes.push(usage::write(realm.number, payer, sum));

@@ -46,7 +46,10 @@ impl Preflight<'_> {
                 .filter(|gap| !self.kin.gaps.contains(gap))
                 .cloned(),
         );
-        let (history, mut of_realms) = (&*later_changes.get_or_create_history(host).await?, BTreeMap::new());
+        let (history, mut of_realms) = (
+            &*later_changes.get_or_create_history(host).await?,
+            BTreeMap::new(),
+        );
         let mut sources = later.sources;
         sources.sort_by_key(|(_, file, _)| file.time);
         for (ledger, file, after) in sources {

@@ -63,7 +63,10 @@ struct SubjectHistory {
 }
 
 /// Deletes the messages before the purge, of the purged account and of those merged into it.
-pub(super) async fn delete_messages_before_purge(stream: &Stream<()>, purge: &PurgeMessage) -> Result<(), AttemptError> {
+pub(super) async fn delete_messages_before_purge(
+    stream: &Stream<()>,
+    purge: &PurgeMessage,
+) -> Result<(), AttemptError> {
     let mut doomed = Vec::new();
     let mut waiting = vec![(purge.subject.clone(), None)];
     while let Some((subject, survivor)) = waiting.pop() {

@@ -206,7 +206,8 @@ impl Table {
             .find(|(name, _)| COLUMNS.iter().all(|column| column.0 != name));
         match other {
             Some((name, _)) if is_first_use => {
-                Err(self.not_accounts_table_error(&format!("has a column {name}, which accounts do not have")))
+                Err(self
+                    .not_accounts_table_error(&format!("has a column {name}, which accounts do not have")))
             }
             _ => Ok(()),
         }

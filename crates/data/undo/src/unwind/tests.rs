@@ -88,7 +88,7 @@ impl Log {
             index: time.0,
             events: vec![Event {
                 value: event(account),
-                stamp: Stamp::first_of(time),
+                stamp: Stamp::earliest_in_first_era(time),
             }],
             changes: vec![Change::planned(
                 BALANCE,

@@ -79,7 +79,11 @@ pub fn credential_violations<'c>(
 }
 
 /// The violations in the fields of one credential.
-fn credential_field_violations(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Vec<FieldViolation> {
+fn credential_field_violations(
+    path: &str,
+    display_name: &str,
+    value: Option<&CredentialValue>,
+) -> Vec<FieldViolation> {
     let mut form = CredentialCheck {
         path,
         faults: Vec::new(),

@@ -17,7 +17,8 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use self::forms::{HASH_FORMATS, SCHEME_LABELS, SuffixRule};
 
-const TRUNCATED_HASH_MESSAGE: &str = "is not a whole hash: it begins like one, but the rest is missing or damaged";
+const TRUNCATED_HASH_MESSAGE: &str =
+    "is not a whole hash: it begins like one, but the rest is missing or damaged";
 
 /// A known hash format with its compiled patterns.
 struct HashFormat {

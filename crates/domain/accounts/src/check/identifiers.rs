@@ -3,7 +3,7 @@
 
 use holdfast_types::{CodePurpose, Rejection};
 
-use super::{Check, IdentifierArg, IdentifierToAdd, INVALID_NAME_MESSAGE, SeenIdentifiers, is_valid_name};
+use super::{Check, INVALID_NAME_MESSAGE, IdentifierArg, IdentifierToAdd, SeenIdentifiers, is_valid_name};
 use crate::limits::VERIFICATION_CODE_MS;
 use crate::{IdentifierRef, NewIdentifier, NewVerificationCode, Redemption};
 

@@ -71,7 +71,7 @@ impl<'a> Check<'a> {
         let why = format_args!(
             "is only for sessions, and the collection \"{name}\" is not declared with `sessions`"
         );
-        self.require(self.ctx.realm.config.has_sessions_in(name), field, why);
+        self.require(self.ctx.realm.config.is_session_collection(name), field, why);
     }
 
     /// Prepends `prefix` to the field paths of the violations from index `first` on.

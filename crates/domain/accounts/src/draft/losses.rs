@@ -122,7 +122,10 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// The record of the identifiers that `owner` loses in this request. The first call for an
     /// account reads it and creates the record. `None`: there is no such account.
-    fn identifier_loss_entry(&mut self, owner: &AccountId) -> OpResult<Option<&mut AccountLosingIdentifiers>, V> {
+    fn identifier_loss_entry(
+        &mut self,
+        owner: &AccountId,
+    ) -> OpResult<Option<&mut AccountLosingIdentifiers>, V> {
         let known = self.losses.iter().position(|loss| loss.before.id == *owner);
         let at = match known {
             Some(at) => at,

@@ -13,7 +13,12 @@ use crate::{ItemKey, SessionDueKey, View};
 
 impl<V: View> PlanDraft<'_, V> {
     /// Updates the deadline index for an item that is about to change.
-    pub(super) fn update_session_deadline(&mut self, key: &ItemKey, old: Option<&Item>, new: Option<&mut Item>) {
+    pub(super) fn update_session_deadline(
+        &mut self,
+        key: &ItemKey,
+        old: Option<&Item>,
+        new: Option<&mut Item>,
+    ) {
         let before = old.and_then(Item::due);
         let after = new.and_then(|new| {
             let due = earliest(before, self.session_deadline(key, new));

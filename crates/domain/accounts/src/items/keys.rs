@@ -19,7 +19,7 @@ use crate::{Claim, ClaimState, ItemKey, Row, RowKey, View, kind};
 /// The identifier under which an item's unique key is claimed (reserved for one account). Like a
 /// passkey's claim, it is an external identifier without an issuer. It contains a slash, so the two
 /// cannot collide.
-pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
+pub fn unique_key_claim(place: &ItemPlace) -> CanonicalIdentifier {
     CanonicalIdentifier {
         kind: IdentifierKind::External,
         issuer: String::new(),
@@ -32,7 +32,7 @@ pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
 /// is stored under this id, so a retry finds the record even if the key has a new owner. The id is
 /// persisted, so its derivation must not change.
 pub fn placeholder_account_for_key(realm: &Realm, place: &ItemPlace) -> AccountId {
-    let hash = blake3::keyed_hash(&realm.slot_key, &key_claim(place).claim_bytes());
+    let hash = blake3::keyed_hash(&realm.slot_key, &unique_key_claim(place).claim_bytes());
     AccountId::new(&hash.to_hex()[..16]).expect("hexadecimal digits are a valid id")
 }
 
@@ -62,7 +62,7 @@ pub fn look_up_item<V: View>(
     place: &ItemPlace,
     log_clock: Millis,
 ) -> Result<ItemKeyLookup, V::Error> {
-    let Some(claim) = view.claim(&key_claim(place))? else {
+    let Some(claim) = view.claim(&unique_key_claim(place))? else {
         return Ok(ItemKeyLookup::Nothing);
     };
     let key = ItemKey::new(&claim.value.owner, place);
@@ -101,7 +101,7 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// The account for which this unique key is reserved, whether or not the item still exists.
     fn key_claim_owner(&mut self, place: &ItemPlace) -> OpResult<Option<AccountId>, V> {
-        let name = key_claim(place);
+        let name = unique_key_claim(place);
         Ok(match self.pending_write(&RowKey::Claim(name.clone())) {
             Some(Some(Row::Claim(claim))) => Some(claim.owner.clone()),
             Some(_) => None,
@@ -117,7 +117,7 @@ impl<V: View> PlanDraft<'_, V> {
         new: Option<&Item>,
     ) -> OpResult<(), V> {
         let [had, has] = [old, new].map(|item| item.is_some_and(|item| item.is_claimed));
-        let name = || RowKey::Claim(key_claim(&key.place));
+        let name = || RowKey::Claim(unique_key_claim(&key.place));
         // Write the claim that reserves the unique key, unless the old item is live and already
         // holds it. If the old item has expired or was deleted, another account may have taken the
         // key.

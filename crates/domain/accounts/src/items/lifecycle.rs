@@ -3,7 +3,7 @@
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, ItemTransfer, OnMerge,
+    Account, AccountId, AccountState, Feature, HELD_ITEMS_COLLECTION, ItemPlace, ItemTransfer, OnMerge,
 };
 
 use super::on_merge;
@@ -41,7 +41,7 @@ pub(crate) fn update_items_on_account_change<V: View>(
         }
     } else if after.legal_holds.is_empty() && !before.legal_holds.is_empty() {
         draft.load_account_inventory(&after.id)?;
-        draft.clear_items(&after.id, |collection| collection == HELD_ITEMS);
+        draft.clear_items(&after.id, |collection| collection == HELD_ITEMS_COLLECTION);
     }
     Ok(())
 }

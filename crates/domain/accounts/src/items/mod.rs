@@ -27,11 +27,11 @@ mod working_set;
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    AccountId, AccountState, HELD_ITEMS, Inventory, Item, ItemPlace, ItemTransfer, Millis, OnMerge, Realm,
-    RealmConfig, Refusal,
+    AccountId, AccountState, HELD_ITEMS_COLLECTION, Inventory, Item, ItemPlace, ItemTransfer, Millis,
+    OnMerge, Realm, RealmConfig, Refusal,
 };
 
-pub use self::keys::{ItemKeyLookup, key_claim, look_up_item, placeholder_account_for_key};
+pub use self::keys::{ItemKeyLookup, look_up_item, placeholder_account_for_key, unique_key_claim};
 pub(crate) use self::lifecycle::{
     delete_tokens_of_merged_accounts, end_merge, merge_items, unmerge_items, update_items_on_account_change,
 };
@@ -133,7 +133,7 @@ pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_cloc
     };
     !inventory.is_set_aside
         && inventory.moving.is_none()
-        && (!place.is_internal() || place.collection == HELD_ITEMS)
+        && (!place.is_internal() || place.collection == HELD_ITEMS_COLLECTION)
         && inventory.has(&place.collection, item, log_clock)
 }
 
@@ -146,7 +146,7 @@ pub fn legal_hold_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
         payer: None,
         ..item
     };
-    (ItemPlace::new(HELD_ITEMS, key), copy)
+    (ItemPlace::new(HELD_ITEMS_COLLECTION, key), copy)
 }
 
 /// Whether cleanup must remove or move a stored item.

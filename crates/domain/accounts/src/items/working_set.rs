@@ -225,7 +225,7 @@ impl<V: View> PlanDraft<'_, V> {
         let ItemKey { account, place } = key;
         let realm = self.ctx.realm;
         let owner = self.working_set.accounts[account].account.as_ref();
-        let owner = owner.filter(|_| new.is_some() && realm.config.has_sessions_in(&place.collection));
+        let owner = owner.filter(|_| new.is_some() && realm.config.is_session_collection(&place.collection));
         let stamp = owner.map(|owner| SessionStamp::of(realm, owner));
         if let Some(new) = new
             .as_mut()

@@ -156,7 +156,11 @@ pub fn canonicalize_for_lookup(
 }
 
 /// Whether a stored identifier is the same as `named` under today's rules.
-pub(crate) fn is_same_identifier(stored: &Identifier, named: &CanonicalIdentifier, config: &RealmConfig) -> bool {
+pub(crate) fn is_same_identifier(
+    stored: &Identifier,
+    named: &CanonicalIdentifier,
+    config: &RealmConfig,
+) -> bool {
     if stored.canonical.kind != named.kind || stored.canonical.issuer != named.issuer {
         return false;
     }

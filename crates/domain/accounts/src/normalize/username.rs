@@ -24,7 +24,9 @@ pub(super) fn canonicalize(value: &str) -> Result<String, String> {
         true => text::trim(value).to_ascii_lowercase(),
         // In some scripts the last letter ends with an invisible character, which trimming would
         // remove. So such letters are replaced by their usual form first.
-        false => text::fold(text::trim(&text::to_usual_encoding(value)), true).ok_or(BAD_CHARACTERS_MESSAGE)?,
+        false => {
+            text::fold(text::trim(&text::to_usual_encoding(value)), true).ok_or(BAD_CHARACTERS_MESSAGE)?
+        }
     };
     // Each printable ASCII character is one grapheme cluster, and most names have no other
     // characters.

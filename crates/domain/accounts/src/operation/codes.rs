@@ -13,7 +13,7 @@ use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::VERIFICATION_CODES_MAX;
 use crate::side_effects::{invalidate_codes, store_codes};
-use crate::verification::{hash_of_code, hash_of_identifier, is_code, verification_code};
+use crate::verification::{hash_of_code, hash_of_identifier, matches_stored_code, verification_code};
 use crate::{
     ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, RequiredRight, View, kind,
 };
@@ -77,7 +77,10 @@ pub(super) fn create_code<'a, V: View>(
 }
 
 /// Reads the request's account, and refuses if its state forbids a code with this purpose.
-fn read_account_for_code<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<Account, V> {
+fn read_account_for_code<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    purpose: CodePurpose,
+) -> OpResult<Account, V> {
     let account = super::read_existing_account(draft)?;
     match account.deletion {
         Some(_) if purpose == CodePurpose::Return => {
@@ -96,7 +99,11 @@ fn may_add_identifier<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpos
 
 /// Refuses a code that grants access if its recipient `to` is unverified and the account has a
 /// verified identifier. The unverified identifier may be mistyped, or belong to someone else.
-fn require_trusted_code_recipient(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
+fn require_trusted_code_recipient(
+    account: &Account,
+    to: &Identifier,
+    purpose: CodePurpose,
+) -> Result<(), Refusal> {
     let has_owner = account.identifiers.iter().any(|one| one.verification.is_some());
     match purpose.grants_access() && has_owner && to.verification.is_none() {
         true => Err(IDENTIFIER_NOT_FOUND),
@@ -165,7 +172,7 @@ fn consume_code<V: View>(
 ) -> OpResult<VerificationCode, V> {
     let mut codes = draft.read_with_pending_writes::<kind::VerificationCodes>(&account.id)?;
     let is_it = |stored: &&mut VerificationCode| {
-        is_code(stored, &redemption.code) && stored.purpose == redemption.purpose
+        matches_stored_code(stored, &redemption.code) && stored.purpose == redemption.purpose
     };
     let code = codes
         .iter_mut()

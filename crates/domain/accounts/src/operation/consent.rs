@@ -14,7 +14,7 @@ use holdfast_types::{
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::limits::{CONSENT_DECISIONS_MAX, CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT_PER_PURPOSE};
-use crate::{ChangeKind, NewConsent, NewSecrets, Row, RowKey, View, kind};
+use crate::{ChangeKind, ImportedSecrets, NewConsent, Row, RowKey, View, kind};
 
 pub(super) fn record_decision<V: View>(
     draft: &mut PlanDraft<'_, V>,
@@ -121,7 +121,7 @@ pub(super) fn reapply_withdrawal<V: View>(
 pub(super) fn replace_consents<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: Option<Consents>,
-    new: &NewSecrets,
+    new: &ImportedSecrets,
 ) -> Result<(), Refusal> {
     let id = &draft.request.account;
     let (exists, before) = (before.is_some(), before.unwrap_or_default());

@@ -40,7 +40,8 @@ pub(super) fn update_imported_credentials<V: View>(
     let after = merge_imported_credentials(&before, imported, is_outdated, draft.ctx.now);
     check_count_limit(CREDENTIALS_MAX, "credentials", after.len())?;
     for ImportedCredential { new, .. } in imported {
-        draft.credentials_ignored += u32::from(!after.iter().any(|one| is_same_credential(&one.value, &new.value)));
+        draft.credentials_ignored +=
+            u32::from(!after.iter().any(|one| is_same_credential(&one.value, &new.value)));
     }
     if after == before {
         return Ok(false);

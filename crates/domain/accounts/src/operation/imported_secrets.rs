@@ -9,7 +9,7 @@ use crate::draft::{OpResult, PlanDraft};
 use crate::secrets::{
     has_same_secrets, highest_replay_counters, raise_replay_counters, secret_replay_counters,
 };
-use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
+use crate::{Context, ImportedSecrets, NewAccount, Row, RowKey, View, hash, kind};
 
 /// Writes the imported credentials, login activity and consents where they differ from the stored
 /// rows. If `is_new` is set, no stored rows are read.
@@ -18,7 +18,7 @@ pub(super) fn store_imported_secrets<V: View>(
     new: &NewAccount,
     is_new: bool,
 ) -> OpResult<(), V> {
-    let (id, none) = (&draft.request.account, NewSecrets::default());
+    let (id, none) = (&draft.request.account, ImportedSecrets::default());
     let secrets = new.secrets.as_deref().unwrap_or(&none);
     let (had, activity, consents) = match is_new {
         true => Default::default(),
@@ -45,7 +45,7 @@ fn merge_credentials(
     ctx: &Context<'_>,
     had: &[Credential],
     new: &NewAccount,
-    secrets: &NewSecrets,
+    secrets: &ImportedSecrets,
 ) -> Vec<Credential> {
     let mut has: Vec<_> = new
         .credentials

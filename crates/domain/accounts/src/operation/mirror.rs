@@ -292,7 +292,11 @@ fn mirror_unreadable_row<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account)
         deletion: None,
         ..found.clone()
     };
-    Ok(add_restriction(after, SOURCE_UNREADABLE_RESTRICTION, draft.ctx.now))
+    Ok(add_restriction(
+        after,
+        SOURCE_UNREADABLE_RESTRICTION,
+        draft.ctx.now,
+    ))
 }
 
 fn add_restriction(mut account: Account, code: &str, now: Millis) -> Account {

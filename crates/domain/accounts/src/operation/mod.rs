@@ -41,9 +41,7 @@ use crate::{NewAttribute, RestrictionTerms, View};
 pub(crate) use change_identifiers::change_identifiers;
 pub(crate) use cleanup::clean_up_items;
 pub(crate) use create::create;
-pub(crate) use credentials::{
-    add_credential, replace_credential, revoke_credential, store_credentials,
-};
+pub(crate) use credentials::{add_credential, replace_credential, revoke_credential, store_credentials};
 pub(crate) use delete::delete;
 pub(crate) use expire::expire;
 pub(crate) use expire_session::expire_session;

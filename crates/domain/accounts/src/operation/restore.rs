@@ -15,7 +15,7 @@ use crate::check::{Check, IdentifierToAdd};
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::{CLOCK_SKEW_MS_MAX, DELETION_GRACE_MS_MAX};
 use crate::operation::create::create_account;
-use crate::{ChangeKind, NewAccount, NewSecrets, RestoredAccountHistory, View};
+use crate::{ChangeKind, ImportedSecrets, NewAccount, RestoredAccountHistory, View};
 
 pub(crate) fn restore<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
@@ -187,7 +187,7 @@ fn check_tombstone(
             "secrets",
             new.secrets
                 .as_ref()
-                .is_some_and(|secrets| **secrets != NewSecrets::default()),
+                .is_some_and(|secrets| **secrets != ImportedSecrets::default()),
         ),
     ];
     for (field, kept) in kept {

@@ -210,7 +210,10 @@ impl<'t> AccountPart<'t> {
     }
 
     /// The account as stored before the transaction. Its personal data may not have been loaded.
-    fn account_before_transaction<'d, V: View>(&self, draft: &'d mut PlanDraft<'_, V>) -> OpResult<&'d Account, V> {
+    fn account_before_transaction<'d, V: View>(
+        &self,
+        draft: &'d mut PlanDraft<'_, V>,
+    ) -> OpResult<&'d Account, V> {
         Ok(draft
             .load_account_inventory(&self.id)?
             .ok_or(Refusal::AccountNotFound)?)

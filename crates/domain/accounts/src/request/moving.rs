@@ -27,7 +27,7 @@ pub enum SourceRow {
 
 /// The additional data in an export with secrets, besides [`NewAccount::credentials`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct NewSecrets {
+pub struct ImportedSecrets {
     /// The times of the credentials, in their order.
     pub credential_times: Vec<CredentialTimes>,
     /// The last logins.

@@ -41,7 +41,11 @@ fn log_deletions_and_holds<V: View>(draft: &mut PlanDraft<'_, V>, before: Option
     let (realm, account) = (draft.ctx.realm, || after.id.clone());
     if before.and_then(|before| before.deletion) != after.deletion {
         let is_by_rule = matches!(draft.request.operation, Operation::Privacy(Privacy::Retain));
-        draft.log_erasure(Erasure::of_deletion(Some(account()), after.deletion, is_by_rule));
+        draft.log_erasure(Erasure::of_deletion_change(
+            Some(account()),
+            after.deletion,
+            is_by_rule,
+        ));
     }
     let cases = |account: &Account| -> BTreeMap<CaseId, Millis> {
         let holds = account.legal_holds.iter();

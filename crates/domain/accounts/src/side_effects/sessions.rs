@@ -12,7 +12,10 @@ use crate::{ChangeKind, Operation, View};
 
 /// Ends the account's sessions if a secret that may have been used to log in was removed, or if the
 /// request asks for it.
-pub(super) fn end_sessions_on_credential_change<V: View>(draft: &mut PlanDraft<'_, V>, change: &CredentialChange) {
+pub(super) fn end_sessions_on_credential_change<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    change: &CredentialChange,
+) {
     let stays = |old: &Credential| match &old.value {
         CredentialValue::PasswordHash(_) if planted!("new-password-keeps-sessions") => true,
         CredentialValue::Passkey(old) => change.after.iter().any(|new| {

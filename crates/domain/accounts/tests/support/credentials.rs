@@ -15,7 +15,7 @@
 //! ```
 //! An imported credential has the name of the import's request.
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_accounts::*;
 use holdfast_types::*;
 
@@ -117,7 +117,7 @@ impl ScriptRunner {
         let (name, _) = self.requests.iter().find(|(_, request)| added(request)).unwrap();
         let value = match &credential.value {
             CredentialValue::PasswordHash(hash) => {
-                let form = invented_hash("|");
+                let form = fake_password_hash("|");
                 let (start, end) = form.split_once('|').unwrap();
                 let name = hash.0.strip_prefix(start).unwrap().strip_suffix(end).unwrap();
                 format!("password {name}")
@@ -213,7 +213,7 @@ pub(super) fn option_value<'w>(words: &[&'w str], name: &str) -> Option<&'w str>
 }
 
 fn parse_credential(words: &[&str]) -> Option<CredentialValue> {
-    let invented = option_value(words, "password").map(invented_hash);
+    let invented = option_value(words, "password").map(fake_password_hash);
     if let Some(hash) = invented.or_else(|| option_value(words, "hash").map(str::to_owned)) {
         return Some(CredentialValue::PasswordHash(Secret(hash)));
     }
@@ -239,7 +239,7 @@ fn parse_credential(words: &[&str]) -> Option<CredentialValue> {
     let lists = option_value(words, "codes")?.split('+');
     let codes = lists.flat_map(|count| 0..count.parse::<u32>().unwrap());
     let code = |number: u32| RecoveryCode {
-        hash: Secret(invented_hash(&format!(
+        hash: Secret(fake_password_hash(&format!(
             "{}{number}",
             option_value(words, "set").unwrap_or_default()
         ))),

@@ -48,7 +48,7 @@ impl ScriptRunner {
                     .map(|(password, request)| {
                         (
                             CredentialId::of_request(request),
-                            Secret(testing::invented_hash(password)),
+                            Secret(testing::fake_password_hash(password)),
                         )
                     }),
             }),

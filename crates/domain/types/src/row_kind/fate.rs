@@ -57,13 +57,13 @@ mod tests {
     #[test]
     fn no_personal_row_is_kept_and_every_secret_of_an_account_is_sealed() {
         for kind in RowKind::ALL {
-            let is_plain = kind.key_content().max(kind.record_content()) == Content::Plain;
+            let is_plain = kind.key_sensitivity().max(kind.record_sensitivity()) == Content::Plain;
             assert!(
                 is_plain || kind.privacy().0 != Fate::Kept || *kind == RowKind::Realm,
                 "{kind:?}"
             );
             // `is_sealed` checks only these two families.
-            if (kind.owner(), kind.record_content()) == (Owner::Account, Content::Secret) {
+            if (kind.owner(), kind.record_sensitivity()) == (Owner::Account, Content::Secret) {
                 assert!(
                     [Family::Credential, Family::Activity].contains(&kind.family()),
                     "{kind:?}"

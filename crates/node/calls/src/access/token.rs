@@ -3,7 +3,7 @@
 
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::{Shard, rules};
-use holdfast_types::{Feature, TOKEN_CALLER};
+use holdfast_types::{Feature, TOKEN_CALLER_PREFIX};
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::call::Call;
@@ -13,7 +13,7 @@ use crate::call::Call;
 /// prefix of its name.
 pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     let name = call.caller.as_str();
-    if !name.starts_with(TOKEN_CALLER) {
+    if !name.starts_with(TOKEN_CALLER_PREFIX) {
         return Ok(());
     }
     if let Some(token) = &call.token {

@@ -254,7 +254,11 @@ impl<'c> Archiver<'c> {
     async fn compare_last_entry(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
         let group = &self.backups.shard.group;
         if group.applied_index() < end.last {
-            if group.read_barrier(Instant::now() + READ_BARRIER_TIMEOUT).await.is_err() {
+            if group
+                .read_barrier(Instant::now() + READ_BARRIER_TIMEOUT)
+                .await
+                .is_err()
+            {
                 return Ok(false);
             }
             // Only committed entries are archived, and after the read barrier this node has all of
@@ -364,7 +368,8 @@ impl<'c> Archiver<'c> {
                 None if has_more => {}
                 None => break,
             }
-            self.store_log_part(&part, digest.map(|(_, digest)| digest)).await?;
+            self.store_log_part(&part, digest.map(|(_, digest)| digest))
+                .await?;
             crash_point!("backup.log-stored").await;
             self.note_archive_end();
             pace.copied(part.bytes()).await;
@@ -393,7 +398,11 @@ impl<'c> Archiver<'c> {
         Ok(())
     }
 
-    async fn store_log_part(&mut self, part: &LogPart, state_digest: Option<[u8; 16]>) -> Result<(), Problem> {
+    async fn store_log_part(
+        &mut self,
+        part: &LogPart,
+        state_digest: Option<[u8; 16]>,
+    ) -> Result<(), Problem> {
         let last = part.last();
         let time = part.time().or(self.end.as_ref().map(|end| end.time));
         let file = LogFile {

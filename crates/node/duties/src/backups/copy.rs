@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use holdfast_backup::{
-    Key, Manifest, Place, RateLimiter, Reservation, Source, Writer, scheduled_name, time_text,
+    Key, Manifest, Place, RateLimiter, Reservation, Source, Writer, scheduled_backup_name, time_text,
 };
 use holdfast_consensus::StateExport;
 use holdfast_markers::{reached, unlucky};
@@ -76,7 +76,10 @@ impl<'c> BackupCopier<'c> {
         }
         let is_kept = kept.is_some();
         let (export, source) = self.export(kept.unwrap_or_else(|| shard.group.view()), is_kept)?;
-        let reserved = self.place.reserve(&scheduled_name(self.backup_time())).await?;
+        let reserved = self
+            .place
+            .reserve(&scheduled_backup_name(self.backup_time()))
+            .await?;
         let writer = Writer::begin(&reserved, source, key);
         self.copy_state(export, &reserved, writer).await
     }
@@ -95,7 +98,13 @@ impl<'c> BackupCopier<'c> {
             self.release_view().await;
             return Ok(None);
         }
-        let view = self.backups.shard.engine.kept_views().open(RESUMABLE_SNAPSHOT_NAME).await;
+        let view = self
+            .backups
+            .shard
+            .engine
+            .kept_views()
+            .open(RESUMABLE_SNAPSHOT_NAME)
+            .await;
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
             let (newest, unfinished) = schedule.newest(self.backup_time()).await?;
@@ -204,7 +213,14 @@ impl<'c> BackupCopier<'c> {
 
     async fn release_view(&mut self) {
         self.may_resume = false;
-        if let Err(error) = self.backups.shard.engine.kept_views().release(RESUMABLE_SNAPSHOT_NAME).await {
+        if let Err(error) = self
+            .backups
+            .shard
+            .engine
+            .kept_views()
+            .release(RESUMABLE_SNAPSHOT_NAME)
+            .await
+        {
             tracing::warn!(%error, "the state that was kept for a backup takes disk space for another day");
         }
     }

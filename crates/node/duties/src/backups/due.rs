@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{
-    BackupError, ContiguousLogSuffix, Encryption, Key, KeyCheckMark, LogArchive, Manifest, Place,
-    scheduled_name,
+    BackupError, ContiguousLogSuffix, Encryption, Key, LogArchive, LogKeyCheckProgress, Manifest, Place,
+    scheduled_backup_name,
 };
 use holdfast_markers::sizes;
 use holdfast_types::Millis;
@@ -72,7 +72,7 @@ pub(super) struct Schedule<'p> {
 /// What is known about the archived log after a backup.
 struct LogSinceBackup {
     backup: String,
-    examined: Option<KeyCheckMark>,
+    examined: Option<LogKeyCheckProgress>,
     /// The number of log files that were checked since the progress was last stored.
     unstored_files: usize,
     /// When a listing of all archived log files last found no gap.
@@ -106,7 +106,7 @@ impl<'p> Schedule<'p> {
     /// they would count as the newest until that date.
     pub(super) async fn newest(&self, now: Millis) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
         let mut unfinished = Vec::new();
-        let latest = scheduled_name(now.plus(FUTURE_BACKUP_MS_MAX));
+        let latest = scheduled_backup_name(now.plus(FUTURE_BACKUP_MS_MAX));
         let names = self.place.scheduled().await?.into_iter().rev();
         for name in names.skip_while(|name| *name > latest) {
             match self.place.manifest(&name).await {
@@ -224,7 +224,7 @@ impl<'p> Schedule<'p> {
             Some(log) => log,
             None => LogSinceBackup {
                 backup: backup.to_owned(),
-                examined: KeyCheckMark::read(self.place, backup).await,
+                examined: LogKeyCheckProgress::read(self.place, backup).await,
                 unstored_files: 0,
                 listed: None,
             },
@@ -238,7 +238,9 @@ impl<'p> Schedule<'p> {
         let archive = &LogArchive::new(self.place, self.cluster);
         let mut found = None;
         if let Some(until) = &until
-            && log.listed.is_some_and(|listed| listed.elapsed() < FULL_LISTING_INTERVAL)
+            && log
+                .listed
+                .is_some_and(|listed| listed.elapsed() < FULL_LISTING_INTERVAL)
         {
             found = Some(ContiguousLogSuffix::after(
                 until.last,
@@ -281,7 +283,7 @@ impl<'p> Schedule<'p> {
                 Err(error) if error.affects_one_backup() => {}
                 Err(error) => return Err(error),
             }
-            let examined = log.examined.insert(KeyCheckMark {
+            let examined = log.examined.insert(LogKeyCheckProgress {
                 key_fingerprint: key_fingerprint.clone(),
                 until: files[files.len() - 1].clone(),
             });

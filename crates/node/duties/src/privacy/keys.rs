@@ -12,7 +12,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::{Writer, proposal};
-use holdfast_storage::schema::keys::{self, Keys, RECEIPT_KEY, WrappedKey};
+use holdfast_storage::schema::keys::{self, Keys, RECEIPT_KEY_ID, WrappedKey};
 use holdfast_storage::schema::{Record, ledger, realm, visit};
 use holdfast_types::Erasure;
 use holdfast_wire::status::Reason;
@@ -35,7 +35,7 @@ pub(crate) async fn initial_keys(shard: &Shard) -> Result<Mutation, Failure> {
         stored.value.resealed = true;
         mutation = stored.mutation();
     }
-    visit.value = visit::Visit::without_accounts(stored.value.current());
+    visit.value = visit::Visit::completed_without_accounts(stored.value.current());
     mutation.extend(visit.mutation());
     Ok(mutation)
 }
@@ -60,7 +60,11 @@ pub(super) fn key_error(why: String) -> Failure {
 
 /// Puts the next generation of data keys into `stored.proposed`, wrapped by the newest root key.
 /// `wanted` says which keys to replace.
-async fn propose_next_keys(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysRequest) -> Result<(), Failure> {
+async fn propose_next_keys(
+    shard: &Shard,
+    stored: &mut Keys,
+    wanted: &v1::RotateKeysRequest,
+) -> Result<(), Failure> {
     let root = shard.keys.root().map_err(key_error)?;
     stored.generation += 1;
     let mut all = stored.keys.clone();
@@ -87,10 +91,10 @@ async fn propose_next_keys(shard: &Shard, stored: &mut Keys, wanted: &v1::Rotate
     if stored.keys.is_empty() {
         let key = shard.keys.new_receipt_key();
         stored.verifier_key = key.verifier_key();
-        add(RECEIPT_KEY.into(), key.seed().clone());
+        add(RECEIPT_KEY_ID.into(), key.seed().clone());
     }
     if stored.keys.is_empty() || !wanted.root_only {
-        let id = stored.id_of_generation();
+        let id = stored.new_data_key_id();
         if stored.keys.iter().any(|key| key.id == id) {
             let why =
                 "the id of the next data key is still in use; rotate once with `root_only`, which skips it";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_backup::{
-    BackupError, Keys, Ledger, LedgerCopier, OldestBackupTimes, Place, RelatedLedgerCursors,
+    BackupError, Keys, Ledger, LedgerCopier, OldestBackupData, Place, RelatedLedgerCursors,
 };
 use holdfast_markers::{crash_point, reached};
 use holdfast_node_shard::{Shard, realms};
@@ -204,7 +204,7 @@ async fn check_related_clusters(
         keys: Vec::from_iter(key),
         allow_unencrypted: true,
     };
-    let why = predecessors.find_missed(place, stages, &keys).await?.map(|old| {
+    let why = predecessors.find_cluster_with_missed_erasures(place, stages, &keys).await?.map(|old| {
         format!(
             "cluster {old} has erased people, or changed deletions, holds or merges, after this cluster was restored. \
              This cluster lacks those changes. Stop both, and run `holdfast recover DATA_DIR --config NEW_FILE --replace \
@@ -220,7 +220,7 @@ async fn check_related_clusters(
 /// requested. Reverts the mark if an older backup has appeared.
 async fn mark_erasures_final(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
     let cluster_id = privacy.shard.node.cluster_id().to_string();
-    let found = OldestBackupTimes::read(place, &cluster_id)
+    let found = OldestBackupData::read(place, &cluster_id)
         .await
         .map_err(|error| error.to_string())?;
     let clean = stages.orders.iter().filter(|order| order.number <= stages.clean);

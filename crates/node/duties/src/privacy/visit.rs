@@ -21,7 +21,7 @@ pub async fn scan_rows(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     }
     let visited = task.scan(None, |input, after| {
         let (view, state) = (&*input.view, &input.state);
-        let ratio = schema::visit::read(view)?.value.ratio_of_all();
+        let ratio = schema::visit::read(view)?.value.fraction_of_all_rows();
         let step = schema::visit::step(
             view,
             &input.shard.keys.ring,

@@ -1,6 +1,6 @@
 //! Codes with a purpose, whole passkeys and time steps, through the API and across an upgrade.
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_wire::v1;
 use holdfast_wire::v1::credential::Value;
 use holdfast_wire::v1::record_login_request::Used;
@@ -58,7 +58,7 @@ async fn only_one_of_many_links_sets_the_password() {
         code: code.into(),
         purpose: v1::CodePurpose::SetPassword.into(),
         password_hash: Some(v1::PasswordHash {
-            hash: invented_hash(word),
+            hash: fake_password_hash(word),
         }),
         request_id: request_id(),
         context: None,
@@ -93,7 +93,7 @@ async fn only_one_of_many_links_sets_the_password() {
         .await
         .unwrap()
         .into_inner();
-    assert_eq!(hash_of(&record), invented_hash("new"));
+    assert_eq!(hash_of(&record), fake_password_hash("new"));
     let account = record.account.unwrap();
     assert_eq!(
         account.identifiers[0].verification.as_ref().unwrap().method,

@@ -1,6 +1,6 @@
 //! Logins that store their session. Calls go to a follower, which forwards them.
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_storage::engine::Direction;
 use holdfast_types::Family;
 use serde_json::{Value, json};
@@ -20,10 +20,10 @@ async fn create_ann_login(api: &Api) -> Value {
     api.set_rule(REALM, "collections", json!({ "sessions": sessions }))
         .await;
     api.account(REALM, "ann").await;
-    let codes = ["a", "b", "c"].map(|word| json!({ "hash": invented_hash(word) }));
+    let codes = ["a", "b", "c"].map(|word| json!({ "hash": fake_password_hash(word) }));
     let mut ids = Vec::new();
     for credential in [
-        json!({ "passwordHash": { "hash": invented_hash("first") } }),
+        json!({ "passwordHash": { "hash": fake_password_hash("first") } }),
         json!({ "recoveryCodes": { "codes": codes } }),
     ] {
         let mut added = api
@@ -218,7 +218,7 @@ async fn a_passwords_last_use_follows_it_although_a_login_leaves_its_row_alone()
     tokio::time::sleep(std::time::Duration::from_secs(5)).await;
     api.ok("UndoMerge", json!({ "name": ANN })).await;
     assert_eq!(last_use(ANN).await, "2020-01-03T00:00:00Z");
-    replace(json!({ "passwordHash": { "hash": invented_hash("second") } })).await;
+    replace(json!({ "passwordHash": { "hash": fake_password_hash("second") } })).await;
     assert_eq!(last_use(ANN).await, Value::Null);
 }
 

@@ -4,7 +4,7 @@ use std::ops::Bound::Unbounded;
 use std::time::Duration;
 
 use holdfast_storage::engine::Direction;
-use holdfast_types::{Family, LoginNamespace, RowKind};
+use holdfast_types::{Family, IdentifierNamespace, RowKind};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -33,7 +33,7 @@ pub(super) async fn start_cluster(nodes: u64) -> (Cluster, Api) {
 fn count_claims(cluster: &Cluster) -> usize {
     let view = cluster.nodes[&1].group().view();
     let all = view.scan(Family::Claim, Unbounded, Unbounded, Direction::Forward);
-    all.filter(|row| row.as_ref().unwrap().0[8] == LoginNamespace::External as u8)
+    all.filter(|row| row.as_ref().unwrap().0[8] == IdentifierNamespace::External as u8)
         .count()
 }
 

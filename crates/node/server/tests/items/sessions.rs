@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_types::RowKind;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -24,7 +24,7 @@ pub(super) async fn start_cluster(nodes: u64) -> (Cluster, Api) {
 }
 
 pub(super) fn password(word: &str) -> Value {
-    json!({ "passwordHash": { "hash": invented_hash(word) } })
+    json!({ "passwordHash": { "hash": fake_password_hash(word) } })
 }
 
 impl Api {
@@ -71,7 +71,7 @@ impl Api {
         let email = json!({ "kind": "IDENTIFIER_KIND_EMAIL", "value": format!("{id}@example.com") });
         let request = json!({ "name": name, "identifier": email, "method": "mail", "purpose": "CODE_PURPOSE_SET_PASSWORD" });
         let code = self.ok("CreateVerificationCode", request).await["code"].take();
-        json!({ "name": name, "code": code, "purpose": "CODE_PURPOSE_SET_PASSWORD", "passwordHash": { "hash": invented_hash("reset") } })
+        json!({ "name": name, "code": code, "purpose": "CODE_PURPOSE_SET_PASSWORD", "passwordHash": { "hash": fake_password_hash("reset") } })
     }
 }
 
@@ -88,7 +88,7 @@ fn session_events() -> Vec<(bool, Vec<(&'static str, Value)>)> {
     let ban = |code| with("AddRestriction", json!({ "code": code }));
     let replaced = |same| json!({ "credentialId": "$P", "etag": "1", "credential": password("new"), "samePassword": same });
     let absorb = with("MergeAccounts", json!({ "mergedAccount": "$B" }));
-    let codes = json!({ "recoveryCodes": { "codes": [{ "hash": invented_hash("code") }] } });
+    let codes = json!({ "recoveryCodes": { "codes": [{ "hash": fake_password_hash("code") }] } });
     let banned_b = ("AddRestriction", json!({ "name": "$B", "code": "fraud" }));
     let lift = with("RemoveRestriction", json!({ "code": "fraud" }));
     vec![
@@ -200,7 +200,7 @@ async fn a_code_that_sets_a_first_password_ends_sessions_and_a_rehash_ends_nothi
     api.ok("ReplaceCredential", rehash).await;
     let now = api.login_record(BOB).await["credentials"][0].take();
     assert!(used.is_string() && now["lastUseTime"] == used);
-    assert_eq!(now["passwordHash"]["hash"], invented_hash("new"));
+    assert_eq!(now["passwordHash"]["hash"], fake_password_hash("new"));
     api.ok("RedeemVerificationCode", code).await;
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -17,7 +17,7 @@ fn required_session(key: &str) -> Value {
 
 /// Each way to change the credentials of Ann, who has the password `id`.
 fn credential_changes(id: &Value, session: &Value) -> [(&'static str, Value); 3] {
-    let codes = json!({ "recoveryCodes": { "codes": [{ "hash": invented_hash("code") }] } });
+    let codes = json!({ "recoveryCodes": { "codes": [{ "hash": fake_password_hash("code") }] } });
     [
         ("AddCredential", json!({ "credential": codes })),
         (

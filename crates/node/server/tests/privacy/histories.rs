@@ -119,7 +119,7 @@ async fn apply_operation(
     if matches!(plan.outcome, Outcome::Refused { .. }) || plan.writes.is_empty() {
         return false;
     }
-    let mut mutation = schema::encode_changes(&rows, &plan).unwrap();
+    let mut mutation = schema::encode_plan_without_guards(&rows, &plan).unwrap();
     mutation.extend(
         ledger::append(
             rows.stored(),

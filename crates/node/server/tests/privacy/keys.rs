@@ -1,6 +1,6 @@
 //! Encrypted secrets: the first key of a running cluster, rotations, and wrong root keys.
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use holdfast_keys::{key_file, note};
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use crate::common::json::Api;
 
 impl Api {
     pub(super) async fn add_secret(&self, account: &str, mark: &str) {
-        let credential = json!({ "passwordHash": { "hash": invented_hash(&mark.replace('-', "")) } });
+        let credential = json!({ "passwordHash": { "hash": fake_password_hash(&mark.replace('-', "")) } });
         self.ok(
             "AddCredential",
             json!({ "name": account, "credential": credential }),
@@ -99,7 +99,7 @@ async fn a_node_without_the_root_key_says_so_and_loses_nothing() {
             api.has_secret(ANN, "zq9ann").await,
             Err("NODE_NOT_SERVING".into())
         );
-        let hash = json!({ "passwordHash": { "hash": invented_hash("zq9bob") } });
+        let hash = json!({ "passwordHash": { "hash": fake_password_hash("zq9bob") } });
         let refused = api
             .fails("AddCredential", json!({ "name": BOB, "credential": hash }))
             .await;

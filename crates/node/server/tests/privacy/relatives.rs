@@ -253,7 +253,7 @@ async fn the_first_erasure_of_a_sibling_raises_an_alarm_until_it_is_left_out() {
     let stages = ledger::stages(&*of_d.state().await.view()).unwrap().value;
     let place = Place::open(d.place.path().to_str().unwrap()).unwrap();
     let news = RelatedLedgerCursors::default()
-        .find_missed(&place, &stages, &Keys::default())
+        .find_cluster_with_missed_erasures(&place, &stages, &Keys::default())
         .await;
     assert_eq!(news.unwrap(), None);
     // The next restore can still correct that decision.

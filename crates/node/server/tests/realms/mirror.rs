@@ -1,6 +1,6 @@
 //! Mirrored realms, comparisons, and the secrets in exports.
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use serde_json::{Value, json};
 
 use super::{SHOP, create_shop, start_with_roles};
@@ -25,8 +25,8 @@ fn user(id: &str, email: &str) -> Value {
         },
         "secrets": {
             "credentials": [
-                { "passwordHash": { "hash": invented_hash("a") } },
-                { "recoveryCodes": { "codes": [{ "hash": invented_hash("b") }] } },
+                { "passwordHash": { "hash": fake_password_hash("a") } },
+                { "recoveryCodes": { "codes": [{ "hash": fake_password_hash("b") }] } },
             ],
             "activity": { "lastSuccess": { "method": "password", "time": EARLY_TIME } },
             "consents": [{ "purpose": "ads", "granted": true, "time": EARLY_TIME }],
@@ -121,7 +121,7 @@ async fn each_field_is_compared_and_follows_its_source_both_ways() {
         (
             "credentials",
             "/secrets/credentials/0/passwordHash/hash",
-            json!(invented_hash("c")),
+            json!(fake_password_hash("c")),
         ),
         ("credentials", "/secrets/credentials", json!([])),
         ("consents", "/secrets/consents/0/granted", json!(false)),
@@ -322,7 +322,7 @@ async fn secrets_need_a_role_of_their_own_and_leave_an_audit_record() {
     allow("2", &["ROLE_PIPELINE", "ROLE_LOGIN", "ROLE_MOVER"]).await;
     assert_eq!(
         export_secrets(&shop).await.unwrap()["credentials"][0]["passwordHash"]["hash"],
-        invented_hash("a")
+        fake_password_hash("a")
     );
     assert_eq!(compare(&shop, ann_import_item()).await, "SKIPPED");
     assert_eq!(

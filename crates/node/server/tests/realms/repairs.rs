@@ -1,6 +1,6 @@
 //! What repairs need: etags on every change, and a way to stop a caller.
 
-use holdfast_accounts::testing::invented_hash;
+use holdfast_accounts::testing::fake_password_hash;
 use serde_json::{Value, json};
 
 use super::{DEFAULT, SHOP, start_with_roles};
@@ -13,7 +13,7 @@ const ANN: &str = "realms/default/accounts/ann";
 /// Requests that succeed in this order, each with the name of its etag field.
 fn etag_requests() -> [(&'static str, &'static str, Value); 4] {
     let (id, ban) = (request_id(), json!({ "name": ANN, "code": "fraud" }));
-    let hash = json!({ "passwordHash": { "hash": invented_hash("a") } });
+    let hash = json!({ "passwordHash": { "hash": fake_password_hash("a") } });
     [
         ("AddRestriction", "etag", ban.clone()),
         ("RemoveRestriction", "etag", ban),

@@ -195,7 +195,7 @@ impl<'a> ReadContext<'a> {
         let rows = reading.take().expect("the reading is complete")?;
         let rows = rows.map_err(|error| self.calls.shard.stop_on_unreadable_row(&error))?;
         let footprint = || reading.footprint(&*self.fresh.view);
-        let warm: CacheFootprint<'_> = reading.had_cached_rows().then_some(&footprint);
+        let warm: CacheFootprint<'_> = reading.found_all_rows_in_cache().then_some(&footprint);
         catch_panic(|| query.finish(rows, self, warm))?
     }
 }

@@ -61,7 +61,12 @@ impl SubjectLookup<'_> {
     }
 
     fn newest_realm(&self) -> Result<KnownRealm, Failure> {
-        KnownRealm::find(self.shard, self.view, (self.realm, None), (self.caller, RECEIPT_ROLES))
+        KnownRealm::find(
+            self.shard,
+            self.view,
+            (self.realm, None),
+            (self.caller, RECEIPT_ROLES),
+        )
     }
 
     /// The purged realms with this name, oldest first. Empty if the caller lacks the role to see

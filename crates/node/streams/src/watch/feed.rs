@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, refresh_undo_time};
+use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, clear_obsolete_undo_time};
 use holdfast_markers::planted;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::legal_holds::HoldRedactor;
@@ -101,7 +101,7 @@ impl Feed {
             let account = accounts.get(&row.event.value.account);
             // The account is loaded only if the filter names states. Otherwise any state passes.
             let state = account.map_or(AccountState::Active, Account::state);
-            if self.is_in_stream(&row) && self.filter.has_change(&row.event.value, state) {
+            if self.is_in_stream(&row) && self.filter.matches_change(&row.event.value, state) {
                 self.add_change(to_message(&self.realm.value.id, row, account), account, view)?;
             } else if self.must_send_purge(&row) {
                 self.purges_after = row.event.stamp;
@@ -135,7 +135,7 @@ impl Feed {
         // Look up the account that each one was merged into. Once that account is purged, the
         // merge's free-text reason must be hidden.
         accounts
-            .map(|(id, account)| Ok((id, refresh_undo_time(rows, account)?)))
+            .map(|(id, account)| Ok((id, clear_obsolete_undo_time(rows, account)?)))
             .collect()
     }
 

@@ -139,7 +139,12 @@ fn purged_error(realm: &PurgedRealm, result: &str) -> Failure {
         .into()
 }
 
-fn purge_change_message(realm: &RealmId, id: AccountId, former: FormerAccount, with_account: bool) -> v1::AccountChange {
+fn purge_change_message(
+    realm: &RealmId,
+    id: AccountId,
+    former: FormerAccount,
+    with_account: bool,
+) -> v1::AccountChange {
     let time = Millis(former.purge_time_ms);
     let tombstone = Account {
         deletion: Some(Deletion {

@@ -149,7 +149,7 @@ fn first_position(
             let first = shard
                 .read_applied(holdfast_storage::schema::clock::corrections)?
                 .stamp_at(time);
-            match log.first_at(first).map_err(unreadable)? {
+            match log.first_change_since_stamp(first).map_err(unreadable)? {
                 Some(place) => StreamPosition {
                     sequence: place.sequence,
                     ..with(place.index, SnapshotDelivery::All)

@@ -114,7 +114,9 @@ impl RequestBody {
         }
         let why = "this node has no memory left for requests that are still arriving; back off, and send the \
                    request again without a pause";
-        Problem::new(Reason::Overloaded, why).of_request_id().to_status()
+        Problem::new(Reason::Overloaded, why)
+            .covering_earlier_attempts()
+            .to_status()
     }
 }
 
@@ -222,7 +224,11 @@ impl MessageFraming {
             return self.largest.saturating_add(CALL_OVERHEAD_BYTES);
         };
         // While a handler does not read its stream, the client can fill the HTTP/2 window.
-        let window = if self.is_stream { CLIENT_HTTP2_WINDOW_BYTES as usize } else { 0 };
+        let window = if self.is_stream {
+            CLIENT_HTTP2_WINDOW_BYTES as usize
+        } else {
+            0
+        };
         // A message above the size limit is not buffered.
         CALL_OVERHEAD_BYTES + self.largest.min(bytes_max) + window
     }

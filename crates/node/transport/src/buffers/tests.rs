@@ -20,7 +20,7 @@ fn pool() -> Arc<Pool> {
 }
 
 fn is_overloaded(status: &Status) -> bool {
-    Problem::of_status(status).is_some_and(|problem| problem.reason == Overloaded)
+    Problem::from_grpc_status(status).is_some_and(|problem| problem.reason == Overloaded)
 }
 
 /// A request body whose data the test sends.

@@ -2,7 +2,7 @@
 //! absent.
 
 use holdfast_node_config::IssuerSection;
-use holdfast_types::{Caller, Millis, TOKEN_CALLER};
+use holdfast_types::{Caller, Millis, TOKEN_CALLER_PREFIX};
 use holdfast_wire::convert::access::CALLER_BYTES_MAX;
 use holdfast_wire::status::Problem;
 use serde_json::Value;
@@ -75,7 +75,7 @@ impl Claims {
             return Err(invalid("claim", what));
         }
         let value = self.0[claim].as_str().unwrap_or_default();
-        let caller = format!("{TOKEN_CALLER}{name}:{value}");
+        let caller = format!("{TOKEN_CALLER_PREFIX}{name}:{value}");
         // Only ASCII names are accepted. Other text has several Unicode spellings, and an access
         // rule that denies a caller (`none`) would match only one of them.
         let is_plain =

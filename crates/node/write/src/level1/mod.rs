@@ -40,8 +40,8 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::evaluation::{
-    EVALUATION_ATTEMPTS_MAX, NoPlanReason, answer_from_applied_plan, contention_error, count_evaluation, evaluation_stamp,
-    evaluate_on_rows, outcome_label, require_disk_space_for, require_rights,
+    EVALUATION_ATTEMPTS_MAX, NoPlanReason, answer_from_applied_plan, contention_error, count_evaluation,
+    evaluate_on_rows, evaluation_stamp, outcome_label, require_disk_space_for, require_rights,
 };
 use super::proposal::{ProposalOutcome, leader_term, proposal_outcome, propose};
 use super::wait_for_answer;
@@ -64,7 +64,10 @@ pub(super) async fn run_all(
     let answers: Vec<_> = requests
         .map(|request| run(writer, request, deadline, permit.clone()).boxed())
         .collect();
-    stream::iter(answers).buffered(CONCURRENT_REQUESTS_MAX).collect().await
+    stream::iter(answers)
+        .buffered(CONCURRENT_REQUESTS_MAX)
+        .collect()
+        .await
 }
 
 async fn run(

@@ -21,7 +21,7 @@ use holdfast_wire::status::Reason;
 
 use super::tally::OutcomeCounts;
 use super::{EvaluatedItem, InFlightEntries};
-use crate::evaluator::{EvaluationResult, Evaluator, REPLICAS_VERIFY_EVALUATIONS, PlannedWrite};
+use crate::evaluator::{EvaluationResult, Evaluator, PlannedWrite, REPLICAS_VERIFY_EVALUATIONS};
 use crate::jobs::{Answer, Job, RawMutation};
 use crate::queue::QueueItem;
 use crate::{Writer, evaluation, preparation, usage};

@@ -94,7 +94,9 @@ pub(super) fn fields_table(message: &MessageDescriptor) -> String {
 fn type_cell(field: &FieldDescriptor) -> String {
     let kind = value_kind(field);
     let name = match (short_type_name(&kind), &kind) {
-        (Some(name), _) => external_link(&kind, &name).unwrap_or_else(|| text::heading_link(&name, "types.md")),
+        (Some(name), _) => {
+            external_link(&kind, &name).unwrap_or_else(|| text::heading_link(&name, "types.md"))
+        }
         (None, Kind::Message(known)) => known.name().to_owned(),
         (None, scalar) => format!("{scalar:?}"),
     };

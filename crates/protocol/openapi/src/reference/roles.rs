@@ -25,7 +25,8 @@ pub(super) fn roles_page() -> String {
         let service = service.trim_start_matches("holdfast.v1.");
         let admitted = Role::ALL.map(|role| method.callers.include(role));
         let row = rows.entry((method.port, service, Reverse(admitted)));
-        row.or_default().push(text::heading_link(verb, &text::page_file_name(service)));
+        row.or_default()
+            .push(text::heading_link(verb, &text::page_file_name(service)));
     }
     let roles = Role::ALL.map(|role| format!(" `{}` |", role.name())).concat();
     let mut table = format!(

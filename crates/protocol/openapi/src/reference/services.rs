@@ -55,7 +55,10 @@ fn port_name(service: &ServiceDescriptor) -> &'static str {
 /// The page of a service.
 pub(super) fn service_page(service: &ServiceDescriptor) -> Result<String, String> {
     let about = comment_paragraphs(&service.parent_file(), service.path());
-    let links: Vec<String> = service.methods().map(|one| text::heading_link(one.name(), "")).collect();
+    let links: Vec<String> = service
+        .methods()
+        .map(|one| text::heading_link(one.name(), ""))
+        .collect();
     let mut page = format!(
         "# {}\n\n{about}\n\nMethods on the {} port: {}. [All methods](methods.md).\n",
         service.name(),

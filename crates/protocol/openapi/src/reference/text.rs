@@ -61,6 +61,9 @@ mod tests {
     #[test]
     fn names_become_files_and_anchors() {
         assert_eq!(page_file_name("PrivacyAdminService"), "privacy-admin-service.md");
-        assert_eq!(heading_link("Outer.Inner", "a.md"), "[Outer.Inner](a.md#outerinner)");
+        assert_eq!(
+            heading_link("Outer.Inner", "a.md"),
+            "[Outer.Inner](a.md#outerinner)"
+        );
     }
 }

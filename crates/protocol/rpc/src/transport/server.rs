@@ -263,7 +263,9 @@ impl RunningServer {
         let _ = match response {
             Err(status) => {
                 say(MessageKind::Refuses(status.code()));
-                answers.send(ResponseFrame::Head(Err(transmitted_status(&status)))).await
+                answers
+                    .send(ResponseFrame::Head(Err(transmitted_status(&status))))
+                    .await
             }
             Ok(response) => {
                 let (metadata, mut messages) = transmitted_response(response);

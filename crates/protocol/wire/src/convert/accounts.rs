@@ -5,7 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use holdfast_accounts::{
-    ExportedForm, IdentifierRef, NewAccount, NewAttribute, NewIdentifier, NewVerification,
+    ExportedCanonicalForm, IdentifierRef, NewAccount, NewAttribute, NewIdentifier, NewVerification,
 };
 use holdfast_types::{
     Account, AccountId, AccountState, Attribute, AttributeValue, CanonicalIdentifier, Deletion, Identifier,
@@ -291,7 +291,11 @@ pub(super) fn read_new_account(check: &mut Check, path: &str, message: v1::Accou
             format_args!("{path}.restrictions"),
             &message.restrictions,
         ),
-        restrictions: read_restriction_codes(check, format_args!("{path}.restrictions"), message.restrictions),
+        restrictions: read_restriction_codes(
+            check,
+            format_args!("{path}.restrictions"),
+            message.restrictions,
+        ),
         credentials: Vec::new(),
         secrets: None,
     }
@@ -332,7 +336,7 @@ pub(super) fn read_new_identifier(
         primary: message.primary,
         login_enabled: message.login_enabled,
         verification: verification?,
-        canonical: (!message.canonical_value.is_empty()).then_some(ExportedForm {
+        canonical: (!message.canonical_value.is_empty()).then_some(ExportedCanonicalForm {
             text: message.canonical_value,
             normalizer: message.normalizer_version,
         }),

@@ -41,7 +41,7 @@ pub struct WantedIdentifier {
 }
 
 /// Parses and validates a BatchLookupAccounts request.
-pub fn look_up_accounts(message: v1::BatchLookupAccountsRequest) -> Result<BatchLookup, Rejection> {
+pub fn parse_batch_lookup(message: v1::BatchLookupAccountsRequest) -> Result<BatchLookup, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     let freshness = read_freshness(&mut check, message.consistency);

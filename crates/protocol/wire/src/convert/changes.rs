@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_accounts::{ChangeEvent, ChangeKind, is_collection_name, search_field};
 use holdfast_types::{
-    Account, AccountId, AccountState, ConsistencyToken, Millis, OlderChange, RealmId, Rejection,
+    Account, AccountId, AccountState, ConsistencyToken, Millis, PreviousChangeLocation, RealmId, Rejection,
 };
 
 use super::accounts::{self, account_name};
@@ -117,7 +117,7 @@ impl Filter {
     /// Whether the stream delivers this change, given the account's current `state`. A change that
     /// may have altered the state always passes the state filter. Otherwise a client would not
     /// learn that an account no longer matches.
-    pub fn has_change(&self, change: &ChangeEvent, state: AccountState) -> bool {
+    pub fn matches_change(&self, change: &ChangeEvent, state: AccountState) -> bool {
         let alters_state = match change.kind {
             ChangeKind::ItemsChanged if !self.items => return false,
             ChangeKind::ItemsChanged => false,
@@ -286,7 +286,7 @@ pub struct ListAccountChanges {
     /// The maximum number of changes in the response.
     pub page_size: usize,
     /// Where the page begins. `None`: with the newest change.
-    pub place: Option<OlderChange>,
+    pub place: Option<PreviousChangeLocation>,
     /// How fresh the response must be.
     pub freshness: Freshness,
 }
@@ -306,7 +306,7 @@ pub fn list_account_changes(message: v1::ListAccountChangesRequest) -> Result<Li
     };
     let mut place = None;
     if !message.page_token.is_empty() {
-        match cursor::decode_page(&name, &message.page_token) {
+        match cursor::decode_history_page_token(&name, &message.page_token) {
             Ok(found) => place = Some(found),
             Err(problem) => check.wrong("page_token", problem),
         }

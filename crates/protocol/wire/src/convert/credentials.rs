@@ -318,7 +318,11 @@ pub(super) fn read_credential_id(check: &mut Check, field: &str, id: &str) -> Op
         .ok()
 }
 
-fn read_credential_value(check: &mut Check, path: &str, value: v1::credential::Value) -> Option<CredentialValue> {
+fn read_credential_value(
+    check: &mut Check,
+    path: &str,
+    value: v1::credential::Value,
+) -> Option<CredentialValue> {
     use v1::credential::Value;
     Some(match value {
         Value::PasswordHash(password) => CredentialValue::PasswordHash(Secret(password.hash)),

@@ -22,7 +22,7 @@
 
 use bytes::Bytes;
 use holdfast_types::{
-    AccountId, Millis, OlderChange, RealmNumber, ShardId, SnapshotDelivery, Stamp, StreamPosition,
+    AccountId, Millis, PreviousChangeLocation, RealmNumber, ShardId, SnapshotDelivery, Stamp, StreamPosition,
 };
 
 use super::changes::Filter;
@@ -119,14 +119,14 @@ fn decode_cursor(rest: &mut &[u8]) -> Option<Cursor> {
 }
 
 /// Encodes the page token that continues at `place` in the change history of the account `name`.
-pub fn encode_page(name: &str, place: OlderChange) -> String {
+pub fn encode_history_page_token(name: &str, place: PreviousChangeLocation) -> String {
     let mut bytes = Vec::new();
     match place {
-        OlderChange::At(stamp) => {
+        PreviousChangeLocation::At(stamp) => {
             bytes.push(0);
             bytes.extend_from_slice(&stamp.0.to_be_bytes());
         }
-        OlderChange::Before { index, sequence } => {
+        PreviousChangeLocation::Before { index, sequence } => {
             bytes.push(1);
             bytes.extend_from_slice(&index.to_be_bytes());
             bytes.extend_from_slice(&sequence.to_be_bytes());
@@ -137,16 +137,16 @@ pub fn encode_page(name: &str, place: OlderChange) -> String {
 
 /// Decodes a page token into a position in the change history of the account `name`. The error says
 /// what is wrong with the token.
-pub fn decode_page(name: &str, token: &str) -> Result<OlderChange, &'static str> {
+pub fn decode_history_page_token(name: &str, token: &str) -> Result<PreviousChangeLocation, &'static str> {
     const WRONG_SCOPE_ERROR: &str = "belongs to the changes of another account";
     let position = opaque::from_page_token(account_name_digest(name), token, WRONG_SCOPE_ERROR)?;
     decode_position(&position).ok_or(opaque::INVALID_TOKEN)
 }
 
-fn decode_position(mut rest: &[u8]) -> Option<OlderChange> {
+fn decode_position(mut rest: &[u8]) -> Option<PreviousChangeLocation> {
     let place = match take_bytes::<1>(&mut rest)? {
-        [0] => OlderChange::At(Stamp(u64::from_be_bytes(take_bytes(&mut rest)?))),
-        [1] => OlderChange::Before {
+        [0] => PreviousChangeLocation::At(Stamp(u64::from_be_bytes(take_bytes(&mut rest)?))),
+        [1] => PreviousChangeLocation::Before {
             index: u64::from_be_bytes(take_bytes(&mut rest)?),
             sequence: u32::from_be_bytes(take_bytes(&mut rest)?),
         },
@@ -224,23 +224,29 @@ mod tests {
     #[test]
     fn page_tokens_come_back_and_belong_to_one_account() {
         let places = [
-            OlderChange::At(Stamp(77)),
-            OlderChange::Before {
+            PreviousChangeLocation::At(Stamp(77)),
+            PreviousChangeLocation::Before {
                 index: 8,
                 sequence: 1,
             },
         ];
         for place in places {
-            let token = encode_page("realms/default/accounts/a", place);
-            assert_eq!(decode_page("realms/default/accounts/a", &token), Ok(place));
+            let token = encode_history_page_token("realms/default/accounts/a", place);
+            assert_eq!(
+                decode_history_page_token("realms/default/accounts/a", &token),
+                Ok(place)
+            );
             assert!(
-                decode_page("realms/default/accounts/b", &token)
+                decode_history_page_token("realms/default/accounts/b", &token)
                     .unwrap_err()
                     .contains("another account")
             );
         }
         for bad in ["", "x", "AAAA", "ü"] {
-            assert!(decode_page("realms/default/accounts/a", bad).is_err(), "{bad:?}");
+            assert!(
+                decode_history_page_token("realms/default/accounts/a", bad).is_err(),
+                "{bad:?}"
+            );
         }
     }
 }

@@ -28,6 +28,7 @@ pub(super) fn encrypt(realm: &Realm, position: &[u8]) -> Vec<u8> {
 pub(super) fn decrypt(realm: &Realm, hidden: &[u8]) -> Option<Vec<u8>> {
     let (nonce, rest) = hidden.split_first_chunk()?;
     let mut rest = rest.to_vec();
-    let position = realm_cipher(realm).open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut rest);
+    let position =
+        realm_cipher(realm).open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut rest);
     position.ok().map(|position| position.to_vec())
 }

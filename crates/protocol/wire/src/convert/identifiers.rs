@@ -2,7 +2,8 @@
 
 use holdfast_accounts::limits::VERIFICATION_CODE_MS;
 use holdfast_accounts::{
-    Availability, IdentifierOperation, IdentifierRef, NewVerificationCode, Operation, Redemption, recorded_id,
+    Availability, IdentifierOperation, IdentifierRef, NewVerificationCode, Operation, Redemption,
+    recorded_request_id,
 };
 use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, Secret};
 
@@ -96,7 +97,8 @@ pub fn create_verification_code(
     let identifier = read_identifier(&mut check, message.identifier);
     let purpose = read_purpose(&mut check, message.purpose);
     let replaced = message.replaced_identifier;
-    let replaced = replaced.and_then(|replaced| read_identifier_ref(&mut check, "replaced_identifier", replaced));
+    let replaced =
+        replaced.and_then(|replaced| read_identifier_ref(&mut check, "replaced_identifier", replaced));
     let lifetime_ms = match message.ttl {
         None => Some(DEFAULT_CODE_TTL_MS),
         ttl => {
@@ -120,7 +122,7 @@ pub fn create_verification_code(
     build_request(
         check,
         name,
-        request_id.map(recorded_id),
+        request_id.map(recorded_request_id),
         actor,
         operation.map(Operation::Identifier),
     )

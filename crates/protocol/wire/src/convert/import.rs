@@ -6,8 +6,8 @@
 //! *birth*, which the node chooses, because an import may take longer than the request window.
 
 use holdfast_accounts::{
-    ImportEdit, ImportMode, ImportedCredential, MirrorRequest, NewAccount, NewSecrets, Operation, SourceRow,
-    credential_violations,
+    ImportEdit, ImportMode, ImportedCredential, ImportedSecrets, MirrorRequest, NewAccount, Operation,
+    SourceRow, credential_violations,
 };
 use holdfast_types::{Actor, CredentialId, FieldViolation, Millis, RealmId, Rejection, RequestId};
 
@@ -263,7 +263,7 @@ fn read_source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Op
 }
 
 /// The credentials and secrets that an import item has besides the account's record.
-type ItemSecrets = (Vec<ImportedCredential>, Option<Box<NewSecrets>>);
+type ItemSecrets = (Vec<ImportedCredential>, Option<Box<ImportedSecrets>>);
 
 fn read_secrets(
     check: &mut Check,
@@ -315,7 +315,7 @@ fn read_imported_credentials(
 /// Splits credentials into the valid ones and the violations of the others. The service rejects a
 /// whole item if one credential is invalid, so an importer can use this function to import the
 /// account without that credential.
-pub fn valid_credentials(messages: Vec<v1::Credential>) -> (Vec<v1::Credential>, Vec<FieldViolation>) {
+pub fn partition_credentials(messages: Vec<v1::Credential>) -> (Vec<v1::Credential>, Vec<FieldViolation>) {
     let (mut valid, mut read, mut violations) = (Vec::new(), Vec::new(), Vec::new());
     for (at, message) in messages.into_iter().enumerate() {
         let path = format!("credentials[{at}]");

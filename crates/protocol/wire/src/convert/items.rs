@@ -5,7 +5,8 @@ use bytes::Bytes;
 use holdfast_accounts::limits::ITEM_KEY_BYTES_MAX;
 use holdfast_accounts::{ItemKey, is_collection_name};
 use holdfast_types::{
-    AccountId, Collection, FieldViolation, HELD_ITEMS, Item, ItemPlace, ItemValue, Realm, RealmId, Rejection,
+    AccountId, Collection, FieldViolation, HELD_ITEMS_COLLECTION, Item, ItemPlace, ItemValue, Realm, RealmId,
+    Rejection,
 };
 
 use super::batch::check_batch_size;
@@ -326,40 +327,41 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
         let position = opaque::from_page_token(digest, token, WRONG_LIST_ERROR);
         position.map_err(|why| check.wrong("page_token", why)).ok()
     });
-    let list = check
-        .split_collection_name("parent", &message.parent)
-        .and_then(|[realm, account, collection]| {
-            if ![WILDCARD, HELD_ITEMS].contains(&collection) {
-                check.check_collection_name("parent", collection);
-            }
-            // A key filter across all collections is refused, because its errors would reveal key
-            // prefixes of collections that the caller may not read.
-            for (field, key) in [
-                ("prefix", &prefix),
-                ("start_key", &start_key),
-                ("end_key", &end_key),
-            ] {
-                if collection == WILDCARD && !key.is_empty() {
-                    check.wrong(field, "needs a `parent` that names one collection");
+    let list =
+        check
+            .split_collection_name("parent", &message.parent)
+            .and_then(|[realm, account, collection]| {
+                if ![WILDCARD, HELD_ITEMS_COLLECTION].contains(&collection) {
+                    check.check_collection_name("parent", collection);
                 }
-            }
-            Some(ListItems {
-                realm: check.realm_id("parent", realm)?,
-                account: match account {
-                    WILDCARD => None,
-                    id => Some(check.account_id("parent", id)?),
-                },
-                collection: (collection != WILDCARD).then(|| collection.to_owned()),
-                prefix,
-                start_key,
-                end_key,
-                descending: message.descending,
-                include_realm_items: message.include_realm_items,
-                page_size,
-                hidden_position: after,
-                freshness,
-                digest,
-            })
-        });
+                // A key filter across all collections is refused, because its errors would reveal key
+                // prefixes of collections that the caller may not read.
+                for (field, key) in [
+                    ("prefix", &prefix),
+                    ("start_key", &start_key),
+                    ("end_key", &end_key),
+                ] {
+                    if collection == WILDCARD && !key.is_empty() {
+                        check.wrong(field, "needs a `parent` that names one collection");
+                    }
+                }
+                Some(ListItems {
+                    realm: check.realm_id("parent", realm)?,
+                    account: match account {
+                        WILDCARD => None,
+                        id => Some(check.account_id("parent", id)?),
+                    },
+                    collection: (collection != WILDCARD).then(|| collection.to_owned()),
+                    prefix,
+                    start_key,
+                    end_key,
+                    descending: message.descending,
+                    include_realm_items: message.include_realm_items,
+                    page_size,
+                    hidden_position: after,
+                    freshness,
+                    digest,
+                })
+            });
     check.finish(list)
 }

@@ -290,7 +290,10 @@ pub(super) fn read_retention(check: &mut Check, field: &str, message: &v1::Reten
     });
     let attributes = format!("{field}.attributes");
     if message.attributes.len() > RETENTION_ATTRIBUTES_MAX {
-        check.wrong(&attributes, format!("must have at most {RETENTION_ATTRIBUTES_MAX} entries"));
+        check.wrong(
+            &attributes,
+            format!("must have at most {RETENTION_ATTRIBUTES_MAX} entries"),
+        );
     }
     let read = |(name, time): (&String, &prost_types::Duration)| {
         let field = entry(&attributes, name);

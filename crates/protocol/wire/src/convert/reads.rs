@@ -175,7 +175,8 @@ pub fn lookup_account(message: v1::LookupAccountRequest) -> Result<LookupAccount
     let login_only = identifier
         .as_ref()
         .is_some_and(|identifier| identifier.login_only);
-    let identifier = identifier.and_then(|identifier| read_lookup_identifier(&mut check, "identifier", identifier));
+    let identifier =
+        identifier.and_then(|identifier| read_lookup_identifier(&mut check, "identifier", identifier));
     let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     let lookup = realm.zip(identifier).map(|(realm, identifier)| LookupAccount {

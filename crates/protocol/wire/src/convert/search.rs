@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_accounts::{Search, SearchPredicate, search_field, searched_text};
+use holdfast_accounts::{Search, SearchPredicate, normalize_search_text, search_field};
 use holdfast_types::{AccountState, RealmId, Rejection, SearchField};
 
 use super::accounts::read_states;
@@ -78,14 +78,18 @@ pub fn search_accounts(message: v1::SearchAccountsRequest) -> Result<SearchAccou
 fn read_query(check: &mut Check, field: &SearchField, query: Option<Query>) -> Option<SearchPredicate> {
     match query {
         None => Some(SearchPredicate::All),
-        Some(Query::Prefix(typed)) => read_search_text(check, field, "prefix", &typed).map(SearchPredicate::Prefix),
-        Some(Query::Value(typed)) => read_search_text(check, field, "value", &typed).map(SearchPredicate::Text),
+        Some(Query::Prefix(typed)) => {
+            read_search_text(check, field, "prefix", &typed).map(SearchPredicate::Prefix)
+        }
+        Some(Query::Value(typed)) => {
+            read_search_text(check, field, "value", &typed).map(SearchPredicate::Text)
+        }
         Some(Query::Time(range)) => read_time_range(check, field, range),
     }
 }
 
 fn read_search_text(check: &mut Check, field: &SearchField, name: &str, typed: &str) -> Option<String> {
-    let text = searched_text(field, typed)
+    let text = normalize_search_text(field, typed)
         .map_err(|why| check.wrong(name, why))
         .ok()?;
     if text.is_empty() {

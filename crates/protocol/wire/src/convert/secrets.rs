@@ -1,6 +1,6 @@
 //! Converts `AccountSecrets`, in both directions.
 
-use holdfast_accounts::{CredentialTimes, ImportedCredential, NewSecrets};
+use holdfast_accounts::{CredentialTimes, ImportedCredential, ImportedSecrets};
 use holdfast_types::{
     Consents, Credential, CredentialValue, Decision, LoginActivity, LoginAttempt, Origin, PurposeKey, Secret,
 };
@@ -57,7 +57,7 @@ pub(super) fn read_imported_secrets(
     check: &mut Check,
     message: v1::AccountSecrets,
     imported: &mut [ImportedCredential],
-) -> NewSecrets {
+) -> ImportedSecrets {
     let pairs = message.credentials.iter().zip(imported).enumerate();
     let credential_times = pairs
         .map(|(at, (message, one))| read_metadata(check, &format!("secrets.credentials[{at}]"), message, one))
@@ -106,7 +106,7 @@ pub(super) fn read_imported_secrets(
                 key: Secret(key),
             })
         });
-    NewSecrets {
+    ImportedSecrets {
         credential_times,
         activity,
         consents: Consents {
@@ -125,7 +125,8 @@ fn read_metadata(
     one: &mut ImportedCredential,
 ) -> CredentialTimes {
     if !message.credential_id.is_empty() {
-        let id = credentials::read_credential_id(check, &format!("{path}.credential_id"), &message.credential_id);
+        let id =
+            credentials::read_credential_id(check, &format!("{path}.credential_id"), &message.credential_id);
         one.id = id.unwrap_or(one.id);
     }
     let mut moment = |field: &str, time: Option<Timestamp>| {

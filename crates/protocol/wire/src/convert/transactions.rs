@@ -241,7 +241,12 @@ fn single_step_transaction(
     check.finish(mutation)
 }
 
-fn build_update_action(check: &mut Check, path: StepPath, value: Option<ItemValue>, expiry: Expiry) -> ItemAction {
+fn build_update_action(
+    check: &mut Check,
+    path: StepPath,
+    value: Option<ItemValue>,
+    expiry: Expiry,
+) -> ItemAction {
     if value.is_none() && expiry == Expiry::Default {
         check.wrong(path.field("ttl"), "is required, or `expire_time`, or a new value");
     }

@@ -70,7 +70,7 @@ fn the_reference_lists_the_reasons_that_settle_a_request_id() {
 #[test]
 fn an_earlier_call_is_not_denied() {
     for reason in all_reasons() {
-        let problem = Problem::new(reason, "why").of_request_id();
+        let problem = Problem::new(reason, "why").covering_earlier_attempts();
         let status = problem.to_status();
         let view = ErrorView::of(&status).unwrap();
         let outcome = if reason_is_final_for_request_id(reason) {
@@ -80,9 +80,9 @@ fn an_earlier_call_is_not_denied() {
         };
         assert_eq!(view.outcome, outcome, "{reason:?}");
         assert!(!view.this_call_may_have_applied(), "{reason:?}");
-        assert_eq!(Problem::of_status(&status), Some(problem));
+        assert_eq!(Problem::from_grpc_status(&status), Some(problem));
     }
-    let unknown = Problem::outcome_unknown().of_request_id().to_status();
+    let unknown = Problem::outcome_unknown().covering_earlier_attempts().to_status();
     assert!(ErrorView::of(&unknown).unwrap().this_call_may_have_applied());
     let expired = Problem::rejected(&Rejection::RequestIdExpired { oldest: Millis(12) });
     assert_eq!(expired.outcome, OutcomeView::Unknown);

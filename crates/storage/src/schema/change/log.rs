@@ -5,7 +5,7 @@ use std::ops::{Bound, Range};
 
 use holdfast_accounts::ChangeKind;
 use holdfast_machine::{State, envelope, layout};
-use holdfast_types::{AccountId, Family, Millis, OlderChange, RealmNumber, ShardId, Stamp};
+use holdfast_types::{AccountId, Family, Millis, PreviousChangeLocation, RealmNumber, ShardId, Stamp};
 
 use super::{ChangeRow, FAMILY, changes_from, read_row};
 use crate::engine::{Direction, EngineError, Row, View};
@@ -41,9 +41,9 @@ pub struct Place {
 pub enum Found {
     /// The change was found. The second field is the position of the change before it, or `None` if
     /// this is the account's first change.
-    Change(Box<ChangeRow>, Option<OlderChange>),
+    Change(Box<ChangeRow>, Option<PreviousChangeLocation>),
     /// The search has reached its row limit. It can continue from this position.
-    NotYet(OlderChange),
+    NotYet(PreviousChangeLocation),
     /// The change is no longer retained.
     Expired,
 }
@@ -72,7 +72,7 @@ impl<'v> ChangeLog<'v> {
             return Ok(Millis(0));
         }
         let oldest = match bootstrap::stamp(self.view)? {
-            Some(loaded) if floor == bootstrap::LOADED_INDEX + 1 => loaded,
+            Some(loaded) if floor == bootstrap::BULK_LOAD_LOG_INDEX + 1 => loaded,
             _ => self
                 .first_from(floor)?
                 .map_or(self.state.stamp, |place| place.stamp),
@@ -104,13 +104,15 @@ impl<'v> ChangeLog<'v> {
     }
 
     /// The last change before a log index.
-    pub fn last_before(&self, index: u64) -> Result<Option<Place>, EngineError> {
-        let last = self.scan_rows(self.kept().start..index, Direction::Backward).next();
+    pub fn last_change_before_index(&self, index: u64) -> Result<Option<Place>, EngineError> {
+        let last = self
+            .scan_rows(self.kept().start..index, Direction::Backward)
+            .next();
         last.map(position_of_row).transpose()
     }
 
     /// The first change with this stamp or a later one.
-    pub fn first_at(&self, stamp: Stamp) -> Result<Option<Place>, EngineError> {
+    pub fn first_change_since_stamp(&self, stamp: Stamp) -> Result<Option<Place>, EngineError> {
         let Range { mut start, mut end } = self.kept();
         let mut found = None;
         // Binary search over the first change of each log entry. Invariant: entries before `start`
@@ -129,7 +131,7 @@ impl<'v> ChangeLog<'v> {
         }
         // The search compared only the first change of each entry. A later change of the previous
         // entry may also be at or after `stamp`.
-        match self.last_before(start)? {
+        match self.last_change_before_index(start)? {
             Some(last) if last.stamp >= stamp => {
                 let mut places = self
                     .scan_rows(last.index..start, Direction::Forward)
@@ -188,7 +190,7 @@ impl<'v> ChangeLog<'v> {
         realm: RealmNumber,
         account: &AccountId,
         of_items: bool,
-        place: OlderChange,
+        place: PreviousChangeLocation,
         rows_max: usize,
     ) -> Result<Found, EngineError> {
         let matches = |row: &ChangeRow| {
@@ -198,8 +200,11 @@ impl<'v> ChangeLog<'v> {
                 && (event.kind == ChangeKind::ItemsChanged) == of_items
         };
         match place {
-            OlderChange::At(stamp) => {
-                let Some(place) = self.first_at(stamp)?.filter(|place| place.stamp == stamp) else {
+            PreviousChangeLocation::At(stamp) => {
+                let Some(place) = self
+                    .first_change_since_stamp(stamp)?
+                    .filter(|place| place.stamp == stamp)
+                else {
                     return Ok(Found::Expired);
                 };
                 for row in self.changes_from(place.index, place.sequence) {
@@ -214,7 +219,7 @@ impl<'v> ChangeLog<'v> {
                 }
                 Ok(Found::Expired)
             }
-            OlderChange::Before { index, sequence } => {
+            PreviousChangeLocation::Before { index, sequence } => {
                 let shard = self.state.shard;
                 let from = layout::change_key(shard, self.kept().start, 0);
                 let to = layout::change_key(shard, index, sequence);
@@ -268,15 +273,15 @@ fn decode_position((key, value): &Row) -> Result<Place, Damaged> {
 fn to_search_result(row: ChangeRow) -> Found {
     let event = &row.event.value;
     let older = match event.previous {
-        Some(stamp) => Some(OlderChange::At(stamp)),
+        Some(stamp) => Some(PreviousChangeLocation::At(stamp)),
         None if event.revision <= 1 || event.kind == ChangeKind::ItemsChanged => None,
         None => Some(previous_change(&row)),
     };
     Found::Change(Box::new(row), older)
 }
 
-fn previous_change(row: &ChangeRow) -> OlderChange {
-    OlderChange::Before {
+fn previous_change(row: &ChangeRow) -> PreviousChangeLocation {
+    PreviousChangeLocation::Before {
         index: row.index,
         sequence: row.sequence,
     }
@@ -355,10 +360,10 @@ mod tests {
             let view = engine.view();
             let log = ChangeLog::open(&*view, SHARD, 200).unwrap();
             let expected = indexes.iter().copied().find(|index| index * 10 >= stamp);
-            let found = log.first_at(Stamp(stamp)).unwrap();
+            let found = log.first_change_since_stamp(Stamp(stamp)).unwrap();
             prop_assert_eq!(found.map(|place| place.index), expected);
             let before = indexes.iter().copied().rfind(|index| *index < stamp / 10);
-            let found = log.last_before(stamp / 10).unwrap();
+            let found = log.last_change_before_index(stamp / 10).unwrap();
             prop_assert_eq!(found.map(|place| place.index), before);
         }
     }
@@ -371,7 +376,7 @@ mod tests {
     /// ones are no longer kept.
     fn history_from(log: &ChangeLog<'_>, account: &str, newest: Stamp) -> (Vec<u64>, bool) {
         let mut revisions = Vec::new();
-        let mut next = Some(OlderChange::At(newest));
+        let mut next = Some(PreviousChangeLocation::At(newest));
         while let Some(place) = next {
             match log.older(REALM, &id(account), false, place, 2).unwrap() {
                 Found::Change(row, older) => {
@@ -428,7 +433,7 @@ mod tests {
                 .iter()
                 .map(|change| change.0)
                 .find(|found| *found >= stamp);
-            let found = log.first_at(Stamp(stamp)).unwrap();
+            let found = log.first_change_since_stamp(Stamp(stamp)).unwrap();
             let place = found.map(|place| place.index * 10 + u64::from(place.sequence));
             assert_eq!(place, expected, "{stamp}");
         }

@@ -189,7 +189,11 @@ impl Sessions {
     }
 
     /// The request that extends a session with UpdateItem, where SlideSession is not available.
-    pub(super) fn update_session_request(self, parent: &str, session: Extension<'_>) -> v1::UpdateItemRequest {
+    pub(super) fn update_session_request(
+        self,
+        parent: &str,
+        session: Extension<'_>,
+    ) -> v1::UpdateItemRequest {
         v1::UpdateItemRequest {
             name: self.session_name(parent, "-", session.key),
             ttl: session.lifetime.try_into().ok(),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use holdfast_node::Config;
-use holdfast_types::{NodeId, REBUILD_STEP};
+use holdfast_types::{NodeId, REBUILD_ID_INCREMENT};
 use madsim::task::NodeId as MachineId;
 use tonic::network;
 
@@ -17,7 +17,7 @@ pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
 /// The ID of the machine that a member runs on. It stays the same when the node rejoins under a new
 /// node ID.
 pub(crate) fn machine_id_of_member(id: NodeId) -> NodeId {
-    id % REBUILD_STEP
+    id % REBUILD_ID_INCREMENT
 }
 
 /// The zone of a node that is not a read replica.

@@ -66,12 +66,16 @@ const KINDS: &[FaultKind] = &[
         3,
     ),
     fault_kind(
-        |c, n| Fault::LoseAnswers { target: draw_target(c, n) },
+        |c, n| Fault::LoseAnswers {
+            target: draw_target(c, n),
+        },
         (1_000, 6_000),
         4,
     ),
     fault_kind(
-        |c, n| Fault::LoseRequests { target: draw_target(c, n) },
+        |c, n| Fault::LoseRequests {
+            target: draw_target(c, n),
+        },
         (1_000, 6_000),
         3,
     ),
@@ -85,10 +89,28 @@ const KINDS: &[FaultKind] = &[
         (2_000, 10_000),
         3,
     ),
-    fault_kind(|c, n| Fault::Kill { target: draw_target(c, n) }, (100, 6_000), 6),
-    fault_kind(|c, n| Fault::CutPower { target: draw_target(c, n) }, (100, 6_000), 6),
+    fault_kind(
+        |c, n| Fault::Kill {
+            target: draw_target(c, n),
+        },
+        (100, 6_000),
+        6,
+    ),
+    fault_kind(
+        |c, n| Fault::CutPower {
+            target: draw_target(c, n),
+        },
+        (100, 6_000),
+        6,
+    ),
     fault_kind(draw_crash_point_power_cut, (6_000, 15_000), 6),
-    fault_kind(|c, n| Fault::Stop { target: draw_target(c, n) }, (500, 8_000), 4),
+    fault_kind(
+        |c, n| Fault::Stop {
+            target: draw_target(c, n),
+        },
+        (500, 8_000),
+        4,
+    ),
     fault_kind(
         |c, n| Fault::RestartStorm {
             target: draw_target(c, n),
@@ -97,10 +119,18 @@ const KINDS: &[FaultKind] = &[
         (2_000, 8_000),
         2,
     ),
-    fault_kind(|c, n| Fault::Pause { target: draw_target(c, n) }, (300, 6_000), 5),
+    fault_kind(
+        |c, n| Fault::Pause {
+            target: draw_target(c, n),
+        },
+        (300, 6_000),
+        5,
+    ),
     fault_kind(|_, _| Fault::Blackout, (10, 2_000), 3),
     fault_kind(
-        |c, n| Fault::LongAbsence { target: draw_target(c, n) },
+        |c, n| Fault::LongAbsence {
+            target: draw_target(c, n),
+        },
         (15_000, 30_000),
         1,
     ),
@@ -113,19 +143,41 @@ const KINDS: &[FaultKind] = &[
         4,
     ),
     fault_kind(
-        |c, n| Fault::StalledSyncs { target: draw_target(c, n) },
+        |c, n| Fault::StalledSyncs {
+            target: draw_target(c, n),
+        },
         (500, 30_000),
         3,
     ),
     fault_kind(
-        |c, n| Fault::StoppedWrites { target: draw_target(c, n) },
+        |c, n| Fault::StoppedWrites {
+            target: draw_target(c, n),
+        },
         (500, 10_000),
         3,
     ),
-    fault_kind(|c, n| Fault::FailedSync { target: draw_target(c, n) }, (500, 3_000), 3),
-    fault_kind(|c, n| Fault::ReadErrors { target: draw_target(c, n) }, (20, 2_000), 2),
+    fault_kind(
+        |c, n| Fault::FailedSync {
+            target: draw_target(c, n),
+        },
+        (500, 3_000),
+        3,
+    ),
+    fault_kind(
+        |c, n| Fault::ReadErrors {
+            target: draw_target(c, n),
+        },
+        (20, 2_000),
+        2,
+    ),
     fault_kind(draw_bit_flip, (8_000, 18_000), 2),
-    fault_kind(|c, n| Fault::BitRot { target: draw_target(c, n) }, (8_000, 18_000), 1),
+    fault_kind(
+        |c, n| Fault::BitRot {
+            target: draw_target(c, n),
+        },
+        (8_000, 18_000),
+        1,
+    ),
     fault_kind(draw_crash_point_disk_failure, (6_000, 15_000), 4),
     fault_kind(
         |c, n| Fault::Wipe {
@@ -135,36 +187,64 @@ const KINDS: &[FaultKind] = &[
         (8_000, 18_000),
         1,
     ),
-    fault_kind(|c, n| Fault::Full { target: draw_target(c, n) }, (2_000, 10_000), 3),
+    fault_kind(
+        |c, n| Fault::Full {
+            target: draw_target(c, n),
+        },
+        (2_000, 10_000),
+        3,
+    ),
     fault_kind(draw_clock_offset, (1_000, 12_000), 5),
     fault_kind(draw_clock_drift, (4_000, 20_000), 3),
     fault_kind(|_, _| Fault::AddNode, (6_000, 15_000), 2),
     fault_kind(
-        |c, n| Fault::RemoveNode { target: draw_target(c, n) },
+        |c, n| Fault::RemoveNode {
+            target: draw_target(c, n),
+        },
         (3_000, 8_000),
         2,
     ),
     fault_kind(
-        |c, n| Fault::ReplaceNode { target: draw_target(c, n) },
+        |c, n| Fault::ReplaceNode {
+            target: draw_target(c, n),
+        },
         (6_000, 15_000),
         2,
     ),
-    fault_kind(|c, n| Fault::Move { target: draw_target(c, n) }, (3_000, 10_000), 2),
     fault_kind(
-        |c, n| Fault::SpareTakesOver { target: draw_target(c, n) },
+        |c, n| Fault::Move {
+            target: draw_target(c, n),
+        },
+        (3_000, 10_000),
+        2,
+    ),
+    fault_kind(
+        |c, n| Fault::SpareTakesOver {
+            target: draw_target(c, n),
+        },
         (15_000, 25_000),
         1,
     ),
     fault_kind(|_, _| Fault::TransferLeadership, (500, 3_000), 6),
-    fault_kind(|c, n| Fault::Drain { target: draw_target(c, n) }, (2_000, 8_000), 3),
     fault_kind(
-        |c, n| Fault::TriggerSnapshot { target: draw_target(c, n) },
+        |c, n| Fault::Drain {
+            target: draw_target(c, n),
+        },
+        (2_000, 8_000),
+        3,
+    ),
+    fault_kind(
+        |c, n| Fault::TriggerSnapshot {
+            target: draw_target(c, n),
+        },
         (100, 1_000),
         6,
     ),
     fault_kind(|_, _| Fault::Reindex, (300, 6_000), 4),
     fault_kind(
-        |c, n| Fault::Reconfigure { target: draw_target(c, n) },
+        |c, n| Fault::Reconfigure {
+            target: draw_target(c, n),
+        },
         (3_000, 10_000),
         2,
     ),

@@ -67,7 +67,7 @@ impl NetworkSlowdowns {
             factors: Mutex::default(),
         };
         slowdowns.reset();
-        tonic::bandwidth::limit_all(healthy.kbit_per_s);
+        tonic::bandwidth::set_default_bandwidth(healthy.kbit_per_s);
         slowdowns
     }
 
@@ -304,7 +304,11 @@ fn select_links(
 
 /// Cuts all links between a machine and the nodes for a while.
 pub(super) async fn isolate_machine(run: &FaultContext, host: MachineId, duration: Duration) {
-    let others = run.cluster.all_node_ids().into_iter().map(|id| run.cluster.machine_id(id));
+    let others = run
+        .cluster
+        .all_node_ids()
+        .into_iter()
+        .map(|id| run.cluster.machine_id(id));
     let links = others
         .filter(|other| *other != host)
         .flat_map(|other| [(host, other), (other, host)])

@@ -55,7 +55,12 @@ pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
 /// Like [`add_node`], but returns as soon as the node votes.
 pub(crate) async fn add_voter(cluster: &Cluster) -> bool {
     let id = cluster.add_machine_for_joining();
-    Box::pin(add_and_promote_node(cluster, id, Instant::now() + PENDING_CHANGES_TIMEOUT)).await;
+    Box::pin(add_and_promote_node(
+        cluster,
+        id,
+        Instant::now() + PENDING_CHANGES_TIMEOUT,
+    ))
+    .await;
     cluster.voters().contains(&id)
 }
 
@@ -271,7 +276,9 @@ async fn set_drained(run: &FaultContext, id: NodeId, undo: bool) -> bool {
             undo,
             ..v1::DrainRequest::default()
         };
-        let drained = node.drain(request, &CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT)).await;
+        let drained = node
+            .drain(request, &CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT))
+            .await;
         drained.map(|_| ()).map_err(|error| error.to_string())
     })
     .await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_consensus::MemberRole;
-use holdfast_types::{NodeId, REBUILD_STEP};
+use holdfast_types::{NodeId, REBUILD_ID_INCREMENT};
 use tokio::time::{Instant, sleep};
 
 use super::{FaultContext, network, process};
@@ -46,7 +46,10 @@ pub(super) async fn lose_region(run: &FaultContext, region: usize, duration: Dur
 /// The nodes and clients of a remote region reach only each other.
 pub(super) async fn isolate_region(run: &FaultContext, region: usize, duration: Duration) -> bool {
     let cluster = &run.cluster;
-    let nodes = cluster.all_node_ids().into_iter().map(|id| cluster.machine_id(id));
+    let nodes = cluster
+        .all_node_ids()
+        .into_iter()
+        .map(|id| cluster.machine_id(id));
     let places = nodes.chain(cluster.client_machines());
     let (inside, outside): (Vec<_>, Vec<_>) = places.partition(|host| cluster.is_in_region(*host, region));
     let both_ways = |one| {
@@ -96,7 +99,7 @@ pub(super) async fn wipe_disk_and_rejoin(run: &FaultContext, target: Target, tol
     else {
         return false;
     };
-    for old in (0..times).map(|time| id_now + time * REBUILD_STEP) {
+    for old in (0..times).map(|time| id_now + time * REBUILD_ID_INCREMENT) {
         restart_on_empty_disks(run, &[id], told).await;
         if cluster
             .node(id)
@@ -108,7 +111,7 @@ pub(super) async fn wipe_disk_and_rejoin(run: &FaultContext, target: Target, tol
             );
             break;
         }
-        let new = old + REBUILD_STEP;
+        let new = old + REBUILD_ID_INCREMENT;
         let is_back = || {
             cluster.is_membership_stable()
                 && (member_role(cluster, old), member_role(cluster, new)) == (None, Some(role))

@@ -111,7 +111,8 @@ pub(super) async fn pause_snapshot_transfer(run: &FaultContext, duration: Durati
     let receiver = cluster.add_machine_for_joining();
     let pause = async {
         let to = cluster.machine_id(receiver);
-        let sender = crash_points::cut_link_at(run, "snapshot.sending", to, MEMBERSHIP_CHANGE_TIMEOUT).await?;
+        let sender =
+            crash_points::cut_link_at(run, "snapshot.sending", to, MEMBERSHIP_CHANGE_TIMEOUT).await?;
         let before = failures();
         sleep(duration).await;
         cluster.links().uncut(cluster.machine_id(sender), to);

@@ -295,7 +295,10 @@ fn match_revisions_to_requests(track: &mut AccountHistory<'_>, requests: &[Reque
                 "the answers to two requests both say that they created revision {revision} of account {}",
                 requests[*at].account
             );
-            let calls = requests[other].call_ids().chain(requests[*at].call_ids()).collect();
+            let calls = requests[other]
+                .call_ids()
+                .chain(requests[*at].call_ids())
+                .collect();
             track.contradictions.push((message, calls));
         }
     }

@@ -220,7 +220,9 @@ fn check_requests_logged_once(evidence: &Evidence<'_>, end: &EndState, verdict: 
             (RequestOutcome::Done { revision, .. }, [change]) if change.revision != *revision => {
                 "created another revision than its answer says"
             }
-            (_, [change]) if !change_kind_matches_input(request.input, change.kind) => "has an effect of another kind",
+            (_, [change]) if !change_kind_matches_input(request.input, change.kind) => {
+                "has an effect of another kind"
+            }
             _ => continue,
         };
         let message = format!(

@@ -70,7 +70,9 @@ fn find_broken_invariant(event: &ItemEvent) -> Option<&'static str> {
         let sum = || Some(one.value.parse::<i64>().ok()? + other.value.parse::<i64>().ok()?);
         match place.1 {
             Collection::Credit if sum() != Some(0) => Some("transfers have changed the sum"),
-            collection => collection.has_unique_keys().then_some("a unique key has two owners"),
+            collection => collection
+                .has_unique_keys()
+                .then_some("a unique key has two owners"),
         }
     })
 }

@@ -245,7 +245,12 @@ impl Person {
     ///
     /// # Errors
     /// The first difference.
-    pub fn check_and_update(&mut self, read: &[Account; 2], is_merged: bool, now_ms: u64) -> Result<(), Violation> {
+    pub fn check_and_update(
+        &mut self,
+        read: &[Account; 2],
+        is_merged: bool,
+        now_ms: u64,
+    ) -> Result<(), Violation> {
         let is_open = std::mem::take(&mut self.is_merge_open);
         if is_merged != self.is_merged && !is_open && read.iter().any(|one| one.stage != ErasureStage::Gone) {
             let message = format!(

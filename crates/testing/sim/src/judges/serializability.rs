@@ -340,7 +340,8 @@ mod tests {
         assert_eq!(cycle_operations(&history((2, 1), (1, 2))), [3, 4, 5, 6]);
         assert_eq!(cycle_operations(&history((2, 1), (2, 2))), [0; 0]);
         assert_eq!(cycle_operations(&history((2, 1), (1, 1))), [0; 0]);
-        let linearizable = super::super::linearizability::check_linearizability(&history((2, 1), (1, 2)), 10_000);
+        let linearizable =
+            super::super::linearizability::check_linearizability(&history((2, 1), (1, 2)), 10_000);
         assert_eq!(linearizable.violations, []);
     }
 

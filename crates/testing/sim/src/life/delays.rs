@@ -69,7 +69,12 @@ impl LifeContext<'_> {
                 name: item_name(PROBE_ACCOUNT, SESSION_KEY),
                 consistency: None,
             };
-            match Box::pin(self.single_node_client(id).get_item(request, &self.call_options())).await {
+            match Box::pin(
+                self.single_node_client(id)
+                    .get_item(request, &self.call_options()),
+            )
+            .await
+            {
                 Ok(_) => break "serves a session that has expired".to_owned(),
                 Err(error) if error.reason == "ITEM_NOT_FOUND" => return Ok(()),
                 Err(error) if Instant::now() >= give_up => break format!("keeps answering: {error}"),

@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use holdfast_accounts::{View as _, kind};
-use holdfast_backup::{Generations, Keys, LiftRequest, Place};
+use holdfast_backup::{Generations, Keys, LiftFenceRequest, Place};
 use holdfast_client::v1;
 use holdfast_restore::{Purpose, RestoreOptions};
 use holdfast_storage::engine::Engine;
@@ -121,7 +121,7 @@ impl LifeContext<'_> {
     }
 
     async fn lift_fence(&self, options: &RestoreOptions) -> JudgeResult {
-        let lifting = LiftRequest {
+        let lifting = LiftFenceRequest {
             cluster_id: self.cluster.id().to_string(),
             test: Some(options.new.cluster_id.to_string()),
             now: Millis(0),

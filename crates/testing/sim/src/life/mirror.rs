@@ -25,7 +25,9 @@ impl LifeContext<'_> {
             .await?;
         let copy = async {
             let source = self.export_rows().await?;
-            for who in self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active) {
+            for who in
+                self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
+            {
                 let id = &self.person(who).ids[FIRST_ACCOUNT];
                 let row = source.iter().find(|row| row.account_id == *id);
                 violation_unless(row.is_some(), id, "is not in the export")?;

@@ -66,7 +66,8 @@ impl LifeContext<'_> {
         let prefix = format!("c{client}-");
         while !is_over.get() {
             let served = self.matching_people_indexes(|one| {
-                one.ids[FIRST_ACCOUNT].starts_with(&prefix) && one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone
+                one.ids[FIRST_ACCOUNT].starts_with(&prefix)
+                    && one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone
             });
             match served.get(self.random_below(PEOPLE_PER_CLIENT)) {
                 Some(who) => self.send_random_request(*who).await?,
@@ -110,7 +111,8 @@ impl LifeContext<'_> {
 
     async fn send_random_request(&self, who: usize) -> JudgeResult {
         let person = self.person(who);
-        let side = Some(self.random_below(2)).filter(|side| person.erasure_stage(*side) != ErasureStage::Gone);
+        let side =
+            Some(self.random_below(2)).filter(|side| person.erasure_stage(*side) != ErasureStage::Gone);
         let side = person.surviving_account_index(side.unwrap_or(FIRST_ACCOUNT));
         let weights = if person.erasure_stage(side) == ErasureStage::Active {
             ACTIVE_ACCOUNT_WEIGHTS

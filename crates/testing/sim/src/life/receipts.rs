@@ -135,8 +135,9 @@ impl LifeContext<'_> {
                         trace::event("consumer", &format!("name={} {error}", consumer.name()));
                     }
                 }
-                let mut purged =
-                    self.matching_people_indexes(|person| person.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Gone);
+                let mut purged = self.matching_people_indexes(|person| {
+                    person.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Gone
+                });
                 self.dice.borrow_mut().shuffle(&mut purged);
                 for who in purged.into_iter().take(RECEIPTS_PER_ROUND) {
                     let [id, _] = self.person(who).ids;

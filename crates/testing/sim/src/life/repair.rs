@@ -27,7 +27,9 @@ impl LifeContext<'_> {
         let job = format!("job-{}", self.request_id());
         call!(self, stop_caller, StopCallerRequest { caller: job.clone() });
         let repairs = async {
-            for who in self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active) {
+            for who in
+                self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
+            {
                 let id = &self.person(who).ids[FIRST_ACCOUNT];
                 violation_if(
                     self.import_patch(id, &job, "").await?,
@@ -39,7 +41,11 @@ impl LifeContext<'_> {
             }
             Ok(())
         };
-        futures::try_join!(Box::pin(self.inject_fault(fault.clone(), for_ms)), Box::pin(repairs)).map(drop)
+        futures::try_join!(
+            Box::pin(self.inject_fault(fault.clone(), for_ms)),
+            Box::pin(repairs)
+        )
+        .map(drop)
     }
 
     async fn check_etag_conditions(&self, who: usize, id: &str) -> JudgeResult {

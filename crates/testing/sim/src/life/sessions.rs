@@ -26,8 +26,8 @@ impl LifeContext<'_> {
     pub(super) async fn use_sessions(&self, is_over: &Cell<bool>) -> JudgeResult {
         let serve = async || {
             while self.configuration.workload.sessions && !is_over.get() {
-                let people =
-                    self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone);
+                let people = self
+                    .matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone);
                 let id = match people.get(self.random_below(people.len() + 1)) {
                     Some(who) => self.person(*who).ids[self.random_below(2)].clone(),
                     None => PROBE_ACCOUNT.into(),

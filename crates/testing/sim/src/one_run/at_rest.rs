@@ -22,7 +22,10 @@ const ITEM_CLEANUP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Waits until all members have applied the same index. The members of any one set in `behind` may
 /// lag. Then compares their digests.
-pub(crate) async fn wait_for_convergence(cluster: &Cluster, behind: &[BTreeSet<NodeId>]) -> Result<(), String> {
+pub(crate) async fn wait_for_convergence(
+    cluster: &Cluster,
+    behind: &[BTreeSet<NodeId>],
+) -> Result<(), String> {
     let until = Instant::now() + RECOVERY_TIMEOUT;
     let mut last = String::from("there is no leader, or a membership change is in progress");
     while Instant::now() < until {
@@ -129,7 +132,10 @@ pub(super) fn read_end_states(
         let view = node.group().view();
         for (judge, found) in [
             ("search", index_rows::find_index_inconsistencies(&*view)),
-            ("item rows", item_rows::find_item_inconsistencies(&view, state.stamp.millis())),
+            (
+                "item rows",
+                item_rows::find_item_inconsistencies(&view, state.stamp.millis()),
+            ),
         ] {
             match found {
                 Ok(problems) => {

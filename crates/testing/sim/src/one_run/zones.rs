@@ -24,7 +24,10 @@ const WATCH_TIME_MAX: Duration = Duration::from_secs(120);
 /// Checks that leadership moves towards the preferred zones: each voter in a better zone than the
 /// final leader's must have led at some point. On a network without message loss, leadership must
 /// move only to better zones.
-pub(super) async fn check_leader_zone(cluster: Arc<Cluster>, configuration: Configuration) -> Result<(), String> {
+pub(super) async fn check_leader_zone(
+    cluster: Arc<Cluster>,
+    configuration: Configuration,
+) -> Result<(), String> {
     let Some(regions) = &configuration.regions else {
         return Ok(());
     };

@@ -54,7 +54,11 @@ impl Consumer {
     }
 
     /// Acknowledges the consumer's cursor, and reads the receipt of a purged account.
-    pub(super) async fn check_erasure_receipt(&self, people: &PrivacyWorkload, id: &str) -> Result<(), ClientError> {
+    pub(super) async fn check_erasure_receipt(
+        &self,
+        people: &PrivacyWorkload,
+        id: &str,
+    ) -> Result<(), ClientError> {
         let (client, options) = (people.cluster.operators_client(), people.call_options());
         let request = v1::AcknowledgeChangesRequest {
             parent: REALM.into(),

@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 
 use super::consumer::Consumer;
 use super::{
-    DataSubject, EXPIRING_ATTRIBUTE, ErasureProgress, CONSENT_PURPOSE, PrivacyWorkload, REALM, account_marker, account_name,
-    purpose_keys, retry_until, set_retention,
+    CONSENT_PURPOSE, DataSubject, EXPIRING_ATTRIBUTE, ErasureProgress, PrivacyWorkload, REALM,
+    account_marker, account_name, purpose_keys, retry_until, set_retention,
 };
 use crate::history::PERSON_ID_PREFIX;
 use crate::judges::person::{Effect, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};
@@ -195,7 +195,11 @@ impl ErasureScenario<'_> {
         );
         // Put the marker in the item's key, because a disk search cannot find it in the encrypted
         // value.
-        let item = format!("{}/collections/notes/items/{}", account_name(id), account_marker(id));
+        let item = format!(
+            "{}/collections/notes/items/{}",
+            account_name(id),
+            account_marker(id)
+        );
         let one = Some(v1::put_item_request::Value::Json("1".into()));
         change!(
             self,

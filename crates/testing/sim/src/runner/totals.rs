@@ -190,7 +190,11 @@ impl fmt::Display for Totals {
         row("checks", self.checked.to_string())?;
         row(
             "undecided",
-            format!("{} ({:.4} %)", self.undecided, self.undecided_check_fraction() * 100.0),
+            format!(
+                "{} ({:.4} %)",
+                self.undecided,
+                self.undecided_check_fraction() * 100.0
+            ),
         )?;
         row("failed", format!("{} {:?}", self.failed.len(), self.failed))
     }

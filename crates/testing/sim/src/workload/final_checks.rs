@@ -43,7 +43,11 @@ const FIRST_READER_CLIENT_NUMBER: u32 = 1_000;
 ///
 /// # Errors
 /// The last outcome, if that did not happen in time.
-pub async fn probe_until_serving(cluster: &Arc<Cluster>, recorder: &Recorder, timeout: Duration) -> Result<String, String> {
+pub async fn probe_until_serving(
+    cluster: &Arc<Cluster>,
+    recorder: &Recorder,
+    timeout: Duration,
+) -> Result<String, String> {
     let endpoints = endpoints_of(cluster)
         .into_iter()
         .map(|node| node.client)

@@ -1,7 +1,7 @@
 //! Actions on identifiers that involve more than one account or a code: move an identifier, verify
 //! one, and release one from its quarantine.
 
-use holdfast_accounts::recorded_id;
+use holdfast_accounts::recorded_request_id;
 use holdfast_client::v1;
 use holdfast_types::RequestId;
 
@@ -33,7 +33,10 @@ impl Worker {
             return false;
         }
         let id = request_id(&mut self.dice, 0);
-        let done = self.caller.transfer_identifier(id, &from.account, &to, &typed).await;
+        let done = self
+            .caller
+            .transfer_identifier(id, &from.account, &to, &typed)
+            .await;
         // Read the account that lost the identifier, because the response does not contain it.
         self.caller
             .get(&from.account, &Freshness::linearizable(), &Route::Client)
@@ -60,7 +63,8 @@ impl Worker {
         };
         let is_verified = self.redeem_code_twice(&account, &code).await;
         let id = request_id(&mut self.dice, 0);
-        let removal = Mutation::change_identifiers(id, account.clone(), &[Change::Remove(email[0].clone())], None);
+        let removal =
+            Mutation::change_identifiers(id, account.clone(), &[Change::Remove(email[0].clone())], None);
         if is_found(&self.caller.mutate(&removal, &Route::Client).await) {
             let id = request_id(&mut self.dice, 0);
             let is_released = self.caller.release_identifier(id, &account, &email[0]).await;
@@ -105,7 +109,13 @@ impl Worker {
 
 impl Caller {
     /// Moves an identifier, and records what this does to each of the two accounts.
-    async fn transfer_identifier(&self, id: RequestId, from: &str, to: &str, typed: &TypedIdentifier) -> bool {
+    async fn transfer_identifier(
+        &self,
+        id: RequestId,
+        from: &str,
+        to: &str,
+        typed: &TypedIdentifier,
+    ) -> bool {
         let identifier = typed.canonical.clone();
         let lose = Input::Lose {
             account: from.to_owned(),
@@ -157,7 +167,11 @@ impl Caller {
     async fn create_code(&self, id: RequestId, account: &str, typed: &TypedIdentifier) -> Option<String> {
         // The change log stores a different ID for this request, because the verification code is
         // derived from the real request ID. Record the call under the stored ID.
-        let call = self.begin_revision_only_call(recorded_id(id), account, ChangeKind::VerificationRequested);
+        let call = self.begin_revision_only_call(
+            recorded_request_id(id),
+            account,
+            ChangeKind::VerificationRequested,
+        );
         let request = v1::CreateVerificationCodeRequest {
             name: account_name(account),
             identifier: Some(typed.to_reference()),

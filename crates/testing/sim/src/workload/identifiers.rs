@@ -31,7 +31,8 @@ impl Worker {
             _ => vec![Change::Remove(old), Change::Add(new)],
         };
         let if_etag = self.maybe_etag(&account);
-        let mutation = Mutation::change_identifiers(request_id(&mut self.dice, 0), account, &changes, if_etag);
+        let mutation =
+            Mutation::change_identifiers(request_id(&mut self.dice, 0), account, &changes, if_etag);
         self.send(&mutation).await
     }
 
@@ -52,7 +53,8 @@ impl Worker {
             return self.add_identifier(&identifier, account).await;
         };
         let id = request_id(&mut self.dice, 0);
-        let mutation = Mutation::change_identifiers(id, holder.account.clone(), &[Change::Remove(typed)], None);
+        let mutation =
+            Mutation::change_identifiers(id, holder.account.clone(), &[Change::Remove(typed)], None);
         let removed = self.send(&mutation).await;
         let taker = self.random_account();
         let quarantine_ms = self.rules.quarantine_ms;

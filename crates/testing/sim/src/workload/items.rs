@@ -16,8 +16,8 @@ use holdfast_client::CallOptions;
 use tokio::time::{Instant, sleep};
 
 use self::calls::{
-    BRIEF_COLLECTION_TTL_MS, COLLECTIONS, KEYS, AccountPairClient, UNIQUE_COLLECTIONS, all_items, items_of_account,
-    key_count,
+    AccountPairClient, BRIEF_COLLECTION_TTL_MS, COLLECTIONS, KEYS, UNIQUE_COLLECTIONS, all_items,
+    items_of_account, key_count,
 };
 pub(super) use self::realms::declare_collections;
 use super::Recorder;
@@ -467,7 +467,9 @@ impl ItemClient {
             let now = Duration::from_nanos(now_ns());
             match expire_ms.and_then(|time| Duration::from_millis(time).checked_sub(now)) {
                 Some(left) if left < EXPIRY_LOOKUP_OFFSET => sleep(left + EXPIRY_LOOKUP_OFFSET).await,
-                Some(left) if left < EXPIRY_WAIT_MAX => sleep(left.saturating_sub(EXPIRY_LOOKUP_OFFSET / 2)).await,
+                Some(left) if left < EXPIRY_WAIT_MAX => {
+                    sleep(left.saturating_sub(EXPIRY_LOOKUP_OFFSET / 2)).await
+                }
                 _ => return,
             }
         }

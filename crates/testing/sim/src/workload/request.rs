@@ -292,7 +292,12 @@ impl Mutation {
         }
     }
 
-    pub(super) fn change_identifiers(id: RequestId, account: String, changes: &[Change], if_etag: Option<u64>) -> Self {
+    pub(super) fn change_identifiers(
+        id: RequestId,
+        account: String,
+        changes: &[Change],
+        if_etag: Option<u64>,
+    ) -> Self {
         use v1::identifier_change::Change as Wire;
         let (mut add, mut remove) = (Vec::new(), Vec::new());
         let (mut edits, mut wire) = (Vec::new(), Vec::new());

@@ -208,7 +208,13 @@ impl ExpectedState {
         self.earlier.clear();
     }
 
-    async fn check_checkpoint(&self, subject: &dyn Subject, engine: &Arc<dyn Engine>, turn: &Turn, context: &str) {
+    async fn check_checkpoint(
+        &self,
+        subject: &dyn Subject,
+        engine: &Arc<dyn Engine>,
+        turn: &Turn,
+        context: &str,
+    ) {
         let Some(directory) = subject.checkpoint_directory() else {
             return;
         };

@@ -58,7 +58,12 @@ impl Rewrite for FaultyRewrite {
         let Some(&(family, bytes)) = self.families.last() else {
             return Ok(None);
         };
-        if self.engine.disk()?.check_free_space(bytes.min(STEP_BYTES_MAX)).is_err() {
+        if self
+            .engine
+            .disk()?
+            .check_free_space(bytes.min(STEP_BYTES_MAX))
+            .is_err()
+        {
             return Ok(Some(Progress::Waiting(CompactionBlocker::NoRoom)));
         }
         self.engine.flush().await?;

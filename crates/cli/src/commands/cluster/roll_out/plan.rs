@@ -145,7 +145,9 @@ impl ClusterView {
         let Some(leader) = next::leader_shard(&self.found) else {
             return !pod.is_running && !answers;
         };
-        let mut own = members(leader).iter().filter(|member| member_pod_name(member) == pod.name);
+        let mut own = members(leader)
+            .iter()
+            .filter(|member| member_pod_name(member) == pod.name);
         !pod.is_ready && own.all(|member| !answers && !has_leader_contact(leader, member))
     }
 
@@ -156,7 +158,9 @@ impl ClusterView {
             return false;
         };
         let privacy = self.node_in_pod(&pod.name).and_then(|node| node.privacy.as_ref());
-        let mut own = members(leader).iter().filter(|member| member_pod_name(member) == pod.name);
+        let mut own = members(leader)
+            .iter()
+            .filter(|member| member_pod_name(member) == pod.name);
         !pod.is_ready
             && !privacy.is_some_and(|privacy| privacy.keys_in_memory && !privacy.key_problem.is_empty())
             && own
@@ -200,9 +204,9 @@ impl ClusterView {
         if leader.membership_change.is_some() {
             return Err(transient_failure("a change of the voters is in progress"));
         }
-        let leaving = members(leader)
-            .iter()
-            .filter(|member| self.pod(member_pod_name(member)).is_some() && !layout.has_pod(member_pod_name(member)));
+        let leaving = members(leader).iter().filter(|member| {
+            self.pod(member_pod_name(member)).is_some() && !layout.has_pod(member_pod_name(member))
+        });
         // Remove learners first, or they would be promoted in place of the removed voters. Remove
         // unreachable voters before healthy ones.
         let mut leaving: Vec<_> = leaving.collect();
@@ -325,7 +329,8 @@ fn learners_awaiting_promotion<'s>(
     leader: &'s v1::ShardStatus,
     layout: &PodLayout,
 ) -> impl Iterator<Item = &'s v1::Member> {
-    let should_vote = move |member: &&v1::Member| layout.voters.iter().any(|name| name == member_pod_name(member));
+    let should_vote =
+        move |member: &&v1::Member| layout.voters.iter().any(|name| name == member_pod_name(member));
     members(leader)
         .iter()
         .filter(should_vote)
@@ -341,7 +346,9 @@ fn is_voter(member: &v1::Member) -> bool {
 }
 
 fn has_member_in_pod(leader: &v1::ShardStatus, pod: &str) -> bool {
-    members(leader).iter().any(|member| member_pod_name(member) == pod)
+    members(leader)
+        .iter()
+        .any(|member| member_pod_name(member) == pod)
 }
 
 /// The pod of a member, from its host name. A node that is rebuilt after data loss gets a new ID,

@@ -1,7 +1,7 @@
 //! Turns the fields of a user into attributes. Fields of unknown meaning are first checked for
 //! secrets, including each value in their lists and objects.
 
-use holdfast_accounts::limits::{ATTRIBUTES_MAX, STRINGS_MAX};
+use holdfast_accounts::limits::{ATTRIBUTE_STRINGS_MAX, ATTRIBUTES_MAX};
 use serde_json::Value;
 
 use super::{AccountDraft, yaml};
@@ -246,7 +246,9 @@ impl AccountDraft {
 /// Parses a string that contains a JSON object or array.
 fn parse_embedded_json(text: &str) -> Option<Value> {
     let is_json = text.trim_start().starts_with(['{', '[']);
-    let mut object = is_json.then(|| json::parse_object(&format!("{{\"\":{text}}}")))?.ok()?;
+    let mut object = is_json
+        .then(|| json::parse_object(&format!("{{\"\":{text}}}")))?
+        .ok()?;
     object.remove("").filter(|_| object.is_empty())
 }
 
@@ -260,7 +262,7 @@ fn to_attribute(value: Value) -> AttributeForm {
             (None, Some(float)) if !number.is_u64() => AttributeForm::Double(float),
             _ => AttributeForm::String(number.to_string()),
         },
-        Value::Array(list) if list.len() <= STRINGS_MAX => {
+        Value::Array(list) if list.len() <= ATTRIBUTE_STRINGS_MAX => {
             let texts: Option<Vec<String>> = list.iter().map(fields::scalar_text).collect();
             // A list of objects is kept as JSON.
             texts.map_or_else(

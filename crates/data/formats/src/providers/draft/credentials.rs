@@ -6,7 +6,7 @@
 
 use holdfast_accounts::hash::{self, Reading};
 use holdfast_types::FieldViolation;
-use holdfast_wire::convert::import::valid_credentials;
+use holdfast_wire::convert::import::partition_credentials;
 use holdfast_wire::v1;
 use v1::credential::Value;
 
@@ -51,7 +51,7 @@ impl AccountDraft {
         }
         // The cluster would reject the whole account because of one invalid credential.
         let all = self.rest.credentials.iter().chain([&credential]);
-        let (_, faults) = valid_credentials(all.cloned().map(Credential::into_message).collect());
+        let (_, faults) = partition_credentials(all.cloned().map(Credential::into_message).collect());
         match faults.first() {
             Some(fault) if is_password => self.report_lost_credential(field, &fault.description),
             Some(fault) => self.report_lost_factor(field, &fault.description),
@@ -194,7 +194,11 @@ impl AccountDraft {
     /// `false` if the value does not describe the second factor, and so may be the account's
     /// status.
     pub(super) fn add_factor_status(&mut self, text: &str) -> bool {
-        let is_only_sign = self.factors.shown_by.as_deref().is_none_or(guess::is_factor_type_column);
+        let is_only_sign = self
+            .factors
+            .shown_by
+            .as_deref()
+            .is_none_or(guess::is_factor_type_column);
         let has_factor = self.factors.shown_by.is_some() || self.factors.secret.is_some();
         let is_unfinished = ["unverified", "unconfirmed"].contains(&names::normalize(text).as_str());
         if !(is_unfinished && has_factor && is_only_sign) {

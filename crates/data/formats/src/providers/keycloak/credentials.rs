@@ -58,7 +58,9 @@ pub(super) fn add_credential(
         "webauthn" | "webauthn-passwordless" => {
             parse_passkey(&mut fields, user).ok_or_else(|| DAMAGED_CREDENTIAL_MESSAGE.to_owned())
         }
-        "recovery-authn-codes" => parse_recovery_codes(&mut fields).ok_or_else(|| DAMAGED_CREDENTIAL_MESSAGE.to_owned()),
+        "recovery-authn-codes" => {
+            parse_recovery_codes(&mut fields).ok_or_else(|| DAMAGED_CREDENTIAL_MESSAGE.to_owned())
+        }
         _ => Err("is a kind of credential that Holdfast does not store".to_owned()),
     };
     match factor {

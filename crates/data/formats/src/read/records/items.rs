@@ -5,7 +5,7 @@ use super::{Record, Records, UnparsedRecord};
 use crate::Error;
 use crate::providers::{ExtraData, Origin};
 use crate::read::users::{PaginationFields, UserListScanner};
-use crate::text::split::{RecordBytes, JsonValueSplitter, read_record};
+use crate::text::split::{JsonValueSplitter, RecordBytes, read_record};
 
 /// A JSON array or object whose elements are read one by one, with the line in which it begins.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -158,7 +158,9 @@ impl Parser {
             (_, Origin::Service(service, mapping)) => {
                 Some(json::parse_object(text).and_then(|fields| service.convert_user(fields, mapping)))
             }
-            (_, Origin::Json(objects)) => Some(json::parse_object(text).and_then(|object| objects.convert_to_account(object))),
+            (_, Origin::Json(objects)) => {
+                Some(json::parse_object(text).and_then(|object| objects.convert_to_account(object)))
+            }
             _ => Some(json::read(text).map(alone)),
         }
     }

@@ -15,7 +15,8 @@
 
 /// The violation for a text that is not a hash, or is a truncated hash of an unknown scheme.
 pub(super) const NOT_A_HASH_MESSAGE: &str = "must be a whole hash in the PHC or modular crypt format, such as $argon2id$… or $2b$…, and never the secret itself";
-const TRUNCATED_PHC_MESSAGE: &str = "is not a whole hash, which ends with settings, a salt and the hash itself";
+const TRUNCATED_PHC_MESSAGE: &str =
+    "is not a whole hash, which ends with settings, a salt and the hash itself";
 const TRUNCATED_BCRYPT_MESSAGE: &str = "is not a whole bcrypt hash, which has 60 characters";
 
 /// Length of the salt and hash of bcrypt.
@@ -46,8 +47,14 @@ pub(super) fn format_violation(text: &str) -> Option<&'static str> {
             let is_whole = matches!(fields[..], [_, end] if end.len() == BCRYPT_CHARACTERS);
             (is_whole && ends_with(BCRYPT_CHARACTERS), TRUNCATED_BCRYPT_MESSAGE)
         }
-        "P" | "H" => (fields.len() == 1 && ends_with(PHPASS_CHARACTERS), NOT_A_HASH_MESSAGE),
-        "S" => (fields.len() == 1 && ends_with(DRUPAL_CHARACTERS), NOT_A_HASH_MESSAGE),
+        "P" | "H" => (
+            fields.len() == 1 && ends_with(PHPASS_CHARACTERS),
+            NOT_A_HASH_MESSAGE,
+        ),
+        "S" => (
+            fields.len() == 1 && ends_with(DRUPAL_CHARACTERS),
+            NOT_A_HASH_MESSAGE,
+        ),
         _ => {
             let named = fields.iter().take_while(|field| is_setting(field)).count();
             let others = fields.len() - named;
@@ -57,7 +64,11 @@ pub(super) fn format_violation(text: &str) -> Option<&'static str> {
             // Some libraries write parameters without names (`8` instead of `r=8`), so such a hash
             // needs more unnamed fields.
             let others_min = if has_settings && named == 0 { 3 } else { 2 };
-            let otherwise = if has_settings { TRUNCATED_PHC_MESSAGE } else { NOT_A_HASH_MESSAGE };
+            let otherwise = if has_settings {
+                TRUNCATED_PHC_MESSAGE
+            } else {
+                NOT_A_HASH_MESSAGE
+            };
             let is_whole = ends_with(crypt_hash_length(scheme).unwrap_or(HASH_CHARACTERS_MIN))
                 && (!has_settings || has_complete_digest(&fields, named));
             (others >= others_min && is_whole, otherwise)

@@ -50,7 +50,9 @@ fn ascii_digit(c: char) -> Option<char> {
 fn has_known_length_and_prefix(number: &phonenumber::PhoneNumber) -> bool {
     let national = number.national().to_string();
     let length = national.len() as u16;
-    let regions = phone_metadata().by_code(&number.country().code()).unwrap_or_default();
+    let regions = phone_metadata()
+        .by_code(&number.country().code())
+        .unwrap_or_default();
     regions
         .iter()
         .map(|region| region.descriptors())

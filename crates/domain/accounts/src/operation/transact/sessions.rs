@@ -24,7 +24,7 @@ pub(super) fn authorize_session_write<V: View>(
     progress: &mut StepResults,
 ) -> OpResult<Option<Session>, V> {
     let realm = draft.ctx.realm;
-    if !realm.config.has_sessions_in(&key.place.collection) {
+    if !realm.config.is_session_collection(&key.place.collection) {
         return Ok(None);
     }
     let refuse = |obstacle| Err(Refusal::Item { index, obstacle }.into());
@@ -170,7 +170,9 @@ pub(super) fn run_action<V: View>(
         SessionAction::Rotate { key: new_key, value } => {
             let to = ItemKey::new(&key.account, &ItemPlace::new(&key.place.collection, new_key));
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
-            if draft.item_unless_surely_expired(&to)?.is_some() || draft.unique_key_owner(&to.place)?.is_some() {
+            if draft.item_unless_surely_expired(&to)?.is_some()
+                || draft.unique_key_owner(&to.place)?.is_some()
+            {
                 return Err(refused(ItemObstacle::KeyUnavailable).into());
             }
             rotate_session_key(draft, [key, &to], old, value.as_ref())?

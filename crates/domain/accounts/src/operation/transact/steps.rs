@@ -296,7 +296,8 @@ pub(super) fn check_limits<V: View>(
     let (before, after) = draft.item_counts_before_and_after(&key.account, name);
     // While the log clock may be ahead, the removal of expired sessions is delayed. That must not
     // block new sessions, so the limit is doubled meanwhile.
-    let room = 1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_cleanup_delayed_by_clock(&key.account));
+    let room =
+        1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_cleanup_delayed_by_clock(&key.account));
     if let ItemAction::Put {
         value,
         restored: Some(_),

@@ -67,7 +67,12 @@ impl DisclosureQuotas {
         self.with_seen_accounts(caller, now, |seen| seen.accounts.extend(name_hashes(accounts)));
     }
 
-    fn with_seen_accounts<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut SeenAccounts) -> T) -> T {
+    fn with_seen_accounts<T>(
+        &self,
+        caller: &str,
+        now: Instant,
+        change: impl FnOnce(&mut SeenAccounts) -> T,
+    ) -> T {
         let mut callers = self.0.lock();
         callers.retain(|_, seen| seen.until > now);
         change(callers.entry(caller.to_owned()).or_insert_with(|| SeenAccounts {

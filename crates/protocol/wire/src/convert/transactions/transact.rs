@@ -10,7 +10,7 @@ use holdfast_accounts::{
 };
 use holdfast_types::{AccountId, FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
 
-use super::{check_value, read_expiry, read_session_stamp, build_update_action};
+use super::{build_update_action, check_value, read_expiry, read_session_stamp};
 use crate::convert::accounts::read_new_account;
 use crate::convert::batch::check_batch_size;
 use crate::convert::check::{Check, etag};

@@ -8,7 +8,13 @@ use crate::config::{Configuration, Fault, Regions, ScheduledFault, Target};
 
 /// The faults that only a run with regions has. The first region always has a replica.
 pub(super) const KINDS: &[FaultKind] = &[
-    fault_kind(|c, n| Fault::LoseZone { target: draw_target(c, n) }, (500, 8_000), 2),
+    fault_kind(
+        |c, n| Fault::LoseZone {
+            target: draw_target(c, n),
+        },
+        (500, 8_000),
+        2,
+    ),
     fault_kind(|_, _| Fault::LoseRegion { region: 0 }, (500, 8_000), 2),
     fault_kind(|_, _| Fault::IsolateRegion { region: 0 }, (2_000, 10_000), 3),
     fault_kind(draw_replica_fault, (500, 8_000), 3),

@@ -57,7 +57,10 @@ impl Caller {
         let mut accounts: Vec<AccountView> = Vec::new();
         let mut seen: BTreeMap<&str, Outcome> = BTreeMap::new();
         for ((call, identifier), result) in calls.into_iter().zip(identifiers).zip(answer.results) {
-            let outcome = match (result.account.as_ref().and_then(convert::account_view), result.error) {
+            let outcome = match (
+                result.account.as_ref().and_then(convert::account_view),
+                result.error,
+            ) {
                 (Some(account), None) => {
                     accounts.push(account.clone());
                     self.record_success(call, Output::Account(account), token)

@@ -278,9 +278,9 @@ impl Caller {
 /// Converts accounts to the form used in the history. Omits merged accounts, and those of the
 /// login, item and privacy workloads.
 fn accounts_for_history(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
-    let there = accounts
-        .iter()
-        .filter(|account| !convert::is_merged(account) && !has_workload_specific_checker(&account.account_id));
+    let there = accounts.iter().filter(|account| {
+        !convert::is_merged(account) && !has_workload_specific_checker(&account.account_id)
+    });
     there.map(convert::account_view).collect()
 }
 

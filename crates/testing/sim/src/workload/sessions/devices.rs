@@ -239,7 +239,10 @@ impl SessionClient {
     async fn rotate_device_session(&mut self, id: &str, old: &str) -> Option<String> {
         let key = format!("{}{ROTATED_KEY_SEPARATOR}{}", device_of(old), self.request_id());
         let request = v1::RotateSessionRequest {
-            name: format!("{}/collections/{DEVICE_COLLECTION}/items/{old}", self.account_name("-")),
+            name: format!(
+                "{}/collections/{DEVICE_COLLECTION}/items/{old}",
+                self.account_name("-")
+            ),
             new_key: key.clone(),
             value: None,
             request_id: self.request_id(),
